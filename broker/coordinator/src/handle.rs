@@ -201,7 +201,7 @@ impl Coordinator {
             if records.is_empty() {
                 return Ok(());
             }
-            shard.commit(&mut state, &self.context, group, (&records, offsets))
+            shard.commit(&mut state, &self.context, group, &records, offsets)
         };
         await_response(receiver).await
     }
@@ -233,7 +233,8 @@ impl Coordinator {
             if state.shares.contains(group) {
                 shard.write_shares(&self.context, state.shares.delete(group)?)
             } else {
-                shard.delete_group(&self.context, group, state.groups.delete(group)?)
+                let (records, keys) = state.groups.delete(group)?;
+                shard.delete_group(&self.context, group, records, keys)
             }
         };
         await_all(receivers).await

@@ -153,7 +153,8 @@ impl Shard {
         state: &mut ShardState,
         context: &ShardContext,
         group: &str,
-        (records, offsets): (&[Record], CommittedOffsets),
+        records: &[Record],
+        offsets: CommittedOffsets,
     ) -> ResponseReceiver<()> {
         let (responder, receiver) = oneshot::channel();
         *state.commits_in_flight.entry(group.to_string()).or_default() += 1;
@@ -167,7 +168,8 @@ impl Shard {
         self: &Arc<Self>,
         context: &ShardContext,
         group: &str,
-        (mut records, mut keys): (Vec<Record>, Vec<PartitionKey>),
+        mut records: Vec<Record>,
+        mut keys: Vec<PartitionKey>,
     ) -> Vec<ResponseReceiver<()>> {
         let mut receivers = Vec::new();
         loop {

@@ -88,7 +88,8 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<SnapshotCopies, 
     Ok(copies)
 }
 
-fn position_of((state, log): &PositionedState) -> (MetadataIndex, u64) {
+fn position_of(positioned: &PositionedState) -> (MetadataIndex, u64) {
+    let (state, log) = positioned;
     (state.index, log.as_ref().map_or(0, LogPosition::index))
 }
 

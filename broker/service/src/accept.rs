@@ -118,7 +118,8 @@ impl Acceptor {
 pub fn accept_clients(
     listeners: Vec<BoundListener>,
     limits: &ConnectionLimits,
-    [rejection, memory_rejection]: [&[u8]; 2],
+    rejection: &[u8],
+    memory_rejection: &[u8],
     metrics: &Metrics,
 ) -> impl Stream<Item = (TcpStream, ConnectionSlot, Arc<Client>)> + Unpin + use<> {
     select_all(listeners.into_iter().map(|BoundListener { policy, sockets }| {

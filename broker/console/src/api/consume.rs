@@ -9,7 +9,7 @@ use crate::{
     codec::{DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
-    reader::{Found, Reader},
+    reader::Reader,
 };
 use axum::{
     body::Body,
@@ -107,7 +107,12 @@ pub(super) enum Field {
 }
 
 impl Record {
-    pub(super) fn new((partition, record): Found, [key, value]: DecodedRecord, decodes: bool) -> Self {
+    pub(super) fn new(
+        partition: u32,
+        record: v1::StoredRecord,
+        [key, value]: DecodedRecord,
+        decodes: bool,
+    ) -> Self {
         let without_id = || (decodes && record.value.is_some()).then(DecodedPayload::without_id);
         let header = |v1::RecordHeader { key, value, raw_key }| Header {
             key,
@@ -162,10 +167,9 @@ impl Consumer {
         let decodes = decoder.is_some();
         let encode = move || {
             // The records count against the response memory until they are dropped, so keep them while their copies exist.
-            let records = found
-                .iter()
-                .zip(decoded)
-                .map(|(found, decoded)| Record::new(found.clone(), decoded, decodes));
+            let records = found.iter().zip(decoded).map(|((partition, record), decoded)| {
+                Record::new(*partition, record.clone(), decoded, decodes)
+            });
             serde_json::to_string(&Records { records: records.collect(), cursor })
         };
         Ok((off_thread(encode).await?.map_err(Problem::internal)?, count))

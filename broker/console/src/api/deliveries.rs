@@ -113,7 +113,7 @@ impl From<v1::QueueRecord> for Delivery {
             receipt: receipt_text(&receipt),
             delivery_count: receipt.delivery_count,
             lock_ms: delivered.lock_ms,
-            record: Record::new((receipt.partition, record), [None, None], false),
+            record: Record::new(receipt.partition, record, [None, None], false),
             topic: receipt.topic,
         }
     }

@@ -137,7 +137,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     Ok(View::new(name, body))
 }
 
-fn lag_cells((lag, lag_ms): (Option<u64>, Option<u64>)) -> Markup {
+fn lag_cells(lag: Option<u64>, lag_ms: Option<u64>) -> Markup {
     html! { td.number { (measured(lag, number)) } td.number { (measured(lag_ms, duration)) } }
 }
 
@@ -146,7 +146,9 @@ fn lag_by_topic(rows: &[Row<'_>]) -> Markup {
     let mut topics: Vec<_> = topics.filter_map(|rows| Some((rows.first()?.topic, total_lag(rows)))).collect();
     topics.sort_by_key(|(_, (lag, _))| lag.map(std::cmp::Reverse));
     let rows = html! {
-        @for (topic, lag) in topics.iter().take(TOPICS_SHOWN_MAX) { tr { td.wide { (topic_link(topic)) } (lag_cells(*lag)) } }
+        @for (topic, (lag, lag_ms)) in topics.iter().take(TOPICS_SHOWN_MAX) {
+            tr { td.wide { (topic_link(topic)) } (lag_cells(*lag, *lag_ms)) }
+        }
         @if topics.len() > TOPICS_SHOWN_MAX { tr { td.muted colspan="3" { "and " (topics.len() - TOPICS_SHOWN_MAX) " more" } } }
     };
     table("Lag by topic", &[Text("Topic"), Number("Lag in records"), Number("Lag in time")], rows)
@@ -168,7 +170,7 @@ fn partition_row(row: &Row<'_>) -> Markup {
         @if let Some(offset) = row.offset {
             td.number.extra { (number(offset.committed)) }
             td.number.extra { (measured(offset.high_watermark, number)) }
-            (lag_cells((offset.lag, offset.lag_ms)))
+            (lag_cells(offset.lag, offset.lag_ms))
         } @else {
             td.number.extra { (NONE) }
             td.number.extra { (NONE) }

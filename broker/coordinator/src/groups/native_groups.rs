@@ -148,9 +148,9 @@ impl Groups {
         commit: NativeCommit,
     ) -> Result<CheckedCommit, NativeError> {
         let NativeCommit { member_id, epoch, number, mut offsets } = commit;
-        let member = (member_id.as_str(), epoch);
-        let checked = self
-            .with_group(group, |entry| entry.native.check_commit(member, number, partitions_of(&offsets)));
+        let checked = self.with_group(group, |entry| {
+            entry.native.check_commit(&member_id, epoch, number, partitions_of(&offsets))
+        });
         let checks = checked.unwrap_or(Err(NativeError::UnknownMember))?;
         let results = offsets.keys().cloned().zip(checks);
         let rejected: BTreeSet<PartitionKey> =

@@ -73,7 +73,8 @@ impl PendingOffsets {
     pub(super) fn end_transaction(
         &mut self,
         producer_id: i64,
-        (position, commits): (Offset, bool),
+        position: Offset,
+        commits: bool,
     ) -> Vec<(String, PartitionKey, CommittedOffset)> {
         let has_ended =
             |record: &PendingRecord| record.producer_id == producer_id && record.position < position;

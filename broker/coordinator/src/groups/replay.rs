@@ -18,7 +18,8 @@ impl Groups {
     /// The record cannot be decoded. No state has changed.
     pub(crate) fn replay(
         &mut self,
-        (key, value): (&Bytes, Option<&Bytes>),
+        key: &Bytes,
+        value: Option<&Bytes>,
         written_ms: i64,
         now_ms: i64,
     ) -> Result<(), RecordError> {

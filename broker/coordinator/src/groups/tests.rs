@@ -78,7 +78,7 @@ fn with_member(groups: &mut Groups) -> Vec<Record> {
 fn replayed(records: &[Record]) -> Groups {
     let mut groups = Groups::new(GroupOptions::default());
     for record in records {
-        groups.replay((&record.key, record.value.as_ref()), 50_000, 50_000).expect("a record");
+        groups.replay(&record.key, record.value.as_ref(), 50_000, 50_000).expect("a record");
     }
     groups.finish_replay(at(50));
     groups
@@ -169,7 +169,7 @@ fn replay_does_not_postpone_expiry() {
     let records = groups.commit("g", &non_member(), &offsets(5, 0), at(4)).expect("the group has no members");
     let mut reloaded = Groups::new(GroupOptions::default());
     for record in &records {
-        reloaded.replay((&record.key, record.value.as_ref()), 0, 6 * DAY_MS).expect("a record");
+        reloaded.replay(&record.key, record.value.as_ref(), 0, 6 * DAY_MS).expect("a record");
     }
     reloaded.finish_replay(at(50));
     assert_eq!(reloaded.expired(week, aged(7 * DAY_MS)), ["g"]);
@@ -180,7 +180,7 @@ fn undecodable_record_changes_nothing() {
     let mut groups = Groups::new(GroupOptions::default());
     let key = encode_key(&Key::Group("g".into()));
     for (key, value) in [(Bytes::from("x"), None), (key, Some(Bytes::from("\0\x03\0")))] {
-        assert!(groups.replay((&key, value.as_ref()), 0, 0).is_err());
+        assert!(groups.replay(&key, value.as_ref(), 0, 0).is_err());
     }
     assert_eq!(groups.list().count(), 0);
 }
@@ -203,7 +203,7 @@ fn sessions_start_when_replay_finishes() {
     let records = with_member(&mut groups);
     let mut reloaded = Groups::new(GroupOptions::default());
     for record in &records {
-        reloaded.replay((&record.key, record.value.as_ref()), 50_000, 50_000).expect("a record");
+        reloaded.replay(&record.key, record.value.as_ref(), 50_000, 50_000).expect("a record");
     }
     reloaded.finish_replay(at(90));
     assert_eq!(reloaded.tick(at(99)).classic, [("g".to_string(), Effect::Write(1))], "the silence is stored");

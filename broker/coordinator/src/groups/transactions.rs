@@ -68,8 +68,10 @@ impl Groups {
     /// The record cannot be decoded, or is not an offset.
     pub(crate) fn replay_pending(
         &mut self,
-        (key, value): (&Bytes, Option<&Bytes>),
-        (producer_id, position): (i64, Offset),
+        key: &Bytes,
+        value: Option<&Bytes>,
+        producer_id: i64,
+        position: Offset,
     ) -> Result<(), RecordError> {
         let (Key::Offset { group, topic, partition }, Some(value)) = (decode_key(key)?, value) else {
             return Err(RecordError("a transactional record is not an offset"));
@@ -81,7 +83,7 @@ impl Groups {
 
     /// Makes a transaction's offsets visible, or drops them.
     pub(crate) fn on_marker(&mut self, marker: CommittedMarker, now_ms: i64) {
-        let visible = self.pending.end_transaction(marker.producer_id, (marker.offset, marker.commits));
+        let visible = self.pending.end_transaction(marker.producer_id, marker.offset, marker.commits);
         for (group, partition, committed) in visible {
             // The commit's time, or else every load would postpone the expiry of a group without members.
             let used_ms = committed.committed_ms.min(now_ms);

@@ -57,7 +57,7 @@ impl Coordinator {
             state.check_loaded()?;
             let checked = state.groups.native_commit(group, commit)?;
             let write = (!checked.records.is_empty())
-                .then(|| shard.commit(&mut state, &self.context, group, (&checked.records, checked.offsets)));
+                .then(|| shard.commit(&mut state, &self.context, group, &checked.records, checked.offsets));
             (checked.rejected, write)
         };
         match write {

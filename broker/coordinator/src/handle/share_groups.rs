@@ -73,11 +73,11 @@ impl Coordinator {
                 let topic = topic_of(image, partition).ok_or_else(missing)?;
                 check_start(topic, &image.share_settings(&group), start).map_err(CoordinatorError::from)?;
                 let token = state.tokens.next();
-                let (opened, write) = state.shares.open((&group, partition), leader_epoch, start, token)?;
+                let (opened, write) = state.shares.open(&group, partition, leader_epoch, start, token)?;
                 Ok((StateReply::Opened(opened), vec![write]))
             }
             StateCallKind::Write { token, sequence, snapshot } => {
-                let write = state.shares.write((&group, partition), token, sequence, snapshot)?;
+                let write = state.shares.write(&group, partition, token, sequence, snapshot)?;
                 Ok((StateReply::Written, Vec::from_iter(write)))
             }
         });

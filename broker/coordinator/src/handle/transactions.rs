@@ -29,8 +29,11 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn commit_in_transaction(
         &self,
-        (group, member): (&str, &MemberRef),
-        (transactional_id, producer, registers): (&str, Identity, bool),
+        group: &str,
+        member: &MemberRef,
+        transactional_id: &str,
+        producer: Identity,
+        registers: bool,
         offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
         check_commit(group, &offsets)?;

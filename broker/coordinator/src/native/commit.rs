@@ -22,7 +22,8 @@ impl NativeGroup {
     /// The whole commit is rejected: the member is unknown, the epoch is ahead of the member's, or `number` is stale.
     pub(crate) fn check_commit(
         &mut self,
-        (member_id, epoch): (&str, i32),
+        member_id: &str,
+        epoch: i32,
         number: u64,
         partitions: impl Iterator<Item = TopicPartition>,
     ) -> Result<Vec<CommitCheck>, NativeError> {

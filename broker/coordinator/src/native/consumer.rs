@@ -209,7 +209,7 @@ impl NativeGroup {
         let (profile, protocol) = heartbeat.apply_to(blank, settings.unwrap_or_default());
         self.check_size(id, &profile, &protocol)?;
         if known.is_some() {
-            return Ok((self.rejoin(id, (profile, protocol), now), None));
+            return Ok((self.rejoin(id, profile, protocol, now), None));
         }
         let fenced = self.admit(id, NativeMember::new(profile, protocol, now), now)?;
         Ok((Changes::JOINED, fenced))
@@ -217,9 +217,9 @@ impl NativeGroup {
 
     /// Gives a member its assignment again in a new epoch. Frees nothing yet, because the request may be a late duplicate
     /// from a client that is reading.
-    fn rejoin(&mut self, id: &str, state: (Profile, Protocol), now: Monotonic) -> Changes {
+    fn rejoin(&mut self, id: &str, profile: Profile, protocol: Protocol, now: Monotonic) -> Changes {
         let Some(mut member) = self.members.remove(id) else { return Changes::default() };
-        let subscription_changed = member.replace_state(state);
+        let subscription_changed = member.replace_state(profile, protocol);
         let mut assignment = self.subscribed(&member, member.assigned.keys());
         if assignment.is_empty() {
             // A client reports its partitions when they change, so it might never confirm an empty assignment.
@@ -283,7 +283,7 @@ impl NativeGroup {
             self.defer_new_matches(id, &protocol, cluster, now);
         }
         let member = self.members.get_mut(id).ok_or(NativeError::UnknownMember)?;
-        let subscription_changed = is_changed && member.replace_state((profile, protocol));
+        let subscription_changed = is_changed && member.replace_state(profile, protocol);
         member.refresh(now);
         let may_confirm = !member.is_confirmed && heartbeat.epoch == member.epoch;
         if may_confirm && heartbeat.owned.is_some() {
@@ -308,7 +308,7 @@ impl NativeGroup {
 
 impl NativeMember {
     /// Replaces the profile and the protocol's state. Returns whether an input of the assignors has changed.
-    fn replace_state(&mut self, (profile, protocol): (Profile, Protocol)) -> bool {
+    fn replace_state(&mut self, profile: Profile, protocol: Protocol) -> bool {
         let inputs = |member: &Self| {
             let topics: BTreeSet<String> = member.topics().cloned().collect();
             (topics, member.consumer().and_then(|state| state.assignor), member.profile.instance_id.clone())

@@ -47,9 +47,9 @@ impl NativeGroup {
             converted.epoch = classic.generation;
             let assignment = assignment_without_user_data(&member.assignment)
                 .ok_or(NativeError::NotConvertible("an assignment is malformed or carries user data"))?;
-            for topic in assignment {
+            for (topic, indexes) in assignment {
                 // Either this broker has not learned of the topic yet, or the group will rebalance without it.
-                let partitions = group.resolve(topic, cluster).ok_or(NativeError::Rebalancing)?;
+                let partitions = group.resolve(topic, indexes, cluster).ok_or(NativeError::Rebalancing)?;
                 converted
                     .assigned
                     .extend(partitions.into_iter().map(|partition| (partition, classic.generation)));
@@ -67,7 +67,7 @@ impl NativeGroup {
         for DescribedMember { id, member } in &classic.members {
             let owned = owned_partitions(&member.metadata(&assignor)).into_iter();
             let revoked = owned
-                .filter_map(|topic| group.resolve(topic, cluster))
+                .filter_map(|(topic, indexes)| group.resolve(topic, indexes, cluster))
                 .flatten()
                 .filter(|partition| held.insert(*partition));
             let releasing: OwnedPartitions =
@@ -97,7 +97,8 @@ impl NativeGroup {
     /// Looks up partitions that a classic member names, and records their topic's name.
     fn resolve(
         &mut self,
-        (name, indexes): (String, Vec<i32>),
+        name: String,
+        indexes: Vec<i32>,
         cluster: &Cluster<'_>,
     ) -> Option<Vec<TopicPartition>> {
         let (topic, _) = (cluster.lookup)(&name)?;

@@ -81,7 +81,8 @@ impl NativeGroup {
 impl StoredGroup {
     /// Whether every member id is unique and no partition is owned twice.
     pub(crate) fn is_consistent(&self) -> bool {
-        let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();
+        let mut held = BTreeSet::<TopicPartition>::new();
+        let mut ids = BTreeSet::<&str>::new();
         self.members.iter().all(|member| {
             let mut partitions = member.assigned.keys().chain(member.releasing.keys());
             ids.insert(&member.id) && partitions.all(|partition| held.insert(*partition))

@@ -246,7 +246,7 @@ fn commit_is_rejected_for_partitions_the_member_does_not_own() {
     let partitions =
         || (0..4).map(|index| TopicPartition { topic: topic(1), partition: PartitionIndex(index) });
     let allowed = |fixture: &mut Fixture, id, epoch, number| {
-        let partitions = fixture.group.check_commit((id, epoch), number, partitions());
+        let partitions = fixture.group.check_commit(id, epoch, number, partitions());
         partitions.map(|partitions| partitions.iter().map(|check| check.is_allowed).collect::<Vec<_>>())
     };
     assert_eq!(

@@ -39,14 +39,14 @@ impl Machine for ShardState {
 
     fn replay(&mut self, batch: &BatchHeader, record: &Record, clock: &SharedClock) -> Result<(), String> {
         let Some(key) = &record.key else { return Ok(()) };
-        let entry = (key, record.value.as_ref());
-        if let Some((group, record)) = ShareRecord::decode(key, entry.1).map_err(|error| error.to_string())? {
+        let value = record.value.as_ref();
+        if let Some((group, record)) = ShareRecord::decode(key, value).map_err(|error| error.to_string())? {
             self.shares.replay(group, record);
             return Ok(());
         }
         let replayed = match batch.is_transactional() {
-            true => self.groups.replay_pending(entry, (batch.producer_id, Offset(batch.base_offset))),
-            false => self.groups.replay(entry, record.timestamp_ms, clock.wall_ms()),
+            true => self.groups.replay_pending(key, value, batch.producer_id, Offset(batch.base_offset)),
+            false => self.groups.replay(key, value, record.timestamp_ms, clock.wall_ms()),
         };
         replayed.map_err(|error| error.to_string())
     }
@@ -158,12 +158,12 @@ impl Machine for ShardState {
         let _ = shard.write_shares(context, self.shares.delete_orphans(|topic| image.topic(topic).is_some()));
         let Some(age_ms) = context.ages() else { return };
         for group in self.groups.expired(context.options.retention, age_ms) {
-            if let Ok(deletion) = self.groups.delete(&group) {
+            if let Ok((records, keys)) = self.groups.delete(&group) {
                 tracing::info!(
                     group,
                     "deleting the group and its offsets: unused for longer than offsets-retention-ms"
                 );
-                let _ = shard.delete_group(context, &group, deletion);
+                let _ = shard.delete_group(context, &group, records, keys);
             }
         }
     }

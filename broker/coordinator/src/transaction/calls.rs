@@ -76,9 +76,9 @@ impl TransactionCoordinator {
             } else if image.partition(call.partition).is_some()
                 && let Some(shard) = self.context.shard(call.producer_id.shard())
             {
-                let _ = self.update(&shard, false, |state, time| {
+                let _ = self.update(&shard, false, |state, now, now_ms| {
                     let waiter = state.register(Responder::Peer(sender));
-                    state.ids.call(waiter, &call, time);
+                    state.ids.call(waiter, &call, now, now_ms);
                 });
                 shards.push(shard);
             }
@@ -87,7 +87,7 @@ impl TransactionCoordinator {
         let receivers = calls.into_iter().map(&mut start).collect();
         shards.dedup_by_key(|shard| shard.partition);
         for shard in shards {
-            let _ = self.update(&shard, true, |_, _| ());
+            let _ = self.update(&shard, true, |_, _, _| ());
         }
         receivers
     }
@@ -105,7 +105,7 @@ impl TransactionCoordinator {
             ReplyTo::Shard(shard, id) => {
                 let Some(shard) = shard.upgrade() else { return };
                 let is_marked = result == PeerResult::Marked;
-                let _ = self.update(&shard, true, |state, (now, _)| {
+                let _ = self.update(&shard, true, |state, now, _| {
                     state.ids.on_mark_result(&id, &call, is_marked, now)
                 });
             }

@@ -108,9 +108,9 @@ impl TransactionCoordinator {
         let shard = self.shard(id)?;
         let (sender, receiver) = oneshot::channel();
         let fresh = allocated.map(|allocated| allocated.for_transactions(shard.partition.partition));
-        self.update(&shard, true, |state, time| {
+        self.update(&shard, true, |state, now, now_ms| {
             let waiter = state.register(Responder::Client(sender));
-            state.ids.request(waiter, id.into(), request, fresh, time);
+            state.ids.request(waiter, id.into(), request, fresh, now, now_ms);
         })?;
         receiver.await.unwrap_or(Err(TransactionError::NotCoordinator))
     }
@@ -125,7 +125,7 @@ impl TransactionCoordinator {
         if !self.context.prove(&shard).await {
             return Err(TransactionError::NotCoordinator);
         }
-        self.update(&shard, false, |state, (now, _)| state.ids.describe(id, now))
+        self.update(&shard, false, |state, now, _| state.ids.describe(id, now))
     }
 
     /// Describes all ids that this broker coordinates, in order.
@@ -135,7 +135,7 @@ impl TransactionCoordinator {
     pub fn list(&self) -> Result<Vec<TransactionDescription>, TransactionError> {
         let mut all = Vec::new();
         for shard in self.context.shards() {
-            self.update(&shard, false, |state, (now, _)| all.extend(state.ids.describe_all(now)))?;
+            self.update(&shard, false, |state, now, _| all.extend(state.ids.describe_all(now)))?;
         }
         all.sort_by(|first, second| first.transactional_id.cmp(&second.transactional_id));
         Ok(all)
@@ -145,7 +145,7 @@ impl TransactionCoordinator {
     pub fn counts(&self) -> TransactionCounts {
         let decided = self.context.options.decided.each_ref().map(|count| count.load(Ordering::Relaxed));
         let [committed, aborted, timed_out, fenced] = decided;
-        let open_in = |shard| self.update(shard, false, |state, _| state.ids.open_count()).ok();
+        let open_in = |shard| self.update(shard, false, |state, _, _| state.ids.open_count()).ok();
         let open = self.context.shards().iter().filter_map(open_in).sum();
         TransactionCounts { committed, aborted, timed_out, fenced, open }
     }
@@ -157,12 +157,13 @@ impl TransactionCoordinator {
             .ok_or(TransactionError::NotCoordinator)
     }
 
-    /// Runs `change` under the lock of a loaded shard. With `performs`, it then performs the effects.
+    /// Runs `change` under the lock of a loaded shard, with the monotonic time and the wall-clock time. With `performs`,
+    /// it then performs the effects.
     pub(super) fn update<T>(
         &self,
         shard: &Arc<Shard>,
         performs: bool,
-        change: impl FnOnce(&mut ShardState, (Monotonic, i64)) -> T,
+        change: impl FnOnce(&mut ShardState, Monotonic, i64) -> T,
     ) -> Result<T, TransactionError> {
         let clock = &self.context.host.clock;
         let mut state = shard.state.lock();
@@ -170,7 +171,7 @@ impl TransactionCoordinator {
             return Err(TransactionError::Loading);
         }
         let before = state.ids.next_deadline();
-        let result = change(&mut state, (clock.now(), clock.wall_ms()));
+        let result = change(&mut state, clock.now(), clock.wall_ms());
         if performs {
             state.perform(shard, &self.context);
         }

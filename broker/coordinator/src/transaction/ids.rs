@@ -72,7 +72,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(state: State, (updated_ms, origin_epoch): (i64, i32)) -> Self {
+    fn new(state: State, updated_ms: i64, origin_epoch: i32) -> Self {
         let durably_decided = state.decided();
         let resend_after = RESEND_AFTER.0;
         let abort_at = None;
@@ -147,16 +147,16 @@ impl Ids {
         Self { coordinator_epoch, planted, ..Self::default() }
     }
 
-    /// Applies a stored record. `written` is its wall-clock time and its coordinator epoch.
-    pub(super) fn replay(&mut self, id: &str, state: Option<State>, written: (i64, i32)) {
+    /// Applies a stored record. It was written at the wall-clock time `updated_ms`, in the coordinator epoch `origin_epoch`.
+    pub(super) fn replay(&mut self, id: &str, state: Option<State>, updated_ms: i64, origin_epoch: i32) {
         match state {
-            Some(state) => self.entries.insert(id.into(), Entry::new(state, written)),
+            Some(state) => self.entries.insert(id.into(), Entry::new(state, updated_ms, origin_epoch)),
             None => self.entries.remove(id),
         };
     }
 
     /// Ends the replay: sends the missing markers, and gives each open transaction the rest of its timeout.
-    pub(super) fn finish_replay(&mut self, (now, now_ms): (Monotonic, i64)) {
+    pub(super) fn finish_replay(&mut self, now: Monotonic, now_ms: i64) {
         for (id, entry) in &mut self.entries {
             let State { open, timeout, .. } = &entry.state;
             let elapsed = |started_ms: i64| {
@@ -194,7 +194,10 @@ impl Ids {
             self.written += 1;
             let mut records = Vec::new();
             for id in std::mem::take(&mut self.changed) {
-                self.update(&id, |entry| (entry.updated_ms, entry.record_at) = (now_ms, None));
+                self.update(&id, |entry| {
+                    entry.updated_ms = now_ms;
+                    entry.record_at = None;
+                });
                 records.push(record::encode(&id, self.entries.get(&id).map(|entry| &entry.state)));
             }
             self.effects.push(Effect::Write(self.written, records));

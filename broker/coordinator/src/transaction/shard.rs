@@ -151,12 +151,12 @@ impl Machine for ShardState {
     ) -> Result<(), String> {
         let Some(key) = &stored.key else { return Ok(()) };
         let (id, state) = record::decode(key, stored.value.as_ref()).map_err(|error| error.to_string())?;
-        self.ids.replay(&id, state, (stored.timestamp_ms, batch.leader_epoch));
+        self.ids.replay(&id, state, stored.timestamp_ms, batch.leader_epoch);
         Ok(())
     }
 
     fn finish_loading(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
-        self.ids.finish_replay((context.host.clock.now(), context.host.clock.wall_ms()));
+        self.ids.finish_replay(context.host.clock.now(), context.host.clock.wall_ms());
         let image = Arc::clone(&context.host.images.borrow());
         let losses = image.partition(shard.partition).into_iter().flat_map(|record| &record.loss_events);
         let last_loss =

@@ -270,7 +270,8 @@ pub(super) fn quorum(view: &QuorumView) -> v1::Quorum {
     }
 }
 
-fn degraded((topic, partition, reason): &(String, PartitionIndex, Reason)) -> v1::DegradedPartition {
+fn degraded(entry: &(String, PartitionIndex, Reason)) -> v1::DegradedPartition {
+    let (topic, partition, reason) = entry;
     v1::DegradedPartition {
         topic: topic.clone(),
         partition: partition.get(),

@@ -147,7 +147,8 @@ fn convert(own_id: BrokerId, report: &SelfReport) -> v1::BrokerReport {
     }
 }
 
-fn crash((broker, age): (BrokerId, Duration)) -> v1::BrokerCrash {
+fn crash(entry: (BrokerId, Duration)) -> v1::BrokerCrash {
+    let (broker, age) = entry;
     v1::BrokerCrash { broker_id: broker.get(), age_ms: milliseconds(age) }
 }
 
@@ -210,7 +211,8 @@ fn topic(topic: &Topic, own_id: BrokerId, report: &SelfReport) -> v1::TopicRepor
     }
 }
 
-fn shortage((shortage, (partitions, examples)): (Shortage, (u64, Vec<String>))) -> v1::ReplicaShortage {
+fn shortage(entry: (Shortage, (u64, Vec<String>))) -> v1::ReplicaShortage {
+    let (shortage, (partitions, examples)) = entry;
     v1::ReplicaShortage {
         leader: shortage.leader.map(BrokerId::get),
         missing: shortage.missing.into_iter().map(BrokerId::get).collect(),

@@ -134,7 +134,8 @@ impl FetchTask {
         self.session.subscribe(subscription).map_err(|rejection| rejection.code_and_message())
     }
 
-    async fn end_subscription(&mut self, id: u32, (error, message): CodeAndMessage) {
+    async fn end_subscription(&mut self, id: u32, failure: CodeAndMessage) {
+        let (error, message) = failure;
         self.session.unsubscribe(id);
         self.respond(v1::FetchResponse { error, message, ..empty(id) }).await;
     }

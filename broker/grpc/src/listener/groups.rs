@@ -313,7 +313,8 @@ fn not_found() -> Failure {
     Failure::Call(CoordinatorError::Delete(DeleteGroupError::NotFound).into())
 }
 
-fn rejected_offset((topic, partition): PartitionKey, error: ErrorCode, message: String) -> v1::RefusedOffset {
+fn rejected_offset(key: PartitionKey, error: ErrorCode, message: String) -> v1::RefusedOffset {
+    let (topic, partition) = key;
     v1::RefusedOffset {
         topic,
         partition: saturating_u32(usize::try_from(partition).unwrap_or(0)),

@@ -148,6 +148,7 @@ fn offset_error(error: &impl ToErrorCode) -> v1::OffsetAnswer {
     error_response((code, message, None))
 }
 
-fn error_response((error, message, current_leader): HintedError) -> v1::OffsetAnswer {
+fn error_response(hinted: HintedError) -> v1::OffsetAnswer {
+    let (error, message, current_leader) = hinted;
     v1::OffsetAnswer { error, message, offset: -1, timestamp_ms: -1, leader_epoch: -1, current_leader }
 }

@@ -121,7 +121,8 @@ fn availability(found: Availability) -> v1::Availability {
     }
 }
 
-fn client_problem((client, problem, occurrences): (String, ClientProblem, Occurrences)) -> v1::ClientProblem {
+fn client_problem(entry: (String, ClientProblem, Occurrences)) -> v1::ClientProblem {
+    let (client, problem, occurrences) = entry;
     let seconds = occurrences.seconds();
     let seconds_since_last = occurrences.seconds_since_last();
     let mut converted = v1::ClientProblem { client, seconds, seconds_since_last, ..Default::default() };

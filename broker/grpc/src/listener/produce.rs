@@ -250,12 +250,8 @@ impl Replier {
         self.send_error(error.code().as_str_name(), (code, message, None), Vec::new());
     }
 
-    fn send_error(
-        self,
-        name: &'static str,
-        (code, message, current_leader): HintedError,
-        refused_records: Vec<i32>,
-    ) {
+    fn send_error(self, name: &'static str, hinted: HintedError, refused_records: Vec<i32>) {
+        let (code, message, current_leader) = hinted;
         self.broker.metrics().count_error("produce", name);
         self.count(Some(name));
         let reply = v1::ProduceResponse {

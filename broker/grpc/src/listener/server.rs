@@ -73,7 +73,7 @@ impl Server {
         let limits = &server.options.connections;
         let rejection = connection::goaway_frame(limits.connections_max);
         let mut accepted =
-            accept_clients(listeners, limits, [&rejection, &connection::memory_goaway_frame()], metrics);
+            accept_clients(listeners, limits, &rejection, &connection::memory_goaway_frame(), metrics);
         let connections = TaskTracker::new();
         let closing = CancellationToken::new();
         let close = closing.drop_guard_ref();

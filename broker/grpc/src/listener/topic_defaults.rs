@@ -51,7 +51,8 @@ pub(super) fn default_changes(request: v1::AlterTopicDefaultsRequest) -> ConfigC
     ConfigChanges::Incremental(set.chain(reset).collect())
 }
 
-fn topic_default((setting, described): &(&'static str, DescribedConfig)) -> v1::TopicDefault {
+fn topic_default(entry: &(&'static str, DescribedConfig)) -> v1::TopicDefault {
+    let (setting, described) = entry;
     let source = match described.source() {
         ConfigSource::Topic | ConfigSource::Group | ConfigSource::BrokerAtRunTime | ConfigSource::Cluster => {
             TopicDefaultSource::Cluster

@@ -99,7 +99,8 @@ fn error_fields(outcome: Result<BrokerId, ElectionError>) -> Outcome {
     }
 }
 
-fn reject_unclean(call: &Call, (topic, index): &NamedPartition) -> Outcome {
+fn reject_unclean(call: &Call, named: &NamedPartition) -> Outcome {
+    let (topic, index) = named;
     let view = match call.view() {
         Ok(view) => view,
         Err(rejection) => return (rejection.code(), Some(rejection.to_string())),

@@ -189,7 +189,8 @@ pub(super) fn partitions(
 }
 
 /// Returns the partition if it exists and the client may read it.
-pub(super) fn resolve(view: &ClusterView<'_>, (id, index): PartitionKey) -> Result<TopicPartition, Failure> {
+pub(super) fn resolve(view: &ClusterView<'_>, key: PartitionKey) -> Result<TopicPartition, Failure> {
+    let (id, index) = key;
     let found = TopicKey::Id(id).find(view, Operation::Read).and_then(|topic| partition(topic, index));
     found.map_err(|code| {
         Failure::Request((code, format!("cannot read partition {index} of the topic with id {id}")))

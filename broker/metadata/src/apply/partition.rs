@@ -10,9 +10,6 @@ use crate::{
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPartition};
 
-/// The epochs known to the proposer.
-type Epochs = (LeaderEpoch, PartitionEpoch);
-
 impl ClusterState {
     pub(crate) fn change_partition(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         let Command::ChangePartition {
@@ -28,7 +25,7 @@ impl ClusterState {
         };
         self.check_broker_epoch(*broker, *broker_epoch)?;
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?.clone();
-        check_leadership(*id, &before, (*leader_epoch, *partition_epoch))?;
+        check_leadership(*id, &before, *leader_epoch, *partition_epoch)?;
         if before.leader != Some(*broker) {
             return Err(Rejection::Invalid(format!("broker {broker} does not lead {id}")));
         }
@@ -71,7 +68,7 @@ impl ClusterState {
             return Err(Rejection::Invalid("not a confirmation of a switch".into()));
         };
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?;
-        check_leadership(*id, before, (*leader_epoch, *partition_epoch))?;
+        check_leadership(*id, before, *leader_epoch, *partition_epoch)?;
         let switch = before.fsync_unconfirmed.as_deref().filter(|_| before.durability == *durability);
         let Some(switch) = switch else { return Ok(outcome(before, false)) };
         let replicas = match replica {
@@ -96,7 +93,7 @@ impl ClusterState {
         };
         self.check_broker_epoch(*broker, *broker_epoch)?;
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?;
-        check_leadership(*id, before, (*leader_epoch, *partition_epoch))?;
+        check_leadership(*id, before, *leader_epoch, *partition_epoch)?;
         if before.leader != Some(*broker) {
             return Ok(outcome(before, false));
         }
@@ -163,8 +160,12 @@ fn outcome(record: &PartitionRecord, ineligible: bool) -> Outcome {
 
 /// Checks the proposer's epochs. Newer epochs mean that this broker is no longer the controller; an older leader epoch
 /// means that the sender was deposed.
-fn check_leadership(id: TopicPartition, record: &PartitionRecord, sent: Epochs) -> Result<(), Rejection> {
-    let (leader_epoch, partition_epoch) = sent;
+fn check_leadership(
+    id: TopicPartition,
+    record: &PartitionRecord,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: PartitionEpoch,
+) -> Result<(), Rejection> {
     if leader_epoch > record.leader_epoch || partition_epoch > record.partition_epoch {
         return Err(Rejection::NotController { partition: id, leader_epoch, partition_epoch });
     }

@@ -27,10 +27,11 @@ pub fn plan_level(
 pub fn plan_level_alone(
     state: &ClusterState,
     voters: &[BrokerId],
-    own: (BrokerId, BrokerEpoch),
+    own_id: BrokerId,
+    own_epoch: BrokerEpoch,
     level_max: FeatureLevel,
 ) -> Option<Command> {
-    plan_raise(state, voters, |broker, epoch| ((broker, epoch) == own).then_some(level_max))
+    plan_raise(state, voters, |broker, epoch| (broker == own_id && epoch == own_epoch).then_some(level_max))
 }
 
 fn plan_raise(

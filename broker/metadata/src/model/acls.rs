@@ -75,12 +75,14 @@ impl Acls {
     }
 
     /// Returns `Deny` if any ACL denies the operation, else `Allow` if any allows it, else `None`.
+    // Released with this signature: `Broker::image` exposes it.
     pub fn decide(
         &self,
         subject: Subject<'_>,
         operation: Operation,
-        (resource_type, name): (ResourceType, &str),
+        resource: (ResourceType, &str),
     ) -> Option<Permission> {
+        let (resource_type, name) = resource;
         let candidates =
             self.of(subject).flat_map(|names| prefixes(names, name).chain(names.get("*"))).flatten();
         let applies = |acl: &&Acl| {
@@ -93,7 +95,9 @@ impl Acls {
     }
 
     /// Whether any ACL covers the resource, whatever its principal, host and operation.
-    pub fn covers(&self, (resource_type, name): (ResourceType, &str)) -> bool {
+    // Released with this signature: `Broker::image` exposes it.
+    pub fn covers(&self, resource: (ResourceType, &str)) -> bool {
+        let (resource_type, name) = resource;
         let mut patterns =
             prefixes(&self.patterns, name).chain(self.patterns.get("*")).flat_map(BTreeMap::keys);
         patterns.any(|pattern| pattern.resource_type == resource_type && pattern.covers(name))

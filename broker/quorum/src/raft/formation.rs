@@ -42,8 +42,7 @@ enum Step {
 }
 
 /// Decides the next step from the responses in `responses`. Does no I/O.
-fn decide(me: (&Identity, &Voter), listed: &[Voter], responses: &[(Voter, Identity)]) -> Step {
-    let (identity, voter) = me;
+fn decide(identity: &Identity, voter: &Voter, listed: &[Voter], responses: &[(Voter, Identity)]) -> Step {
     let members: Vec<Voter> =
         responses.iter().filter(|(_, other)| other.knows_cluster).map(|(voter, _)| voter.clone()).collect();
     if !members.is_empty() {
@@ -77,7 +76,7 @@ fn decide(me: (&Identity, &Voter), listed: &[Voter], responses: &[(Voter, Identi
 /// Why a new cluster cannot form, given the other voters' responses. `None` if it can, or if one of them knows a cluster.
 pub(super) fn blocker(shared: &Shared, responses: &[(Voter, Identity)]) -> Option<String> {
     let identity = shared.identity(&shared.node());
-    match decide((&identity, &shared.me), &shared.configured_voters, responses) {
+    match decide(&identity, &shared.me, &shared.configured_voters, responses) {
         Step::Wait(reason) => Some(reason),
         Step::Initialize(_) | Step::Join(_) => None,
     }
@@ -140,7 +139,7 @@ async fn step(shared: &Arc<Shared>, node: &Node) -> Step {
         join_all(others.clone().map(|voter| shared.identify(voter, shared.options.election_timeout))).await;
     let responses: Vec<_> =
         others.zip(replies).filter_map(|(voter, other)| Some((voter.clone(), other?))).collect();
-    decide((&identity, &shared.me), &shared.configured_voters, &responses)
+    decide(&identity, &shared.me, &shared.configured_voters, &responses)
 }
 
 /// The result of a request to restore this broker's vote.
@@ -198,14 +197,16 @@ mod tests {
     fn lowest_voter_initializes_only_when_all_are_reachable() {
         let listed = [voter(1), voter(2), voter(3)];
         let both = [(voter(2), identity(2, 20, false)), (voter(3), identity(3, 30, false))];
-        let first = (&identity(1, 10, false), &voter(1));
+        let first = identity(1, 10, false);
         let all = BTreeMap::from([(10, voter(1)), (20, voter(2)), (30, voter(3))]);
-        assert_eq!(decide(first, &listed, &both), Step::Initialize(all));
-        let Step::Wait(reason) = decide(first, &listed, &both[..1]) else { panic!("one is missing") };
+        assert_eq!(decide(&first, &voter(1), &listed, &both), Step::Initialize(all));
+        let Step::Wait(reason) = decide(&first, &voter(1), &listed, &both[..1]) else {
+            panic!("one is missing")
+        };
         assert!(reason.contains("3 at host-3:1"), "{reason}");
         let others = [(voter(1), identity(1, 10, false)), (voter(3), identity(3, 30, false))];
-        let second = (&identity(2, 20, false), &voter(2));
-        assert!(matches!(decide(second, &listed, &others), Step::Wait(_)));
+        let second = identity(2, 20, false);
+        assert!(matches!(decide(&second, &voter(2), &listed, &others), Step::Wait(_)));
     }
 
     #[test]
@@ -220,12 +221,12 @@ mod tests {
     #[test]
     fn existing_cluster_or_different_voter_list_prevents_initialization() {
         let listed = [voter(1), voter(2), voter(3)];
-        let first = (&identity(1, 10, false), &voter(1));
+        let first = identity(1, 10, false);
         let members = [(voter(2), identity(2, 20, true))];
-        assert_eq!(decide(first, &listed, &members), Step::Join(vec![voter(2)]));
+        assert_eq!(decide(&first, &voter(1), &listed, &members), Step::Join(vec![voter(2)]));
         let mut other = identity(3, 30, false);
         other.configured_voters.pop();
         let both = [(voter(2), identity(2, 20, false)), (voter(3), other)];
-        assert!(matches!(decide(first, &listed, &both), Step::Wait(_)));
+        assert!(matches!(decide(&first, &voter(1), &listed, &both), Step::Wait(_)));
     }
 }

@@ -42,11 +42,15 @@ impl Replicas {
     pub fn wait_readable(
         &self,
         partition: TopicPartition,
-        position: (Offset, Isolation),
+        offset: Offset,
+        isolation: Isolation,
         waker: &Arc<dyn FetchWaker>,
         token: u64,
     ) -> bool {
-        self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(position, waker, token))
+        self.inner
+            .table
+            .get(partition)
+            .is_some_and(|partition| partition.park_fetch(offset, isolation, waker, token))
     }
 
     /// Cancels a [`Replicas::wait_readable`]. A wake-up that is in flight may still arrive.
@@ -66,7 +70,7 @@ impl Replicas {
         query: OffsetQuery,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetLookup, FetchError> {
-        self.list_offset_in(partition, (query, Isolation::ReadUncommitted), leader_epoch)
+        self.list_offset_in(partition, query, Isolation::ReadUncommitted, leader_epoch)
     }
 
     /// Like [`Replicas::list_offset`], among the records that a consumer with this isolation may read.
@@ -76,7 +80,8 @@ impl Replicas {
     pub fn list_offset_in(
         &self,
         partition: TopicPartition,
-        (query, isolation): (OffsetQuery, Isolation),
+        query: OffsetQuery,
+        isolation: Isolation,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetLookup, FetchError> {
         self.partition(partition)?.list_offset(query, isolation, leader_epoch)

@@ -56,7 +56,7 @@ impl Replicas {
     pub fn range(&self, request: &RangeRequest) -> Result<Range, FetchError> {
         let RangeRequest { partition, leader_epoch, from, to, bytes_max } = *request;
         let partition = self.inner.table.get(partition).ok_or(FetchError::UnknownPartition)?;
-        partition.read_range(leader_epoch, (from, to), bytes_max)
+        partition.read_range(leader_epoch, from, to, bytes_max)
     }
 
     /// Repairs every corrupt replica whose missing records another replica or the remote store has. Returns whether any
@@ -142,12 +142,12 @@ impl RepairJob<'_> {
             while let Some(missing) = repair.next_missing() {
                 if uses_store && store_failure.as_ref().is_none_or(|(failed_to, _)| *failed_to < missing.to) {
                     // The store may not be compacted at all.
-                    sources.admit((missing.from, missing.to), Offset::ZERO);
+                    sources.admit(missing.from, missing.to, Offset::ZERO);
                     store_failure = self.copy_from_store(&mut repair, missing)?.map(|why| (missing.to, why));
                     continue;
                 }
                 let accept = &mut |range: Range| {
-                    if !sources.admit((missing.from, missing.to), range.compacted_to) {
+                    if !sources.admit(missing.from, missing.to, range.compacted_to) {
                         let detail = "its log is compacted further than the offsets copied so far".into();
                         return Err(RepairError::Rejected { offset: missing.from, detail });
                     }

@@ -94,7 +94,7 @@ impl ReplicaSender {
         let shared = &self.replicas.inner.shared;
         let partition = &entry.partition;
         let follower = self.queue.follower;
-        let push = |bytes_max| partition.next_push((&self.queue, entry.number), bytes_max, residency);
+        let push = |bytes_max| partition.next_push(&self.queue, entry.number, bytes_max, residency);
         let allowance = shared
             .throttle()
             .and_then(|mut throttle| throttle.allowance(partition.id, follower, shared.clock.now()));

@@ -311,42 +311,22 @@ fn fetch_at_the_end_is_woken_by_a_commit_or_topic_deletion() {
     let partition = node.create(5, &[]);
     let woken = Arc::new(WakeRecorder::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
-    assert!(node.replicas.wait_readable(
-        partition,
-        (Offset(0), crate::Isolation::ReadUncommitted),
-        &waker,
-        1
-    ));
-    assert!(node.replicas.wait_readable(
-        partition,
-        (Offset(0), crate::Isolation::ReadUncommitted),
-        &waker,
-        2
-    ));
+    assert!(node.replicas.wait_readable(partition, Offset(0), crate::Isolation::ReadUncommitted, &waker, 1));
+    assert!(node.replicas.wait_readable(partition, Offset(0), crate::Isolation::ReadUncommitted, &waker, 2));
     node.replicas.cancel_wait(partition, &waker, 2);
     node.produce(partition, Acks::All, batch(&["x"]));
     assert!(woken.0.lock().is_empty(), "an uncommitted record is not readable");
     node.sync();
     assert_eq!(*woken.0.lock(), [1]);
     assert!(
-        !node.replicas.wait_readable(partition, (Offset(0), crate::Isolation::ReadUncommitted), &waker, 3),
+        !node.replicas.wait_readable(partition, Offset(0), crate::Isolation::ReadUncommitted, &waker, 3),
         "readable already"
     );
-    assert!(node.replicas.wait_readable(
-        partition,
-        (Offset(1), crate::Isolation::ReadUncommitted),
-        &waker,
-        4
-    ));
+    assert!(node.replicas.wait_readable(partition, Offset(1), crate::Isolation::ReadUncommitted, &waker, 4));
     node.propose(Command::DeleteTopic { topic: partition.topic });
     node.apply_images();
     assert_eq!(*woken.0.lock(), [1, 4]);
-    assert!(!node.replicas.wait_readable(
-        partition,
-        (Offset(1), crate::Isolation::ReadUncommitted),
-        &waker,
-        5
-    ));
+    assert!(!node.replicas.wait_readable(partition, Offset(1), crate::Isolation::ReadUncommitted, &waker, 5));
 }
 
 #[test]

@@ -59,15 +59,13 @@ impl Partition {
         let known = state.last_high_watermark.max(log.start());
         if let Some(follower) = FollowerState::from_record(record, known.min(log.end())) {
             let queue = self.shared.receiver(follower.leader);
-            let log_start = Offset::ZERO;
-            let [is_queued, is_paused] = [false; 2];
             state.role = Role::Follower(FollowerRole {
                 state: follower,
                 queue,
-                is_queued,
-                log_start,
+                is_queued: false,
+                log_start: Offset::ZERO,
                 leader_start: Offset::ZERO,
-                is_paused,
+                is_paused: false,
                 probe: 0,
             });
         }
@@ -248,7 +246,7 @@ impl Partition {
         // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
         let is_unreported = followed.log_start < log.start();
         let high_watermark = followed.state.high_watermark;
-        state.fetches.take_readable((high_watermark, log.stable_offset(high_watermark)), &mut effects.wakes);
+        state.fetches.take_readable(high_watermark, log.stable_offset(high_watermark), &mut effects.wakes);
         drop(state);
         let start = start.map(|start| self.start_without_proof(start)).filter(|start| *start > log.start());
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };

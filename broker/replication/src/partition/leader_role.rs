@@ -207,8 +207,8 @@ impl Partition {
         if leading.state.advance(log_end).is_some() {
             self.mark_advanced();
         }
-        let marks = (leading.state.high_watermark(), log.start());
-        if self.push_marks(leading, marks, effects) {
+        let high_watermark = leading.state.high_watermark();
+        if self.push_marks(leading, high_watermark, log.start(), effects) {
             self.watch(leading);
         }
         self.after_change(&mut state, effects);
@@ -266,8 +266,10 @@ impl Partition {
         let now = self.shared.clock.now();
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return };
-        let request_epochs = (change.leader_epoch, change.partition_epoch);
-        if !change.resigns && leading.state.on_reply(&change.isr, request_epochs, Reply::of(response), now) {
+        let reply = Reply::of(response);
+        if !change.resigns
+            && leading.state.on_reply(&change.isr, change.leader_epoch, change.partition_epoch, reply, now)
+        {
             // If another change follows, it is announced again.
             self.shared.clear_isr_change(self.log_id);
             let log_end = log.end();
@@ -288,8 +290,8 @@ impl Partition {
             Role::Leader(leading) => {
                 leading.deletes.push((start, done));
                 leading.complete_deletes(&mut effects);
-                let marks = (leading.state.high_watermark(), start);
-                self.push_marks(leading, marks, &mut effects);
+                let high_watermark = leading.state.high_watermark();
+                self.push_marks(leading, high_watermark, start, &mut effects);
             }
             _ => effects.deleted.push((done, Err(DeleteRecordsError::NotLeader))),
         }

@@ -320,7 +320,8 @@ impl Partition {
     /// See [`Replicas::wait_readable`](crate::Replicas::wait_readable).
     pub(crate) fn park_fetch(
         &self,
-        (offset, isolation): (Offset, Isolation),
+        offset: Offset,
+        isolation: Isolation,
         waker: &Arc<dyn FetchWaker>,
         token: u64,
     ) -> bool {
@@ -425,7 +426,7 @@ fn complete_waiters(state: &mut State, log: &Log, effects: &mut Effects) {
         effects.outboxes.push(Arc::clone(outbox));
     }
     if let Some(readable) = leader.visible_high_watermark() {
-        fetches.take_readable((readable, log.stable_offset(readable)), &mut effects.wakes);
+        fetches.take_readable(readable, log.stable_offset(readable), &mut effects.wakes);
     }
     leading.complete_deletes(effects);
 }

@@ -23,7 +23,8 @@ impl Partition {
     pub(crate) fn read_range(
         &self,
         leader_epoch: LeaderEpoch,
-        (from, to): (Offset, Offset),
+        from: Offset,
+        to: Offset,
         bytes_max: usize,
     ) -> Result<Range, FetchError> {
         let (log, view) = self.read_view(Some(leader_epoch), true)?;

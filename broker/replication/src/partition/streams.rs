@@ -102,7 +102,8 @@ impl Partition {
     pub(super) fn push_marks(
         self: &Arc<Self>,
         leading: &mut LeaderRole,
-        (high_watermark, log_start): (Offset, Offset),
+        high_watermark: Offset,
+        log_start: Offset,
         effects: &mut Effects,
     ) -> bool {
         let cleaning = self.log.as_ref().map(Log::cleaning).unwrap_or_default();
@@ -123,7 +124,8 @@ impl Partition {
     /// stream still has this number.
     pub(crate) fn next_push(
         &self,
-        (sender, number): (&SenderQueue, u64),
+        sender: &SenderQueue,
+        number: u64,
         bytes_max: usize,
         residency: Residency,
     ) -> SendOutcome {

@@ -38,10 +38,15 @@ type Waiting = (Accepted, TransactionalWriter);
 impl Partition {
     /// Appends a validated transactional batch, or queues it until the coordinator has granted it.
     pub(crate) fn append_transactional(self: &Arc<Self>, accepted: Accepted, writer: TransactionalWriter) {
-        self.append_or_queue(&mut self.appending.lock(), (accepted, writer));
+        self.append_or_queue(&mut self.appending.lock(), accepted, writer);
     }
 
-    fn append_or_queue(self: &Arc<Self>, grants: &mut Grants, (accepted, writer): Waiting) {
+    fn append_or_queue(
+        self: &Arc<Self>,
+        grants: &mut Grants,
+        accepted: Accepted,
+        writer: TransactionalWriter,
+    ) {
         let producer_id = accepted.batch.header().producer_id;
         let epoch = accepted.batch.header().producer_epoch;
         if let Some((_, waiting)) = grants.requested.get_mut(&producer_id) {
@@ -93,7 +98,7 @@ impl Partition {
         for next in waiting {
             match &number {
                 Err(error) if identity(&next) == requester => self.reject_batch(next.0, error.clone()),
-                _ => self.append_or_queue(&mut grants, next),
+                _ => self.append_or_queue(&mut grants, next.0, next.1),
             }
         }
     }
@@ -112,23 +117,24 @@ impl Partition {
             PeerResult::NotRegistered => return Err(TransactionRejection::NotRegistered.into()),
             _ => return Err(TransactionRejection::Unavailable.into()),
         };
-        let leader = self.leader_log(None)?;
+        let (log, leader_epoch) = self.leader_log(None)?;
         // The coordinator's markers come first, or `abort_older` would abort a transaction that has committed.
-        self.append_marks(grants, leader, producer_id, &marks)?;
-        self.abort_older(leader, producer_id, epoch)?;
-        let is_open = self.is_unmarked(leader.0, producer_id, number);
+        self.append_marks(grants, log, leader_epoch, producer_id, &marks)?;
+        self.abort_older(log, leader_epoch, producer_id, epoch)?;
+        let is_open = self.is_unmarked(log, producer_id, number);
         if is_open { Ok(number) } else { Err(TransactionRejection::NotRegistered.into()) }
     }
 
     /// Appends the markers that the log lacks. Calls `done` once the high watermark covers all of them.
     pub(crate) fn mark(self: &Arc<Self>, producer_id: i64, marks: &[Mark], done: OnProduced) {
         let mut grants = self.appending.lock();
-        let marked = self.leader_log(None).and_then(|leader| {
-            let before = leader.0.end();
-            self.append_marks(&mut grants, leader, producer_id, marks).map(|()| (leader, before))
+        let marked = self.leader_log(None).and_then(|(log, leader_epoch)| {
+            let before = log.end();
+            self.append_marks(&mut grants, log, leader_epoch, producer_id, marks)
+                .map(|()| (log, leader_epoch, before))
         });
         match marked {
-            Ok(((log, epoch), before)) => {
+            Ok((log, epoch, before)) => {
                 let is_skipped = log.end() == before && is_planted!(self.shared, RepeatedMarkerNotAwaited);
                 let end_offset = if is_skipped { log.start() } else { log.end() };
                 let end = Appended { base_offset: before, end_offset, append_time_ms: None, duplicate: true };
@@ -154,17 +160,18 @@ impl Partition {
     fn append_marks(
         self: &Arc<Self>,
         grants: &mut Grants,
-        leader: (&Log, LeaderEpoch),
+        log: &Log,
+        leader_epoch: LeaderEpoch,
         producer_id: i64,
         marks: &[Mark],
     ) -> Result<(), ProduceError> {
         for mark in marks {
             let Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch } = *mark;
-            if self.lacks_marker(&leader.0.transactional_producer(producer_id), mark) {
+            if self.lacks_marker(&log.transactional_producer(producer_id), mark) {
                 // Abort first: the marker ends whatever the producer has open, and could commit an older transaction.
-                self.abort_older(leader, producer_id, data_epoch)?;
+                self.abort_older(log, leader_epoch, producer_id, data_epoch)?;
                 let marker = Marker { commits, coordinator_epoch, number };
-                self.append_marker(leader, producer_id, marker_epoch, marker)?;
+                self.append_marker(log, leader_epoch, producer_id, marker_epoch, marker)?;
             }
             let has_ended = grants.granted.get(&producer_id).is_some_and(|grant| grant.number <= number);
             if has_ended {
@@ -178,12 +185,13 @@ impl Partition {
     /// marker for it, which only a loss of data can cause.
     fn abort_older(
         self: &Arc<Self>,
-        leader: (&Log, LeaderEpoch),
+        log: &Log,
+        leader_epoch: LeaderEpoch,
         producer_id: i64,
         epoch: i16,
     ) -> Result<(), ProduceError> {
-        let older = leader.0.transactional_producer(producer_id).open.filter(|open| open.epoch < epoch);
-        older.map_or(Ok(()), |open| self.abort(leader, &open))
+        let older = log.transactional_producer(producer_id).open.filter(|open| open.epoch < epoch);
+        older.map_or(Ok(()), |open| self.abort(log, leader_epoch, &open))
     }
 
     /// Aborts a transaction that no coordinator will end, unless the producer has had a batch or a marker since `open`.
@@ -193,7 +201,11 @@ impl Partition {
         if log.transactional_producer(open.producer_id).open.as_ref() == Some(open) {
             grants.granted.remove(&open.producer_id);
             // After a failure the transaction is still open, so the caller checks it again.
-            if self.leader_log(None).and_then(|leader| self.abort(leader, open)).is_err() {
+            if self
+                .leader_log(None)
+                .and_then(|(log, leader_epoch)| self.abort(log, leader_epoch, open))
+                .is_err()
+            {
                 self.on_marker_rejected(*open);
             }
         }
@@ -201,12 +213,13 @@ impl Partition {
 
     fn abort(
         self: &Arc<Self>,
-        leader: (&Log, LeaderEpoch),
+        log: &Log,
+        leader_epoch: LeaderEpoch,
         open: &OpenTransaction,
     ) -> Result<(), ProduceError> {
-        let epoch = leader.0.transactional_producer(open.producer_id).epoch.unwrap_or(open.epoch);
+        let epoch = log.transactional_producer(open.producer_id).epoch.unwrap_or(open.epoch);
         let marker = Marker { commits: false, coordinator_epoch: -1, number: 0 };
-        self.append_marker(leader, open.producer_id, epoch, marker)?;
+        self.append_marker(log, leader_epoch, open.producer_id, epoch, marker)?;
         tracing::warn!(
             event = "transaction_resolved",
             topic_id = %self.id.topic,
@@ -220,7 +233,8 @@ impl Partition {
 
     fn append_marker(
         self: &Arc<Self>,
-        (log, epoch): (&Log, LeaderEpoch),
+        log: &Log,
+        epoch: LeaderEpoch,
         producer_id: i64,
         producer_epoch: i16,
         marker: Marker,

@@ -172,7 +172,7 @@ impl FetchWaiters {
     }
 
     /// Removes the fetches that have records to read, in the order in which they were parked.
-    pub(crate) fn take_readable(&mut self, (high_watermark, stable): (Offset, Offset), into: &mut Vec<Wake>) {
+    pub(crate) fn take_readable(&mut self, high_watermark: Offset, stable: Offset, into: &mut Vec<Wake>) {
         let ready = self.0.extract_if(.., |parked| match parked.isolation {
             Isolation::ReadUncommitted => parked.offset < high_watermark,
             Isolation::ReadCommitted => parked.offset < stable,

@@ -51,7 +51,7 @@ pub(crate) struct RepairSources {
 
 impl RepairSources {
     /// Returns whether offsets `from..to` of a log that is compacted up to `compacted_to` may follow the earlier pieces.
-    pub(crate) fn admit(&mut self, (from, to): (Offset, Offset), compacted_to: Offset) -> bool {
+    pub(crate) fn admit(&mut self, from: Offset, to: Offset, compacted_to: Offset) -> bool {
         let least = self.least_compacted_to.map_or(compacted_to, |least| least.min(compacted_to));
         self.least_compacted_to = Some(least);
         compacted_to.min(to) <= least.max(from)
@@ -66,8 +66,8 @@ mod tests {
     fn repair_rejects_a_piece_that_is_compacted_further_than_an_earlier_one() {
         let second = |first_compacted_to, second_compacted_to| {
             let mut sources = RepairSources::default();
-            assert!(sources.admit((Offset(0), Offset(100)), Offset(first_compacted_to)));
-            sources.admit((Offset(40), Offset(100)), Offset(second_compacted_to))
+            assert!(sources.admit(Offset(0), Offset(100), Offset(first_compacted_to)));
+            sources.admit(Offset(40), Offset(100), Offset(second_compacted_to))
         };
         assert!(second(0, 0) && second(60, 60) && second(80, 60));
         assert!(second(0, 40), "nothing of the second piece is compacted");

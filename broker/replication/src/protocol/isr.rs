@@ -230,18 +230,18 @@ impl LeaderState {
     }
 
     /// Handles a response to the pending change, and ignores a response to any other as stale. Returns whether the
-    /// committed ISR changed.
+    /// committed ISR changed. `isr` and the epochs are those of the request.
     pub(crate) fn on_reply(
         &mut self,
         isr: &[(BrokerId, BrokerEpoch)],
-        request_epochs: (LeaderEpoch, PartitionEpoch),
+        leader_epoch: LeaderEpoch,
+        partition_epoch: PartitionEpoch,
         reply: Reply,
         now: Monotonic,
     ) -> bool {
         let current = (self.metadata.leader_epoch, self.metadata.partition_epoch);
-        let Some(pending) =
-            self.pending.as_mut().filter(|pending| pending.isr == isr && request_epochs == current)
-        else {
+        let is_current = (leader_epoch, partition_epoch) == current;
+        let Some(pending) = self.pending.as_mut().filter(|pending| pending.isr == isr && is_current) else {
             return false;
         };
         match reply {

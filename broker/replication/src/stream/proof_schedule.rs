@@ -23,8 +23,12 @@ pub(crate) struct ProofSchedule<P> {
 
 impl<P: PartitionHandle> ProofSchedule<P> {
     pub(crate) fn new() -> Self {
-        let (watched, lacks_quorum, checked_at, is_broker_cut_off) = Default::default();
-        Self { watched, lacks_quorum, checked_at, is_broker_cut_off }
+        Self {
+            watched: Mutex::default(),
+            lacks_quorum: AtomicBool::new(false),
+            checked_at: Mutex::default(),
+            is_broker_cut_off: AtomicBool::new(false),
+        }
     }
 
     /// Schedules a partition with pending proofs for the next tick.

@@ -73,7 +73,8 @@ impl Broker {
         Ok(results)
     }
 
-    async fn elect_preferred_one(&self, (topic, index): &NamedPartition) -> Result<BrokerId, ElectionError> {
+    async fn elect_preferred_one(&self, named: &NamedPartition) -> Result<BrokerId, ElectionError> {
+        let (topic, index) = named;
         let topic = self.await_topic(topic).await?.id;
         let partition = TopicPartition { topic, partition: *index };
         let mut decision = None;

@@ -143,7 +143,8 @@ fn share(total: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(product.div_ceil(whole.max(1).into())).unwrap_or(total).min(total)
 }
 
-fn encode((partition, rule): Query) -> DeletionQuery {
+fn encode(query: Query) -> DeletionQuery {
+    let (partition, rule) = query;
     DeletionQuery {
         topic_id: Bytes::copy_from_slice(partition.topic.as_bytes()),
         partition: partition.partition.get(),

@@ -279,11 +279,12 @@ impl FetchSession {
             // Later reads continue from this log's own data, so only the first needs the divergence check.
             request.last_epoch = None;
         }
-        let position = (request.offset, request.isolation);
+        let offset = request.offset;
+        let isolation = request.isolation;
         let first = !std::mem::replace(&mut active.has_responded, true);
         self.credit_bytes =
             self.credit_bytes.saturating_sub(i64::try_from(read.batches.len()).unwrap_or(i64::MAX));
-        self.wait_or_queue(partition, position, token);
+        self.wait_or_queue(partition, offset, isolation, token);
         (first || !read.batches.is_empty()).then_some(Push {
             subscription,
             partition,
@@ -292,8 +293,8 @@ impl FetchSession {
         })
     }
 
-    fn wait_or_queue(&self, partition: TopicPartition, position: (Offset, Isolation), token: u64) {
-        if !self.broker.replicas().wait_readable(partition, position, &self.waker, token) {
+    fn wait_or_queue(&self, partition: TopicPartition, offset: Offset, isolation: Isolation, token: u64) {
+        if !self.broker.replicas().wait_readable(partition, offset, isolation, &self.waker, token) {
             self.ready.push(token);
         }
     }

@@ -185,7 +185,8 @@ impl Broker {
                 let partition = request.partition;
                 let result = broker.replicas().list_offset_in(
                     partition,
-                    (request.query, request.isolation),
+                    request.query,
+                    request.isolation,
                     request.leader_epoch,
                 );
                 result.map_err(|error| broker.map_not_leader(partition, error))

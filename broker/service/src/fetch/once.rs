@@ -287,7 +287,8 @@ impl<'a> Fetch<'a> {
         let replicas = self.broker.replicas();
         entry.parked = replicas.wait_readable(
             entry.request.partition,
-            (offset, entry.request.isolation),
+            offset,
+            entry.request.isolation,
             &self.waker,
             token,
         );

@@ -134,7 +134,8 @@ impl DeadLetterSender {
         let request = leader_read(
             attempt.queue.partition,
             leader_epoch,
-            (first, Isolation::ReadUncommitted),
+            first,
+            Isolation::ReadUncommitted,
             READ_BYTES_MAX,
         );
         let next_offset = match self.broker.read_slowly(request).await {

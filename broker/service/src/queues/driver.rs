@@ -51,7 +51,8 @@ impl Broker {
         &self,
         queue: Arc<Queue>,
         generation: u64,
-        (token, write): (Token, Write),
+        token: Token,
+        write: Write,
         durable: watch::Sender<u64>,
     ) {
         let sequence = write.sequence;
@@ -148,7 +149,7 @@ impl Driver<'_> {
         let broker = self.broker;
         if let Some(write) = open.delivery.take_write() {
             let job =
-                broker.write_queue(Arc::clone(queue), generation, (open.token, write), open.durable.clone());
+                broker.write_queue(Arc::clone(queue), generation, open.token, write, open.durable.clone());
             self.jobs.push(Box::pin(job));
         }
         if let SlowRead::Wanted(request) = open.slow_read {

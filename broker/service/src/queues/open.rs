@@ -108,7 +108,7 @@ impl Broker {
             }
         };
         // The end is read first, so that a record which arrives during a fruitless search is not skipped.
-        let end = self.replicas().list_offset_in(partition, (OffsetQuery::Latest, isolation), Some(epoch))?;
+        let end = self.replicas().list_offset_in(partition, OffsetQuery::Latest, isolation, Some(epoch))?;
         let request = OffsetRequest { partition, leader_epoch: Some(epoch), query, isolation };
         let mut found =
             self.list_offsets(&own_context(), vec![request]).await.map_err(|error| match error {

@@ -121,8 +121,15 @@ impl Queue {
         partition: TopicPartition,
         schedule: Arc<Schedule<Arc<Self>>>,
     ) -> Self {
-        let (state, records, prepared) = Default::default();
-        Self { id, group, partition, state, records, prepared, schedule }
+        Self {
+            id,
+            group,
+            partition,
+            state: Mutex::default(),
+            records: Arc::default(),
+            prepared: Notify::new(),
+            schedule,
+        }
     }
 
     /// Has the driver look at the queue no later than `at`.
@@ -225,8 +232,9 @@ impl Queue {
     /// Waits on the replica for the next record, and for the end of its leadership. Returns `false`, and does not wait, if
     /// there is something to read.
     pub(super) fn park(&self, broker: &Broker, delivery: &Delivery) -> bool {
-        let position = (delivery.next_read().unwrap_or(Offset(i64::MAX)), delivery.settings().isolation);
-        broker.replicas().wait_readable(self.partition, position, &self.waker(), 0)
+        let offset = delivery.next_read().unwrap_or(Offset(i64::MAX));
+        let isolation = delivery.settings().isolation;
+        broker.replicas().wait_readable(self.partition, offset, isolation, &self.waker(), 0)
     }
 
     fn waker(&self) -> Arc<dyn FetchWaker> {

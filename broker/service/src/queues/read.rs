@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 pub(super) fn leader_read(
     partition: TopicPartition,
     leader_epoch: LeaderEpoch,
-    (offset, isolation): (Offset, Isolation),
+    offset: Offset,
+    isolation: Isolation,
     bytes_max: usize,
 ) -> ReadRequest {
     let leader_epoch = Some(leader_epoch);

@@ -139,7 +139,7 @@ impl Subscription {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let taken = self.read_and_lock(broker, &mut state, owner, (limits, is_first));
+        let taken = self.read_and_lock(broker, &mut state, owner, limits, is_first);
         let Some(open) = state.open() else { return taken };
         if !queue.park(broker, &open.delivery) {
             queue.records.0.notify_one();
@@ -157,14 +157,15 @@ impl Subscription {
         broker: &Broker,
         state: &mut State,
         owner: Owner,
-        (limits, is_first): (FetchLimits, bool),
+        limits: FetchLimits,
+        is_first: bool,
     ) -> Result<Taken, QueueError> {
         let Some(open) = state.open() else { return Ok(Taken::Nothing) };
         let Some(from) = open.delivery.next_read() else { return Ok(Taken::Nothing) };
         let leader_epoch = open.delivery.leader_epoch();
         let settings = *open.delivery.settings();
         let bytes_max = open.bytes_per_record.saturating_mul(limits.records_max).min(limits.bytes_max).max(1);
-        let request = leader_read(self.queue.partition, leader_epoch, (from, settings.isolation), bytes_max);
+        let request = leader_read(self.queue.partition, leader_epoch, from, settings.isolation, bytes_max);
         let mut meter = FetchMeter::default();
         let quick = broker.read_quickly(&request, &mut meter);
         let outcome = match (quick, std::mem::replace(&mut open.slow_read, SlowRead::None)) {

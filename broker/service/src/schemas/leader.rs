@@ -107,8 +107,12 @@ impl Leader {
             return self.registry().write(move |snapshot| plan(&leader, snapshot)).await;
         }
         if !self.run_blocking(true, move |leader| plan(leader, &Snapshot::default())).await?.is_change() {
-            let (before, after) = Default::default();
-            return Ok(Written { versions: Vec::new(), is_changed: false, before, after });
+            return Ok(Written {
+                versions: Vec::new(),
+                is_changed: false,
+                before: Snapshot::default(),
+                after: Snapshot::default(),
+            });
         }
         let created =
             self.broker.ensure_internal_topic(SCHEMAS_TOPIC, 1, schemas_topic_configs(), self.time_left());

@@ -171,7 +171,7 @@ impl Permissions<'_> {
             Access::Authenticated => None,
             Access::Resource(operation, resource_type, name) => {
                 let decision = self.state.acls.decide(subject, operation, (resource_type, name));
-                let is_allowed = decision == Some(Permission::Allow) || self.is_open((resource_type, name));
+                let is_allowed = decision == Some(Permission::Allow) || self.is_open(resource_type, name);
                 (!is_allowed).then_some((operation, (resource_type, name), decision))
             }
             Access::CreateTopic(name) => self
@@ -185,13 +185,13 @@ impl Permissions<'_> {
             Access::ProducerId => self
                 .missing(Access::cluster(Operation::IdempotentWrite))
                 // Only an ACL for all topics covers the empty name.
-                .filter(|_| !self.is_open((ResourceType::Topic, "")))
+                .filter(|_| !self.is_open(ResourceType::Topic, ""))
                 .filter(|_| !self.state.acls.allows_writing_any_topic(subject)),
         }
     }
 
-    fn is_open(&self, resource: (ResourceType, &str)) -> bool {
-        self.security.0.options.allow_if_no_acl && !self.state.acls.covers(resource)
+    fn is_open(&self, resource_type: ResourceType, name: &str) -> bool {
+        self.security.0.options.allow_if_no_acl && !self.state.acls.covers((resource_type, name))
     }
 
     fn record(&self, denial: &Denial, is_enforced: bool) {

@@ -72,7 +72,8 @@ impl LevelRecorder {
             return Ok(());
         }
         let voters = metadata.voter_ids();
-        let Some(command) = plan_level_alone(image, &voters, self.registration, level_max) else {
+        let (own_id, own_epoch) = self.registration;
+        let Some(command) = plan_level_alone(image, &voters, own_id, own_epoch, level_max) else {
             return Ok(());
         };
         match metadata.propose(command).await {

@@ -62,7 +62,7 @@ impl Broker {
         self.admission().admit(context, Access::transactional_id(Operation::Write, id))?;
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
         let commit =
-            self.coordinator().commit_in_transaction((group, member), (id, producer, registers), offsets);
+            self.coordinator().commit_in_transaction(group, member, id, producer, registers, offsets);
         let commit = self.coordinator().prove_rejection(group, commit);
         Ok(with_timeout(timeout, commit).await.unwrap_or_else(|| Err(timeout_error()))?)
     }

@@ -53,7 +53,8 @@ impl World {
         connection: ConnectionId,
         message: Message,
     ) -> Result<()> {
-        let (Message::Response(number, response), env) = (message, &mut self.env) else { return Ok(()) };
+        let Message::Response(number, response) = message else { return Ok(()) };
+        let env = &mut self.env;
         match self.clients.get_mut(client).filter(|client| !client.is_orphaned(env) && !env.is_outcome_open())
         {
             Some(Client::Producer(producer)) if producer.session.uses(connection) => {

@@ -57,7 +57,8 @@ impl Controller {
     pub(super) fn check_fence(
         &mut self,
         has_planted_bug: bool,
-        (local, voters): (BrokerId, &[BrokerId]),
+        local: BrokerId,
+        voters: &[BrokerId],
         call_backs: CallBacks,
         now: Monotonic,
     ) -> FenceDecision {

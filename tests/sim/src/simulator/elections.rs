@@ -75,7 +75,9 @@ pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut En
 pub(super) fn handle_proposal(
     machines: &BTreeMap<BrokerId, Machine>,
     receiver: BrokerId,
-    (from, incarnation, number): (Endpoint, Incarnation, u64),
+    from: Endpoint,
+    incarnation: Incarnation,
+    number: u64,
     command: &Command,
     env: &mut Env,
 ) {

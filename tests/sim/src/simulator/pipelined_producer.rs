@@ -83,8 +83,8 @@ impl PipelinedProducer {
         while self.remaining_in_run > 0 && self.pending.len() < usize::try_from(IN_FLIGHT_MAX)? {
             self.remaining = self.remaining - 1;
             self.remaining_in_run = self.remaining_in_run - 1;
-            let producer = (self.producer_id, 0, &mut self.next_sequence);
-            let batch = make_batch(self.session.partition, producer, env)?;
+            let batch =
+                make_batch(self.session.partition, self.producer_id, 0, &mut self.next_sequence, env)?;
             self.pending.push_back(Pending { batch, progress: Progress::Queued });
         }
         if self.pending.is_empty() || !self.session.connect(image, env) {

@@ -279,7 +279,7 @@ impl Process {
                 self.replicas.tick();
                 self.tick_proofs(env);
                 self.propose_isr_changes(env);
-                self.streams.reconcile((self.id, epoch), &self.image, &self.replicas, env);
+                self.streams.reconcile(self.id, epoch, &self.image, &self.replicas, env);
                 self.send_heartbeat(epoch, env);
                 // A coordinator's timers may have appended.
                 if self.coordinators.is_some() {
@@ -366,7 +366,7 @@ impl Process {
         match message {
             Message::Request(number, request) => self.handle_request(connection, number, request, env),
             Message::Hello { follower, epoch } => {
-                self.streams.accept_follower(connection, (follower, epoch), &self.replicas);
+                self.streams.accept_follower(connection, follower, epoch, &self.replicas);
             }
             Message::Heartbeat(heartbeat, links) => {
                 self.heartbeat_senders.insert(connection, heartbeat.broker);

@@ -73,8 +73,13 @@ impl Producer {
         while self.remaining > 0 && self.has_room() && env.random.random_bool(0.15) {
             let remaining = self.remaining;
             self.remaining -= 1;
-            let producer = (self.producer_id, self.producer_epoch, &mut self.next_sequence);
-            let batch = make_batch(self.session.partition, producer, env)?;
+            let batch = make_batch(
+                self.session.partition,
+                self.producer_id,
+                self.producer_epoch,
+                &mut self.next_sequence,
+                env,
+            )?;
             self.pending.push_back(Pending { batch, remaining, request: None });
         }
         if self.pending.is_empty() || !self.session.connect(image, env) {
@@ -146,7 +151,9 @@ impl Producer {
 /// Creates a producer's next batch, advances its sequence, and records the batch as sent.
 pub(super) fn make_batch(
     partition: TopicPartition,
-    (producer_id, producer_epoch, next_sequence): (i64, i16, &mut i32),
+    producer_id: i64,
+    producer_epoch: i16,
+    next_sequence: &mut i32,
     env: &mut Env,
 ) -> Result<Bytes> {
     let options = BatchOptions {

@@ -63,7 +63,8 @@ impl Streams {
     /// Maintains one stream to each other unfenced broker at its current epoch, and closes outdated streams.
     pub(super) fn reconcile(
         &mut self,
-        (local, epoch): (BrokerId, BrokerEpoch),
+        local: BrokerId,
+        epoch: BrokerEpoch,
         image: &ClusterState,
         replicas: &Replicas,
         env: &mut Env,
@@ -103,7 +104,8 @@ impl Streams {
     pub(super) fn accept_follower(
         &mut self,
         connection: ConnectionId,
-        (follower, epoch): (BrokerId, BrokerEpoch),
+        follower: BrokerId,
+        epoch: BrokerEpoch,
         replicas: &Replicas,
     ) {
         let flags = Arc::new(WakeFlags::default());

@@ -263,7 +263,9 @@ impl World {
                 elections::handle_proposal(
                     &self.machines,
                     to,
-                    (from, *incarnation, *number),
+                    from,
+                    *incarnation,
+                    *number,
                     command,
                     &mut self.env,
                 );

@@ -203,15 +203,17 @@ impl Run {
         }
     }
 
-    /// Checks the result of an append.
+    /// Checks the result of an append whose batch should have the offsets `base..end`.
     pub(super) fn check_append(
         &mut self,
         id: u64,
-        expected: (i64, i64),
+        base: i64,
+        end: i64,
         result: Result<Appended, AppendError>,
     ) -> Result<()> {
         match result {
             Ok(appended) => {
+                let expected = (base, end);
                 let observed = (appended.base_offset.get(), appended.end_offset.get());
                 ensure!(
                     !appended.duplicate,

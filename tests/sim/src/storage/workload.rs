@@ -158,10 +158,11 @@ impl Run {
         let log = self.log(id)?;
         let state = self.state(id)?;
         let stamped = self.stamped(&state, &sent, epoch, self.stamps_append_time(id));
-        let expected = (stamped.base, stamped.end);
+        let base = stamped.base;
+        let end = stamped.end;
         self.model.0.lock().record_append(id, stamped);
         let result = log.append(&sent, LeaderEpoch(epoch));
-        self.check_append(id, expected, result)
+        self.check_append(id, base, end, result)
     }
 
     fn append_idempotent(&mut self, id: u64) -> Result<()> {

@@ -45,14 +45,15 @@ struct World {
     clients: Vec<Client>,
     network: Vec<(u64, Request)>,
     responses: Vec<(u64, Response)>,
-    partitions: (u32, u32),
+    /// The number of partitions of each topic.
+    partitions: [u32; 2],
     now: Monotonic,
     next_waiter: u64,
     faulty: bool,
 }
 
-fn lookup(partitions: (u32, u32)) -> impl Fn(&str) -> Option<(TopicId, u32)> {
-    move |name| Some(if name == "t" { (topic(1), partitions.0) } else { (topic(2), partitions.1) })
+fn lookup(partitions: [u32; 2]) -> impl Fn(&str) -> Option<(TopicId, u32)> {
+    move |name| Some(if name == "t" { (topic(1), partitions[0]) } else { (topic(2), partitions[1]) })
 }
 
 impl World {
@@ -73,7 +74,7 @@ impl World {
             clients: kinds.into_iter().enumerate().map(client).collect(),
             network: Vec::new(),
             responses: Vec::new(),
-            partitions: (5, 2),
+            partitions: [5, 2],
             now: Monotonic::default(),
             next_waiter: 0,
             faulty: true,
@@ -288,7 +289,7 @@ impl World {
             let effects = self.group.tick(self.now);
             self.perform(effects);
             if self.chance(0.002) {
-                self.partitions.0 += 1;
+                self.partitions[0] += 1;
             }
         }
         Ok(())
@@ -306,7 +307,7 @@ fn simulate(seed: u64, options: GroupOptions) -> Result<(), String> {
     let settled = assignments(&world);
     let epoch = world.group.epoch();
     let loads: Vec<usize> = settled.iter().map(BTreeSet::len).collect();
-    let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
+    let expected = usize::try_from(world.partitions[0] + world.partitions[1]).unwrap();
     if loads.iter().sum::<usize>() != expected
         || loads.iter().max().unwrap() - loads.iter().min().unwrap() > 1
     {

@@ -21,7 +21,8 @@ impl ShareGroups {
     /// Gives a partition's state to its leader, with a new `token`.
     pub(crate) fn open(
         &mut self,
-        (group, partition): (&str, TopicPartition),
+        group: &str,
+        partition: TopicPartition,
         leader_epoch: LeaderEpoch,
         start: Offset,
         token: Token,
@@ -35,7 +36,8 @@ impl ShareGroups {
     /// Replaces a partition's state. Without a snapshot, only checks the token.
     pub(crate) fn write(
         &mut self,
-        (group, partition): (&str, TopicPartition),
+        group: &str,
+        partition: TopicPartition,
         token: Token,
         sequence: u64,
         snapshot: Option<Arc<Snapshot>>,

@@ -70,7 +70,7 @@ impl Fixture {
 
     fn begin_open(&mut self, leader_epoch: i32, start: i64) -> Result<(Opened, ShareWrite), StateError> {
         self.tokens += 1;
-        self.groups.open((GROUP, PARTITION), LeaderEpoch(leader_epoch), Offset(start), Token(self.tokens))
+        self.groups.open(GROUP, PARTITION, LeaderEpoch(leader_epoch), Offset(start), Token(self.tokens))
     }
 
     /// Returns the token and the start offset.
@@ -82,7 +82,7 @@ impl Fixture {
 
     fn begin_write(&mut self, token: Token, sequence: u64, start: i64) -> Result<ShareWrite, StateError> {
         let snapshot = Arc::new(Snapshot { dead: 3, ..Snapshot::at(Offset(start)) });
-        Ok(self.groups.write((GROUP, PARTITION), token, sequence, Some(snapshot))?.unwrap())
+        Ok(self.groups.write(GROUP, PARTITION, token, sequence, Some(snapshot))?.unwrap())
     }
 
     fn write(&mut self, token: Token, sequence: u64, start: i64) -> Result<(), StateError> {
@@ -90,7 +90,7 @@ impl Fixture {
     }
 
     fn is_current(&mut self, token: Token) -> bool {
-        self.groups.write((GROUP, PARTITION), token, 0, None).is_ok_and(|write| write.is_none())
+        self.groups.write(GROUP, PARTITION, token, 0, None).is_ok_and(|write| write.is_none())
     }
 
     fn states(&self) -> Option<BTreeMap<TopicPartition, Arc<Snapshot>>> {

@@ -28,7 +28,8 @@ impl Ids {
         id: Arc<str>,
         request: Request,
         fresh: Option<ProducerId>,
-        (now, now_ms): (Monotonic, i64),
+        now: Monotonic,
+        now_ms: i64,
     ) {
         let (result, awaited) = match request {
             Request::Init { timeout, current } => {
@@ -36,7 +37,7 @@ impl Ids {
             }
             // A leader may still hold the previous transaction's grant, which has the same epoch. Only the marker ends it.
             Request::Register { producer, partitions, connection } => {
-                let registered = self.register(&id, producer, connection, &partitions, (now, now_ms));
+                let registered = self.register(&id, producer, connection, &partitions, now, now_ms);
                 (registered.map(|()| producer), Some(Some(partitions)))
             }
             Request::End { producer, commits, connection } => {
@@ -76,7 +77,7 @@ impl Ids {
         let Some((identity, is_changed, was_open)) = initialized.transpose()? else {
             let state = State::new(fresh.ok_or((TransactionError::NeedsProducerId, false))?, timeout);
             let identity = state.identity;
-            self.entries.insert(Arc::clone(id), Entry::new(state, (now_ms, self.coordinator_epoch)));
+            self.entries.insert(Arc::clone(id), Entry::new(state, now_ms, self.coordinator_epoch));
             self.record_change(id);
             return Ok(identity);
         };
@@ -94,7 +95,8 @@ impl Ids {
         producer: Identity,
         connection: u64,
         partitions: &BTreeSet<TopicPartition>,
-        (now, now_ms): (Monotonic, i64),
+        now: Monotonic,
+        now_ms: i64,
     ) -> Result<(), Rejection> {
         let registered = self.update(id, |entry| {
             let is_changed = entry.state.register(producer, partitions, now_ms)?;
@@ -150,13 +152,14 @@ impl Ids {
         &mut self,
         waiter: Waiter,
         call: &PeerCall,
-        (now, now_ms): (Monotonic, i64),
+        now: Monotonic,
+        now_ms: i64,
     ) {
         let PeerCall { partition, producer_id, .. } = *call;
         let (id, (result, needs_proof)) = match &call.kind {
             CallKind::Grant { transactional_id: id, epoch, registers } => {
                 let producer = Identity { producer_id, epoch: *epoch };
-                (Some(Arc::clone(id)), self.grant(id, producer, partition, *registers, (now, now_ms)))
+                (Some(Arc::clone(id)), self.grant(id, producer, partition, *registers, now, now_ms))
             }
             CallKind::Resolve { epoch } => {
                 let id = self.by_producer.get(&producer_id).cloned();
@@ -187,10 +190,11 @@ impl Ids {
         producer: Identity,
         partition: TopicPartition,
         registers: bool,
-        time: (Monotonic, i64),
+        now: Monotonic,
+        now_ms: i64,
     ) -> (PeerResult, bool) {
         let partitions = registers.then_some(partition).into_iter().collect();
-        let checked = self.register(id, producer, 0, &partitions, time);
+        let checked = self.register(id, producer, 0, &partitions, now, now_ms);
         let state =
             self.entries.get(id).map(|entry| &entry.state).filter(|state| state.is_registered(partition));
         match (checked, state) {

@@ -28,12 +28,12 @@ struct Shard {
 }
 
 impl Shard {
-    fn time(&self) -> (Monotonic, i64) {
-        (self.now, self.now.0.as_millis().try_into().expect("a small time"))
+    fn now_ms(&self) -> i64 {
+        self.now.0.as_millis().try_into().expect("a small time")
     }
 
     fn collect(&mut self) {
-        for effect in self.ids.take_effects(self.time().1) {
+        for effect in self.ids.take_effects(self.now_ms()) {
             match effect {
                 Effect::Write(version, records) => {
                     self.written.0.extend(records);
@@ -69,13 +69,13 @@ impl Shard {
     fn send(&mut self, request: Request) {
         self.allocated += 1;
         let fresh = ProducerId(self.allocated).for_transactions(PartitionIndex(0));
-        self.ids.request(Waiter(0), ID.into(), request, Some(fresh), self.time());
+        self.ids.request(Waiter(0), ID.into(), request, Some(fresh), self.now, self.now_ms());
         self.collect();
     }
 
     fn send_call(&mut self, producer: Identity, index: usize, kind: CallKind) {
         let call = PeerCall { partition: partition(index), producer_id: producer.producer_id, kind };
-        self.ids.call(Waiter(0), &call, self.time());
+        self.ids.call(Waiter(0), &call, self.now, self.now_ms());
         self.collect();
     }
 
@@ -117,9 +117,9 @@ impl Shard {
         let mut next = Self { now: self.now, ..Self::default() };
         for Record { key, value } in &self.written.0 {
             let (id, state) = record::decode(key, value.as_ref()).expect("a valid record");
-            next.ids.replay(&id, state, (0, 0));
+            next.ids.replay(&id, state, 0, 0);
         }
-        next.ids.finish_replay(self.time());
+        next.ids.finish_replay(self.now, self.now_ms());
         next
     }
 

@@ -8,7 +8,7 @@ use crate::listener::{
 };
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex};
 use cairn_proto::v1::{self, ErrorCode};
-use cairn_service::{Context, ElectionError, NamedPartition, UncleanElection};
+use cairn_service::{Context, ElectionError, UncleanElection};
 
 impl ToErrorCode for ElectionError {
     fn code(&self) -> ErrorCode {
@@ -33,7 +33,10 @@ impl Services {
                 let named = |entry: v1::PartitionElection| (entry.topic, PartitionIndex(entry.partition));
                 let partitions = request.partitions.into_iter().map(named).collect();
                 match self.broker.elect_preferred(context, partitions).await {
-                    Ok(outcomes) => outcomes.into_iter().map(encode_outcome).collect(),
+                    Ok(outcomes) => outcomes
+                        .into_iter()
+                        .map(|((topic, partition), outcome)| encode_outcome(topic, partition, outcome))
+                        .collect(),
                     Err(rejection) => return reject(rejection.code_and_message()),
                 }
             }
@@ -63,12 +66,14 @@ impl Services {
             accept_data_loss: request.accept_data_loss,
         };
         let outcome = self.broker.elect_unclean(context, &election).await;
-        encode_outcome(((election.topic, election.partition), outcome))
+        encode_outcome(election.topic, election.partition, outcome)
     }
 }
 
 fn encode_outcome(
-    ((topic, partition), outcome): (NamedPartition, Result<BrokerId, ElectionError>),
+    topic: String,
+    partition: PartitionIndex,
+    outcome: Result<BrokerId, ElectionError>,
 ) -> v1::ElectionOutcome {
     let ((error, message), leader) = match outcome {
         Ok(leader) => (success(), Some(leader)),

@@ -18,7 +18,8 @@ pub(super) type Results = Vec<v1::AcknowledgementResult>;
 /// Applies the acknowledgements at once. The future gives their results when they are durable.
 pub(super) fn apply(
     handler: &Handler,
-    (context, session): (&Context, &QueueSession),
+    context: &Context,
+    session: &QueueSession,
     acknowledgements: &[v1::Acknowledgement],
 ) -> Result<BoxFuture<'static, Results>, Failure> {
     let view = handler.broker().view(context)?;
@@ -141,7 +142,7 @@ async fn at_leader(
     request: v1::AcknowledgeRequest,
 ) -> Result<Results, Failure> {
     if leader == call.handler.broker().id() {
-        let results = apply(call.handler, (call.context, session), &request.acknowledgements)?;
+        let results = apply(call.handler, call.context, session, &request.acknowledgements)?;
         let late = Failure::new(ErrorCode::OutcomeUnknown, "the change was not durable before the deadline");
         return tokio::time::timeout(call.time_left(), results).await.or(Err(late));
     }

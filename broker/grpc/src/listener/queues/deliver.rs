@@ -43,8 +43,10 @@ impl Page {
     pub(super) async fn add(
         &mut self,
         handler: &Handler,
-        (context, session): (&Context, &QueueSession),
-        (topic, partition): (&str, TopicPartition),
+        context: &Context,
+        session: &QueueSession,
+        topic: &str,
+        partition: TopicPartition,
         delivered: Delivered,
     ) {
         let broker = handler.broker();

@@ -184,7 +184,7 @@ impl Stream<'_> {
         self.credit = self.credit.saturating_add(usize::try_from(request.add_credit).unwrap_or(usize::MAX));
         if !request.acknowledgements.is_empty() {
             let results =
-                acknowledge::apply(self.handler, (self.context, &self.session), &request.acknowledgements);
+                acknowledge::apply(self.handler, self.context, &self.session, &request.acknowledgements);
             self.pending.push_back(results.map_err(|failure| Status::unavailable(failure.message))?);
             self.pending_count += request.acknowledgements.len();
         }
@@ -208,9 +208,7 @@ impl Stream<'_> {
         for Fetched { partition, outcome } in fetched {
             let topic = self.names.get(&partition.topic).map_or("", String::as_str);
             match outcome {
-                Ok(delivered) => {
-                    page.add(handler, (context, &self.session), (topic, partition), delivered).await
-                }
+                Ok(delivered) => page.add(handler, context, &self.session, topic, partition, delivered).await,
                 Err(error) => {
                     self.session.remove(partition);
                     let (error, message, current_leader) =

@@ -208,11 +208,11 @@ async fn take_locally(
         let mut has_acquired = false;
         for fetched in fetched {
             let topic = topics.iter().find(|topic| topic.id == fetched.partition.topic);
-            let partition = (topic.map_or("", |topic| topic.name.as_str()), fetched.partition);
+            let name = topic.map_or("", |topic| topic.name.as_str());
             match fetched.outcome {
                 Ok(delivered) => {
                     has_acquired = true;
-                    page.add(handler, (context, &session), partition, delivered).await;
+                    page.add(handler, context, &session, name, fetched.partition, delivered).await;
                 }
                 Err(error) => failure = Some(error.into()),
             }

@@ -70,8 +70,14 @@ pub(super) struct Inbound {
 
 impl Inbound {
     pub(super) fn new(memory: Arc<ConnectionMemory>) -> Self {
-        let (streams, messages, progress) = Default::default();
-        Self { memory, streams, messages, bytes_read: 0, progress, connection: None }
+        Self {
+            memory,
+            streams: HashMap::new(),
+            messages: HashMap::new(),
+            bytes_read: 0,
+            progress: Progress::default(),
+            connection: None,
+        }
     }
 
     /// Wakes the connection's task when a body is next polled or dropped.

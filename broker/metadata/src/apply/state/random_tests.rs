@@ -9,15 +9,16 @@ use crate::{
 use cairn_base::ids::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use proptest::prelude::*;
 
+/// The random numbers from which [`command`] builds a command.
+type Input = (u8, u32, u128, i32, i32, u8);
+
 /// A command that a confused client, broker or operator might send.
-fn any_command() -> impl Strategy<Value = (u8, u32, u128, i32, i32, u8)> {
+fn any_command() -> impl Strategy<Value = Input> {
     (0u8..12, 1u32..4, 1u128..4, 0i32..40, 0i32..60, any::<u8>())
 }
 
-fn command(
-    cluster: &mut Cluster,
-    (kind, broker, topic, le, pe, bits): (u8, u32, u128, i32, i32, u8),
-) -> Command {
+fn command(cluster: &mut Cluster, input: Input) -> Command {
+    let (kind, broker, topic, le, pe, bits) = input;
     let bit = |bit: u8| bits & (1 << bit) != 0;
     let epoch = cluster.state.broker(BrokerId(broker)).map_or(BrokerEpoch(0), |record| record.epoch);
     let sent = if bit(7) { epoch } else { BrokerEpoch(epoch.get() / 2) };

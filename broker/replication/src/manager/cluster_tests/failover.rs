@@ -122,7 +122,7 @@ fn fetches_on_a_new_leader_wait_until_it_knows_what_is_committed() {
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let new = cluster.member(cluster.leader(partition)).replicas.clone();
     assert!(
-        new.wait_readable(partition, (Offset(0), crate::Isolation::ReadUncommitted), &waker, 1),
+        new.wait_readable(partition, Offset(0), crate::Isolation::ReadUncommitted, &waker, 1),
         "even the first record is not visible yet"
     );
     cluster.run_until_idle();

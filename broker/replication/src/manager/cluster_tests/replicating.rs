@@ -57,7 +57,7 @@ fn restarted_stream_sends_nothing_for_its_old_queue_entry() {
     let former = number();
     replica(follower).retry(&mut Effects::default());
     sender.receive(receiver.report().expect("the stream restarts"));
-    let next_push = |number| replica(leader).next_push((&sender.queue, number), 1 << 20, Residency::MayBlock);
+    let next_push = |number| replica(leader).next_push(&sender.queue, number, 1 << 20, Residency::MayBlock);
     assert!(matches!(next_push(former), SendOutcome::Nothing));
     assert!(matches!(next_push(number()), SendOutcome::Push { .. }));
 }

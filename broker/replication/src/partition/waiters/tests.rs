@@ -58,9 +58,9 @@ fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
     }
     waiters.remove(&waker, 1);
     let mut wakes = Vec::new();
-    waiters.take_readable((Offset(5), Offset::ZERO), &mut wakes);
+    waiters.take_readable(Offset(5), Offset::ZERO, &mut wakes);
     assert!(wakes.is_empty());
-    waiters.take_readable((Offset(7), Offset::ZERO), &mut wakes);
+    waiters.take_readable(Offset(7), Offset::ZERO, &mut wakes);
     wakes.drain(..).for_each(Wake::wake);
     assert_eq!(*woken.0.lock(), [2, 3]);
     waiters.take_all(&mut wakes);

@@ -6,7 +6,8 @@ use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_metadata::Durability;
 
 const LAG_TIME: Duration = Duration::from_secs(10);
-const EPOCHS: (LeaderEpoch, PartitionEpoch) = (LeaderEpoch(1), PartitionEpoch(5));
+const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(1);
+const PARTITION_EPOCH: PartitionEpoch = PartitionEpoch(5);
 
 fn at(seconds: u64) -> Monotonic {
     Monotonic(Duration::from_secs(seconds))
@@ -18,7 +19,7 @@ fn set(members: &[u32]) -> BrokerSet {
 
 fn partition_metadata(partition_epoch: i32, isr: &[u32]) -> PartitionMetadata {
     PartitionMetadata {
-        leader_epoch: EPOCHS.0,
+        leader_epoch: LEADER_EPOCH,
         partition_epoch: PartitionEpoch(partition_epoch),
         replicas: set(&[1, 2, 3]),
         isr: set(isr),
@@ -59,7 +60,7 @@ fn proposed(state: &mut LeaderState, seconds: u64) -> Option<Vec<u32>> {
 
 fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
     let isr = state.pending.as_ref().expect("pending").isr.clone();
-    state.on_reply(&isr, EPOCHS, reply, at(seconds))
+    state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, reply, at(seconds))
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
     state.observe(Offset(11), context_at(3611));
     assert_eq!(proposed(&mut state, 3611), Some(vec![1, 2]));
     assert_eq!(state.advance(Offset(11)), None, "it still counts");
-    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
+    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
     assert!(reply(&mut state, committed, 3611));
     assert_eq!(state.advance(Offset(11)), Some(Offset(11)));
 }
@@ -155,7 +156,7 @@ fn removed_follower_rejoins_only_after_it_has_advanced() {
     report_offset(&mut state, 2, 10, 12, 0);
     state.observe(Offset(12), context_at(11));
     assert_eq!(proposed(&mut state, 11), Some(vec![1]));
-    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
+    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
     assert!(reply(&mut state, committed, 11));
     report_offset(&mut state, 2, 10, 12, 12);
     assert_eq!(proposed(&mut state, 12), None, "it is at the high watermark, but cannot append");
@@ -209,8 +210,8 @@ fn each_reply_keeps_resends_or_drops_the_pending_change() {
     let mut state = joining();
     let isr = state.pending.as_ref().expect("pending").isr.clone();
     state.update_metadata(partition_metadata(6, &[1, 2]), ends, at(0));
-    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
-    assert!(!state.on_reply(&isr, EPOCHS, committed, at(0)));
+    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
+    assert!(!state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, committed, at(0)));
     assert!(!counts(&state));
 }
 
@@ -218,7 +219,8 @@ fn each_reply_keeps_resends_or_drops_the_pending_change() {
 fn proposal_results_are_classified() {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: cairn_base::ids::PartitionIndex(0) };
-    let (leader_epoch, partition_epoch) = EPOCHS;
+    let leader_epoch = LEADER_EPOCH;
+    let partition_epoch = PARTITION_EPOCH;
     let committed = |ineligible| {
         let outcome = Outcome::Partition { leader_epoch, partition_epoch, ineligible };
         Ok(Committed { index: MetadataIndex(9), outcome })

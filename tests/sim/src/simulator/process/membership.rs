@@ -110,7 +110,8 @@ impl Process {
         if commands.iter().any(|command| matches!(command, Command::FenceBroker { .. })) {
             match controller.check_fence(
                 env.settings.fences_without_majority,
-                (self.id, &voters),
+                self.id,
+                &voters,
                 call_backs(self.id, env),
                 now,
             ) {

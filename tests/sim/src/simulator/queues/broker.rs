@@ -59,8 +59,15 @@ impl Queues {
         groups: Coordinator,
         history: SharedHistory,
     ) -> Self {
-        let (states, wanted, calls, outbox) = Default::default();
-        let service = Rc::new(Service { parts, groups, history, states, wanted, calls, outbox });
+        let service = Rc::new(Service {
+            parts,
+            groups,
+            history,
+            states: RefCell::default(),
+            wanted: RefCell::default(),
+            calls: RefCell::default(),
+            outbox: RefCell::default(),
+        });
         Self { service, tasks: BTreeMap::new() }
     }
 
@@ -239,7 +246,7 @@ impl Service {
         let result = state.machine.borrow_mut().acknowledge(owner, acks, now);
         let error = result.as_ref().err();
         let applied =
-            self.history.borrow_mut().on_acknowledged(state.opening, (owner, acks), error, now.monotonic);
+            self.history.borrow_mut().on_acknowledged(state.opening, owner, acks, error, now.monotonic);
         Some((result.ok()?, Confirmed { token: state.opening.1, applied }))
     }
 

@@ -203,7 +203,7 @@ impl History {
                 "Q3: {offset} of {partition} is acquired, but the batches do not hold {entry:?}"
             );
             let (pass, _) = queue.under(delivered.token)?;
-            pass.on_delivered((offset, count), delivered.arrival)
+            pass.on_delivered(offset, count, delivered.arrival)
                 .with_context(|| format!("queue {partition}"))?;
         }
         Ok(sent.into_keys().collect())
@@ -212,9 +212,9 @@ impl History {
     pub(super) fn on_confirmed(&mut self, partition: TopicPartition, confirmed: &Confirmed) -> Result<()> {
         let position = self.next_position();
         let (pass, _) = queue_of(&mut self.queues, partition)?.under(confirmed.token)?;
-        for applied in &confirmed.applied {
-            pass.on_confirmed(*applied, position).with_context(|| format!("queue {partition}"))?;
-            self.counts.accepted += u64::from(applied.1 == AckKind::Accept);
+        for &(offset, kind, count) in &confirmed.applied {
+            pass.on_confirmed(offset, kind, count, position).with_context(|| format!("queue {partition}"))?;
+            self.counts.accepted += u64::from(kind == AckKind::Accept);
         }
         Ok(())
     }
@@ -234,11 +234,12 @@ impl History {
     /// Runs a check on an opening's pass and locks, and keeps its violation.
     fn record<T: Default>(
         &mut self,
-        (partition, token): Opening,
-        check: impl FnOnce((&mut Pass, &mut Locks), &ShareSettings) -> Result<T>,
+        opening: Opening,
+        check: impl FnOnce(&mut Pass, &mut Locks, &ShareSettings) -> Result<T>,
     ) -> T {
+        let (partition, token) = opening;
         let opening = queue_of(&mut self.queues, partition).and_then(|queue| queue.under(token));
-        opening.and_then(|opening| check(opening, &self.settings)).unwrap_or_else(|error| {
+        opening.and_then(|(pass, locks)| check(pass, locks, &self.settings)).unwrap_or_else(|error| {
             self.violation.get_or_insert(error.context(format!("queue {partition}, {token:?}")));
             T::default()
         })
@@ -249,7 +250,7 @@ impl History {
             self.counts.delays_resumed += u64::from(matches!(range.state, StoredState::Delayed { .. }));
             self.counts.archiving_resumed += u64::from(matches!(range.state, StoredState::Archiving(_)));
         }
-        self.record((partition, opened.token), |(_, locks), _| {
+        self.record((partition, opened.token), |_, locks, _| {
             *locks = Locks::load(&opened.snapshot, now);
             Ok(())
         });
@@ -263,10 +264,11 @@ impl History {
         now: Monotonic,
     ) {
         for range in ranges {
-            for record in offsets(range.first, range.last).map(|offset| (offset, range.delivery_count)) {
-                let had_expired = self.record(opening, |(pass, locks), settings| {
-                    let had_expired = locks.acquire(owner, record, settings, now)?;
-                    pass.on_acquired(opening.1, record, settings.delivery_limit).map(|()| had_expired)
+            let count = range.delivery_count;
+            for offset in offsets(range.first, range.last) {
+                let had_expired = self.record(opening, |pass, locks, settings| {
+                    let had_expired = locks.acquire(owner, offset, count, settings, now)?;
+                    pass.on_acquired(opening.1, offset, count, settings.delivery_limit).map(|()| had_expired)
                 });
                 self.counts.expired += u64::from(had_expired);
             }
@@ -277,12 +279,13 @@ impl History {
     pub(super) fn on_acknowledged(
         &mut self,
         opening: Opening,
-        (owner, acks): (Owner, &[Ack]),
+        owner: Owner,
+        acks: &[Ack],
         error: Option<&AckError>,
         now: Monotonic,
     ) -> Vec<(Offset, AckKind, u16)> {
         let log_start = self.queues.get(&opening.0).map_or(Offset::ZERO, |queue| queue.log.start);
-        self.record(opening, |(pass, locks), settings| match error {
+        self.record(opening, |pass, locks, settings| match error {
             None => {
                 let applied = locks.acknowledge(owner, acks, settings, now)?;
                 applied.iter().for_each(|(offset, kind, _)| pass.on_applied(*offset, *kind));
@@ -297,7 +300,7 @@ impl History {
     }
 
     pub(super) fn on_closed(&mut self, opening: Opening, owner: Owner, now: Monotonic) {
-        self.record(opening, |(_, locks), _| {
+        self.record(opening, |_, locks, _| {
             locks.release_all(owner, now);
             Ok(())
         });

@@ -73,9 +73,16 @@ impl BrokerTier {
         });
         let background = tier.tasks();
         let service = TierService { tier, host, replicas: replicas.clone() };
-        let (tasks, woken, timers, proposals) = Default::default();
         let id = (machine.id, machine.incarnation);
-        let this = Self { service, id, tasks, woken, last_number: 0, timers, proposals };
+        let this = Self {
+            service,
+            id,
+            tasks: FuturesUnordered::new(),
+            woken: Arc::default(),
+            last_number: 0,
+            timers: BTreeMap::new(),
+            proposals: BTreeMap::new(),
+        };
         background.into_iter().for_each(|task| this.spawn(task));
         Some(this)
     }

@@ -89,7 +89,6 @@ impl Coordinators {
         let groups = Coordinator::new(parts.clone());
         let transactions = (coordinator, worker);
         let replicas = replicas.clone();
-        let (calls, serving, outbox, committing) = Default::default();
         Self {
             id: (machine.id, machine.incarnation),
             tier: tier.map(|tier| tier.service.clone()),
@@ -99,12 +98,12 @@ impl Coordinators {
             groups,
             transactions,
             outgoing,
-            calls,
+            calls: BTreeMap::new(),
             next_number: 0,
             stale_resolver: StaleResolver::default(),
-            serving,
-            outbox,
-            committing,
+            serving: Vec::new(),
+            outbox: Vec::new(),
+            committing: Rc::default(),
         }
     }
 
@@ -196,7 +195,7 @@ impl Coordinators {
                             let key = offsets.keys().next().filter(|_| group == GROUP).cloned();
                             committing.borrow_mut().extend(key.clone().map(|key| (allocated, key)));
                             let result = groups
-                                .commit_in_transaction((group, &member), (id, *producer, *registers), offsets)
+                                .commit_in_transaction(group, &member, id, *producer, *registers, offsets)
                                 .await;
                             if committing.borrow_mut().remove(&allocated) != key && result.is_ok() {
                                 history

@@ -109,7 +109,7 @@ impl History {
         *newest = identity.max(*newest);
     }
 
-    pub(super) fn begin(&mut self, (id, first): (&str, Identity), content: Content) -> u64 {
+    pub(super) fn begin(&mut self, id: &str, first: Identity, content: Content) -> u64 {
         let serial = self.next_number();
         let instance = (id.to_string(), first);
         let acknowledged = Vec::new();
@@ -159,11 +159,14 @@ impl History {
     /// T9: an acknowledged batch has a durable registration.
     pub(super) fn on_acknowledged(
         &mut self,
-        (serial, producer): (u64, Identity),
-        record: (TopicPartition, Offset),
+        serial: u64,
+        producer: Identity,
+        partition: TopicPartition,
+        offset: Offset,
     ) -> Result<()> {
+        let record = (partition, offset);
         ensure!(
-            self.registered.contains(&(producer, record.0)),
+            self.registered.contains(&(producer, partition)),
             "T9: {record:?} of {producer:?} has no registration"
         );
         self.transaction(serial)?.acknowledged.push(record);
@@ -223,7 +226,9 @@ impl History {
     /// C1: a client reads these partitions until `until`, and no other client reads any of them.
     pub(super) fn hold(
         &mut self,
-        (client, member_id, is_eager): (usize, &str, bool),
+        client: usize,
+        member_id: &str,
+        is_eager: bool,
         partitions: &BTreeSet<u32>,
         until: Duration,
     ) -> Result<()> {

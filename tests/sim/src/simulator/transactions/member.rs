@@ -74,7 +74,7 @@ impl Member {
         // Half of the timeout, because the coordinator's clock may run fast.
         let until = sent + SESSION_TIMEOUT / 2;
         let is_eager = self.protocol.get() == Protocol::Classic;
-        port.history().hold((self.client, &self.identity.borrow().member_id, is_eager), partitions, until)
+        port.history().hold(self.client, &self.identity.borrow().member_id, is_eager, partitions, until)
     }
 
     async fn run_consumer(&self, port: &Port, layout: Layout) -> Result<()> {

@@ -125,9 +125,7 @@ impl World {
             let member = Member::new(client, protocol);
             let image = Rc::default();
             self.spawn(client, &image, |port| Box::pin(member.clone().run(port, layout)));
-            self.spawn(client, &image, |port| {
-                Box::pin(processor::run(port, layout, (id, member), is_steady))
-            });
+            self.spawn(client, &image, |port| Box::pin(processor::run(port, layout, id, member, is_steady)));
         }
     }
 

@@ -52,7 +52,8 @@ enum Next {
 pub(super) async fn run(
     port: Port,
     layout: Layout,
-    (id, member): (String, Member),
+    id: String,
+    member: Member,
     is_steady: bool,
 ) -> Result<()> {
     port.history().processors += 1;
@@ -106,7 +107,7 @@ impl Instance<'_> {
             return Ok(true);
         }
         let offset = found.offsets.get(&key).map_or(0, |committed| committed.offset);
-        let serial = port.history().begin((self.id, self.first), Content { input, offset });
+        let serial = port.history().begin(self.id, self.first, Content { input, offset });
         self.read_output(serial).await?;
         if port.chance(0.2) {
             self.check_latest_offset().await?;
@@ -227,7 +228,7 @@ impl Instance<'_> {
             Response::Produced(Ok(produced)) => self
                 .port
                 .history()
-                .on_acknowledged((serial, self.identity), (partition, produced.base_offset))
+                .on_acknowledged(serial, self.identity, partition, produced.base_offset)
                 .map(|()| Some(Next::Commit)),
             Response::Produced(Err(error)) if error.retryable() => Ok(None),
             Response::Produced(Err(ProduceError::Transaction(_) | ProduceError::ProducerFenced { .. })) => {

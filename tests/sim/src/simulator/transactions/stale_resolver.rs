@@ -25,12 +25,8 @@ pub(super) struct StaleResolver {
 
 impl StaleResolver {
     /// Sends the calls that are due.
-    pub(super) fn run(
-        &mut self,
-        (broker, incarnation): (BrokerId, Incarnation),
-        replicas: &Replicas,
-        env: &mut Env,
-    ) {
+    pub(super) fn run(&mut self, process: (BrokerId, Incarnation), replicas: &Replicas, env: &mut Env) {
+        let (broker, incarnation) = process;
         if !env.settings.stale_resolvers || env.now() < self.due {
             return;
         }

@@ -67,7 +67,7 @@ fn stopped_broker_or_unregistered_voter_holds_the_level() {
 #[test]
 fn lone_broker_raises_only_if_it_is_the_only_broker_and_voter() {
     let plan = |cluster: &Cluster, voters: &[u32], level_max| {
-        plan_level_alone(&cluster.state, &ids(voters), (BrokerId(1), cluster.epoch(1)), level_max)
+        plan_level_alone(&cluster.state, &ids(voters), BrokerId(1), cluster.epoch(1), level_max)
     };
     let alone = Cluster::with_brokers(1);
     assert_eq!(plan(&alone, &[1], TWO), Some(raise(&alone)));

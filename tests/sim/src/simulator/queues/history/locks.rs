@@ -46,7 +46,8 @@ impl Locks {
     pub(super) fn acquire(
         &mut self,
         owner: Owner,
-        (offset, count): (Offset, u16),
+        offset: Offset,
+        count: u16,
         settings: &ShareSettings,
         now: Monotonic,
     ) -> Result<bool> {

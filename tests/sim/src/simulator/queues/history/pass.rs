@@ -60,12 +60,7 @@ impl Pass {
     }
 
     /// Q4: each token but one may add an attempt that is not stored.
-    pub(super) fn on_acquired(
-        &mut self,
-        token: Token,
-        (offset, count): (Offset, u16),
-        limit: u16,
-    ) -> Result<()> {
+    pub(super) fn on_acquired(&mut self, token: Token, offset: Offset, count: u16, limit: u16) -> Result<()> {
         let fate = self.fates.entry(offset).or_default();
         fate.deliveries += 1;
         fate.tokens.insert(token);
@@ -85,7 +80,7 @@ impl Pass {
     }
 
     /// Q2: a fetch that arrived after a confirmed accept does not get the record. Q4: the earlier attempts are stored.
-    pub(super) fn on_delivered(&self, (offset, count): (Offset, u16), arrival: u64) -> Result<()> {
+    pub(super) fn on_delivered(&self, offset: Offset, count: u16, arrival: u64) -> Result<()> {
         let ended_at = self.fates.get(&offset).and_then(|fate| fate.ended_at);
         ensure!(
             ended_at.is_none_or(|ended_at| arrival < ended_at),
@@ -99,7 +94,9 @@ impl Pass {
     /// Q2: a confirmed acknowledgement is durable.
     pub(super) fn on_confirmed(
         &mut self,
-        (offset, kind, count): (Offset, AckKind, u16),
+        offset: Offset,
+        kind: AckKind,
+        count: u16,
         position: u64,
     ) -> Result<()> {
         let stored = &self.stored;
