@@ -24,7 +24,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
         cpu_seconds.push(used.as_secs_f64() / (bytes / 1e9));
     }
     Ok(vec![
-        row(("consume from the page cache", median(&rates)), ("1 GB/s", 1.0), "GB/s", ">= 1"),
+        row("consume from the page cache", median(&rates), "1 GB/s", 1.0, "GB/s", ">= 1"),
         format!("each run: {rates:.2?} GB/s; broker {:.2} CPU-seconds per GB", median(&cpu_seconds)),
     ])
 }

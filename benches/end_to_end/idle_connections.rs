@@ -62,8 +62,10 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
             machine.amount(CONNECTIONS)
         ),
         row(
-            ("p99 of produce beside them", percentile_us(&mut with_idle, 0.99)),
-            ("alone", percentile_us(&mut baseline, 0.99)),
+            "p99 of produce beside them",
+            percentile_us(&mut with_idle, 0.99),
+            "alone",
+            percentile_us(&mut baseline, 0.99),
             "us",
             "<= 1.2",
         ),

@@ -52,8 +52,10 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let call = percentile_us(&mut calls, 0.5);
     Ok(vec![
         row(
-            ("one record at a time, p50", percentile_us(&mut sends, 0.5)),
-            ("write + call", write + call),
+            "one record at a time, p50",
+            percentile_us(&mut sends, 0.5),
+            "write + call",
+            write + call,
             "us",
             "<= 1.3",
         ),

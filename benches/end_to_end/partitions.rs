@@ -23,7 +23,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let one_again = p99_us(machine, 1)?;
     let baseline = (one + one_again) / 2.0;
     Ok(vec![
-        row(("p99 over 1,000 partitions", many), ("that over one", baseline), "us", "<= 1.2"),
+        row("p99 over 1,000 partitions", many, "that over one", baseline, "us", "<= 1.2"),
         format!("over one partition: {one:.0} us before, {one_again:.0} us after"),
     ])
 }

@@ -59,7 +59,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     ];
     let lowest = limits.iter().min_by(|left, right| left.0.total_cmp(&right.0)).copied().unwrap_or_default();
     Ok(vec![
-        row(("acknowledged, fsynced", median(&measured)), (lowest.1, lowest.0), "MiB/s", ">= 0.8"),
+        row("acknowledged, fsynced", median(&measured), lowest.1, lowest.0, "MiB/s", ">= 0.8"),
         format!("limits: raw {raw:.0}, half sustained {half:.0}, discarding disk {discarded:.0} MiB/s"),
         format!("each run: {measured:.0?} MiB/s; broker {:.2} CPU-seconds per GB", median(&cpu_seconds)),
     ])

@@ -22,11 +22,10 @@ pub fn percentile_us(durations: &mut [Duration], quantile: f64) -> f64 {
 }
 
 /// Formats one result: the measurement and its baseline (each a name and a value), their ratio, and the target.
-pub fn row(measured: (&str, f64), baseline: (&str, f64), unit: &str, target: &str) -> String {
-    let ratio = if baseline.1 == 0.0 { f64::NAN } else { measured.1 / baseline.1 };
+pub fn row(name: &str, value: f64, baseline_name: &str, baseline: f64, unit: &str, target: &str) -> String {
+    let ratio = if baseline == 0.0 { f64::NAN } else { value / baseline };
     format!(
-        "{}: {:.1} {unit} = {ratio:.2} x {} ({:.1} {unit}); to reach: {target}",
-        measured.0, measured.1, baseline.0, baseline.1
+        "{name}: {value:.1} {unit} = {ratio:.2} x {baseline_name} ({baseline:.1} {unit}); to reach: {target}"
     )
 }
 

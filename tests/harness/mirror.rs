@@ -120,8 +120,10 @@ impl MirrorProcess {
     /// The copy still differs after a minute.
     pub async fn wait_for_copy(
         &self,
-        (source, topic): (&Client, &str),
-        (target, copy): (&Client, &str),
+        source: &Client,
+        topic: &str,
+        target: &Client,
+        copy: &str,
     ) -> Result<usize> {
         let equal = async || {
             let records = read_all(source, topic).await?;

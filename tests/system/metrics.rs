@@ -63,7 +63,8 @@ async fn wait_for_values(broker: &BrokerProcess, expected: &[(&str, f64)]) -> Re
 
 /// Waits until the sum of a series over `brokers` is within `range`.
 async fn wait_for_sum(
-    (cluster, brokers): (&Cluster, &[u8]),
+    cluster: &Cluster,
+    brokers: &[u8],
     series: &str,
     range: impl std::ops::RangeBounds<f64>,
 ) -> Result<()> {
@@ -195,19 +196,19 @@ async fn survivors_report_a_dead_broker_and_the_lag_of_groups_and_followers() ->
     client.admin().create_topic(NewTopic::named("orders").partitions(3).replication_factor(3)).await?;
     produce_round(&client, 60 * MINUTE_MS).await?;
     produce_round(&client, 30 * MINUTE_MS).await?;
-    let all = (&cluster, &[1, 2, 3][..]);
+    let all = [1, 2, 3];
 
     // Each broker leads one partition, so two of these three cases need another broker than the coordinator.
     for (offsets, records, seconds) in
         [([0, 2, 2], 2.0, 3600.0), ([2, 1, 2], 1.0, 1800.0), ([2, 1, 0], 3.0, 3600.0)]
     {
         commit(&client, offsets).await?;
-        wait_for_sum(all, RECORDS, records..=records).await?;
-        wait_for_sum(all, SECONDS, seconds..seconds + 600.0).await?;
+        wait_for_sum(&cluster, &all, RECORDS, records..=records).await?;
+        wait_for_sum(&cluster, &all, SECONDS, seconds..seconds + 600.0).await?;
     }
-    wait_for_sum(all, "cairn_topic_produced_records_total{topic='orders'}", 6.0..=6.0).await?;
-    wait_for_sum(all, "cairn_controller_active", 1.0..=1.0).await?;
-    wait_for_sum(all, "cairn_partitions_under_replicated", 0.0..=0.0).await?;
+    wait_for_sum(&cluster, &all, "cairn_topic_produced_records_total{topic='orders'}", 6.0..=6.0).await?;
+    wait_for_sum(&cluster, &all, "cairn_controller_active", 1.0..=1.0).await?;
+    wait_for_sum(&cluster, &all, "cairn_partitions_under_replicated", 0.0..=0.0).await?;
 
     cluster.kill(3)?;
     let degraded = [
@@ -222,18 +223,17 @@ async fn survivors_report_a_dead_broker_and_the_lag_of_groups_and_followers() ->
         wait_for_values(cluster.broker(survivor)?, &degraded).await?;
     }
     produce_round(&client, 0).await?;
-    let survivors = (&cluster, &[1, 2][..]);
-    wait_for_sum(survivors, RECORDS, 6.0..=6.0).await?;
-    wait_for_sum(survivors, "cairn_isr_shrinks_total", 4.0..).await?;
-    wait_for_sum(survivors, "cairn_leader_elections_total", 1.0..).await?;
-    wait_for_sum(survivors, "cairn_follower_lag_records{follower='3'}", 3.0..).await?;
-    wait_for_sum(survivors, "cairn_follower_lag_seconds{follower='3'}", 0.1..).await?;
+    let survivors = [1, 2];
+    wait_for_sum(&cluster, &survivors, RECORDS, 6.0..=6.0).await?;
+    wait_for_sum(&cluster, &survivors, "cairn_isr_shrinks_total", 4.0..).await?;
+    wait_for_sum(&cluster, &survivors, "cairn_leader_elections_total", 1.0..).await?;
+    wait_for_sum(&cluster, &survivors, "cairn_follower_lag_records{follower='3'}", 3.0..).await?;
+    wait_for_sum(&cluster, &survivors, "cairn_follower_lag_seconds{follower='3'}", 0.1..).await?;
 
     block_in_place(|| cluster.start_one(3))?;
-    let all = (&cluster, &[1, 2, 3][..]);
-    wait_for_sum(all, "cairn_isr_expands_total", 4.0..).await?;
-    wait_for_sum(all, "cairn_partitions_under_replicated", 0.0..=0.0).await?;
-    wait_for_sum(all, "cairn_follower_lag_records{follower='3'}", 0.0..=0.0).await
+    wait_for_sum(&cluster, &all, "cairn_isr_expands_total", 4.0..).await?;
+    wait_for_sum(&cluster, &all, "cairn_partitions_under_replicated", 0.0..=0.0).await?;
+    wait_for_sum(&cluster, &all, "cairn_follower_lag_records{follower='3'}", 0.0..=0.0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -66,8 +66,4 @@ impl Site {
         );
         CommandLine::new(CAIRN, "127.0.0.1:1").run(line.split_whitespace())?.expect_code(0)?.json()
     }
-
-    fn topic<'a>(&'a self, name: &'a str) -> (&'a Client, &'a str) {
-        (&self.client, name)
-    }
 }

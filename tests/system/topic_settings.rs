@@ -62,8 +62,9 @@ async fn create(
 /// Returns the value and source of each setting that has a value.
 async fn describe(
     kafka: &mut KafkaConnection,
-    (resource_type, name): Resource<'_>,
+    resource: Resource<'_>,
 ) -> Result<BTreeMap<String, (String, i8)>> {
+    let (resource_type, name) = resource;
     let resource =
         DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys: None };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
@@ -92,10 +93,11 @@ async fn expect_values(
 /// Sets one setting, or resets it if `value` is `None`.
 async fn alter(
     kafka: &mut KafkaConnection,
-    (resource_type, resource): Resource<'_>,
+    resource: Resource<'_>,
     name: &str,
     value: Option<&str>,
 ) -> Result<(ErrorCode, String)> {
+    let (resource_type, resource) = resource;
     let config = AlterableConfig {
         name: name.into(),
         config_operation: value.is_none().into(),
@@ -108,7 +110,8 @@ async fn alter(
     Ok((result.error_code, result.error_message.unwrap_or_default()))
 }
 
-fn expect_outcome((code, message): (ErrorCode, String), expected: ErrorCode, text: &str) -> Result<()> {
+fn expect_outcome(outcome: (ErrorCode, String), expected: ErrorCode, text: &str) -> Result<()> {
+    let (code, message) = outcome;
     ensure!(
         code == expected && message.contains(text),
         "{code:?} {message:?}, not {expected:?} with {text:?}"

@@ -107,7 +107,7 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
     println!("broker and mirror used at most {} MiB of anonymous memory", peak.load(Relaxed) >> 20);
     ensure!(peak.load(Relaxed) < MEMORY_BYTES_MAX);
     let hub_client = hub.cluster.client().await?;
-    let copied = mirror.wait_for_copy((&client, "readings"), (&hub_client, "site7.readings")).await?;
+    let copied = mirror.wait_for_copy(&client, "readings", &hub_client, "site7.readings").await?;
     assert_eq!(copied, usize::try_from(total)?);
     ensure!(mirror.events("loss").is_empty() && mirror.events("started").len() == 1, "{}", mirror.output());
     mirror.kill()

@@ -90,8 +90,7 @@ mod tests {
 
     const ID: u64 = FIRST_MARKED_REQUEST + 5;
 
-    fn call(name: &str, target: &str, data: &[u8], lines: (usize, usize)) -> Call {
-        let (begun, ended) = lines;
+    fn call(name: &str, target: &str, data: &[u8], begun: usize, ended: usize) -> Call {
         let result = if name.contains("sync") { 0 } else { i64::try_from(data.len()).expect("short") };
         Call {
             name: name.into(),
@@ -108,15 +107,15 @@ mod tests {
         let body_length = u8::try_from(message.len()).expect("short");
         let mut bytes = vec![0, 0, body_length + 5, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, body_length];
         bytes.extend(message);
-        call("sendto", "socket:[7]", &bytes, (line, line))
+        call("sendto", "socket:[7]", &bytes, line, line)
     }
 
-    fn write(lines: (usize, usize)) -> Call {
-        call("pwrite64", "/d/journal/0001.journal", format!("..{}..", marker(ID)).as_bytes(), lines)
+    fn write(begun: usize, ended: usize) -> Call {
+        call("pwrite64", "/d/journal/0001.journal", format!("..{}..", marker(ID)).as_bytes(), begun, ended)
     }
 
-    fn sync(lines: (usize, usize)) -> Call {
-        call("fdatasync", "/d/journal/0001.journal", b"", lines)
+    fn sync(begun: usize, ended: usize) -> Call {
+        call("fdatasync", "/d/journal/0001.journal", b"", begun, ended)
     }
 
     fn check(calls: &[Call]) -> Finding {
@@ -125,29 +124,29 @@ mod tests {
 
     #[test]
     fn a_reply_after_its_sync_is_covered() {
-        assert_eq!(check(&[write((1, 2)), sync((3, 4)), reply(5)]), Finding::Covered);
+        assert_eq!(check(&[write(1, 2), sync(3, 4), reply(5)]), Finding::Covered);
     }
 
     #[test]
     fn a_reply_before_or_during_its_sync_is_found() {
-        assert_eq!(check(&[write((1, 2)), reply(3), sync((4, 5))]), Finding::BeforeSync);
-        assert_eq!(check(&[write((1, 2)), sync((3, 6)), reply(5)]), Finding::BeforeSync);
-        assert_eq!(check(&[write((1, 2)), reply(5)]), Finding::BeforeSync);
+        assert_eq!(check(&[write(1, 2), reply(3), sync(4, 5)]), Finding::BeforeSync);
+        assert_eq!(check(&[write(1, 2), sync(3, 6), reply(5)]), Finding::BeforeSync);
+        assert_eq!(check(&[write(1, 2), reply(5)]), Finding::BeforeSync);
     }
 
     #[test]
     fn early_failed_or_unrelated_sync_does_not_cover_a_reply() {
-        assert_eq!(check(&[sync((1, 4)), write((2, 3)), reply(5)]), Finding::BeforeSync);
-        let failed = Call { result: -1, ..sync((3, 4)) };
-        assert_eq!(check(&[write((1, 2)), failed, reply(5)]), Finding::BeforeSync);
-        let other_file = Call { target: "/d/journal/0002.journal".into(), ..sync((3, 4)) };
-        assert_eq!(check(&[write((1, 2)), other_file, reply(5)]), Finding::BeforeSync);
+        assert_eq!(check(&[sync(1, 4), write(2, 3), reply(5)]), Finding::BeforeSync);
+        let failed = Call { result: -1, ..sync(3, 4) };
+        assert_eq!(check(&[write(1, 2), failed, reply(5)]), Finding::BeforeSync);
+        let other_file = Call { target: "/d/journal/0002.journal".into(), ..sync(3, 4) };
+        assert_eq!(check(&[write(1, 2), other_file, reply(5)]), Finding::BeforeSync);
     }
 
     #[test]
     fn a_reply_without_a_write_is_found() {
-        assert_eq!(check(&[sync((3, 4)), reply(5)]), Finding::NeverWritten);
-        let segment = Call { target: "/d/logs/1/0.log".into(), ..write((1, 2)) };
-        assert_eq!(check(&[segment, sync((3, 4)), reply(5)]), Finding::NeverWritten);
+        assert_eq!(check(&[sync(3, 4), reply(5)]), Finding::NeverWritten);
+        let segment = Call { target: "/d/logs/1/0.log".into(), ..write(1, 2) };
+        assert_eq!(check(&[segment, sync(3, 4), reply(5)]), Finding::NeverWritten);
     }
 }

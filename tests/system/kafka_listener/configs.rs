@@ -29,7 +29,8 @@ const SUBTRACT: i8 = 3;
 async fn describe(
     kafka: &mut KafkaConnection,
     version: i16,
-    (resource_type, name): (i8, &str),
+    resource_type: i8,
+    name: &str,
     keys: Option<&[&str]>,
 ) -> Result<DescribeConfigsResult> {
     let resource = DescribeConfigsResource {
@@ -52,7 +53,7 @@ fn config<'a>(result: &'a DescribeConfigsResult, name: &str) -> Result<&'a Descr
 
 /// Returns the value and source of one topic setting.
 async fn value(kafka: &mut KafkaConnection, name: &str) -> Result<(String, i8)> {
-    let result = describe(kafka, 4, (TOPIC_RESOURCE, TOPIC), Some(&[name])).await?;
+    let result = describe(kafka, 4, TOPIC_RESOURCE, TOPIC, Some(&[name])).await?;
     let found = config(&result, name)?;
     Ok((found.value.clone().context("a value")?, found.config_source))
 }
@@ -60,8 +61,11 @@ async fn value(kafka: &mut KafkaConnection, name: &str) -> Result<(String, i8)> 
 /// Changes one setting. Returns the error code and message.
 async fn alter(
     kafka: &mut KafkaConnection,
-    (resource_type, resource): (i8, &str),
-    (operation, name, value): (i8, &str, Option<&str>),
+    resource_type: i8,
+    resource: &str,
+    operation: i8,
+    name: &str,
+    value: Option<&str>,
 ) -> Result<(ErrorCode, String)> {
     let mut last = None;
     for version in ApiKey::IncrementalAlterConfigs.served() {
@@ -92,7 +96,7 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
     client.admin().create_topic(NewTopic::named(TOPIC).config("retention.ms", "5000")).await?;
     let via_grpc = client.admin().describe_topic(TOPIC).await?;
     for version in ApiKey::DescribeConfigs.served() {
-        let result = describe(&mut server.kafka, version, (TOPIC_RESOURCE, TOPIC), None).await?;
+        let result = describe(&mut server.kafka, version, TOPIC_RESOURCE, TOPIC, None).await?;
         expect_code(result.error_code, ErrorCode::NONE, "DescribeConfigs")?;
         ensure!(
             (result.resource_type, result.resource_name.as_str()) == (TOPIC_RESOURCE, TOPIC),
@@ -128,8 +132,8 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
             "{bytes:?}"
         );
 
-        let some = describe(&mut server.kafka, version, (TOPIC_RESOURCE, TOPIC), Some(&["segment.ms", "no"]))
-            .await?;
+        let some =
+            describe(&mut server.kafka, version, TOPIC_RESOURCE, TOPIC, Some(&["segment.ms", "no"])).await?;
         let names: Vec<_> = some.configs.iter().map(|entry| entry.name.as_str()).collect();
         ensure!(names == ["segment.ms"], "{names:?}");
         for ((resource_type, name), expected) in [
@@ -140,7 +144,7 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
             ((8, "1"), ErrorCode::INVALID_REQUEST),
             ((0, ""), ErrorCode::INVALID_REQUEST),
         ] {
-            let rejected = describe(&mut server.kafka, version, (resource_type, name), None).await?;
+            let rejected = describe(&mut server.kafka, version, resource_type, name, None).await?;
             expect_code(rejected.error_code, expected, &format!("{resource_type} {name:?}"))?;
             ensure!(rejected.error_message.is_some() && rejected.configs.is_empty(), "{rejected:?}");
             ensure!(rejected.resource_name == name, "{rejected:?}");
@@ -179,7 +183,7 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
     let arguments = ["--default-partitions", "6", "--auto-create-topics=false"];
     let mut server = TestServer::start_with(&arguments).await?;
     for version in ApiKey::DescribeConfigs.served() {
-        let result = describe(&mut server.kafka, version, (BROKER_RESOURCE, "1"), None).await?;
+        let result = describe(&mut server.kafka, version, BROKER_RESOURCE, "1", None).await?;
         expect_code(result.error_code, ErrorCode::NONE, "DescribeConfigs")?;
         ensure!(result.configs.iter().all(|entry| !entry.is_sensitive), "{result:?}");
         let read_only = |name| config(&result, name).map(|entry| entry.read_only);
@@ -203,7 +207,7 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
             ensure!(actual == (Some(expected), source), "{name}: {found:?}");
         }
     }
-    let all = describe(&mut server.kafka, 4, (BROKER_RESOURCE, ""), None).await?;
+    let all = describe(&mut server.kafka, 4, BROKER_RESOURCE, "", None).await?;
     ensure!(all.error_code.is_none() && all.configs.is_empty(), "expected no cluster-wide settings: {all:?}");
 
     // The described default is in effect: a new topic gets six partitions.
@@ -221,7 +225,7 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
     ] {
         for broker in ["1", ""] {
             let (code, message) =
-                alter(&mut server.kafka, (BROKER_RESOURCE, broker), (SET, name, Some("7"))).await?;
+                alter(&mut server.kafka, BROKER_RESOURCE, broker, SET, name, Some("7")).await?;
             expect_code(code, expected, name)?;
             ensure!(message.contains(text), "{name}: {message}");
         }
@@ -234,7 +238,6 @@ async fn incremental_alter_configs_changes_single_settings() -> Result<()> {
     let mut server = TestServer::start().await?;
     server.kafka.create_topic(TOPIC, 1).await?;
     let kafka = &mut server.kafka;
-    let topic = (TOPIC_RESOURCE, TOPIC);
     for (operation, name, given, expected) in [
         (SET, "retention.ms", Some("5000"), ErrorCode::NONE),
         (SET, "segment.ms", Some("6000"), ErrorCode::NONE),
@@ -250,7 +253,7 @@ async fn incremental_alter_configs_changes_single_settings() -> Result<()> {
         (SUBTRACT, "cleanup.policy", Some("nothing"), ErrorCode::NONE),
         (APPEND, "cleanup.policy", Some("nothing"), ErrorCode::INVALID_CONFIG),
     ] {
-        let (code, message) = alter(kafka, topic, (operation, name, given)).await?;
+        let (code, message) = alter(kafka, TOPIC_RESOURCE, TOPIC, operation, name, given).await?;
         expect_code(code, expected, &format!("{operation} {name} {given:?}: {message}"))?;
         ensure!(message.is_empty() == expected.is_none(), "{name}: {message}");
         if name == "retention.m" && !expected.is_none() {
@@ -268,7 +271,7 @@ async fn incremental_alter_configs_changes_single_settings() -> Result<()> {
         ((BROKER_RESOURCE, "2"), ErrorCode::INVALID_REQUEST),
         ((16, TOPIC), ErrorCode::INVALID_REQUEST),
     ] {
-        let (code, message) = alter(kafka, (resource_type, name), (SET, "retention.ms", Some("1"))).await?;
+        let (code, message) = alter(kafka, resource_type, name, SET, "retention.ms", Some("1")).await?;
         expect_code(code, expected, &message)?;
     }
     server.stop().await
@@ -390,7 +393,7 @@ async fn changed_setting_takes_effect() -> Result<()> {
             .into_iter()
             .map(|entry| (entry.name, entry.value, entry.config_source, entry.read_only))
             .collect();
-        let result = describe(&mut server.kafka, 4, (TOPIC_RESOURCE, &name), None).await?;
+        let result = describe(&mut server.kafka, 4, TOPIC_RESOURCE, &name, None).await?;
         let described: Vec<_> = result
             .configs
             .into_iter()
@@ -400,9 +403,8 @@ async fn changed_setting_takes_effect() -> Result<()> {
         let large = batch(&[&[7; 3000]])?;
         let rejected = server.kafka.produce(11, &name, large.clone()).await?;
         expect_code(rejected.error_code, ErrorCode::MESSAGE_TOO_LARGE, "beyond the limit")?;
-        let resource = (TOPIC_RESOURCE, name.as_str());
         let (code, message) =
-            alter(&mut server.kafka, resource, (SET, "max.message.bytes", Some("4000"))).await?;
+            alter(&mut server.kafka, TOPIC_RESOURCE, &name, SET, "max.message.bytes", Some("4000")).await?;
         expect_code(code, ErrorCode::NONE, &message)?;
         let accepted = server.kafka.produce(11, &name, large).await?;
         expect_code(accepted.error_code, ErrorCode::NONE, "within the new limit")?;

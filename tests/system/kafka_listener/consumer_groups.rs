@@ -194,7 +194,7 @@ async fn classic_group_migrates_and_rolls_back() -> Result<()> {
     ensure!(new.poll().await?.is_empty() && group_types(&mut server.kafka).await? == ["consumer"]);
     expect_code(old.heartbeat().await?, ErrorCode::REBALANCE_IN_PROGRESS, "after the conversion")?;
     expect_code(
-        commit(&mut old.kafka, (&old.id, old.generation), 3).await?,
+        commit(&mut old.kafka, &old.id, old.generation, 3).await?,
         ErrorCode::NONE,
         "before rejoining",
     )?;
@@ -202,7 +202,7 @@ async fn classic_group_migrates_and_rolls_back() -> Result<()> {
     ensure!(!old.join().await? && old.sync(None).await? == assignment(&[0, 1])?);
     ensure!(new.poll().await? == [2, 3] && new.confirm().await? == [2, 3]);
     expect_code(
-        commit(&mut old.kafka, (&old.id, earlier), 3).await?,
+        commit(&mut old.kafka, &old.id, earlier, 3).await?,
         ErrorCode::ILLEGAL_GENERATION,
         "released",
     )?;

@@ -225,7 +225,7 @@ fn responds_when_empty(api: ApiKey) -> bool {
     api != ApiKey::Produce
 }
 
-fn case((api, version): (ApiKey, i16), label: impl Into<String>, bytes: Vec<u8>, expected: Expected) -> Case {
+fn case(api: ApiKey, version: i16, label: impl Into<String>, bytes: Vec<u8>, expected: Expected) -> Case {
     let wait_max = if expected == Expected::Either { SHORT_TIMEOUT } else { TIMEOUT };
     Case { api, version, label: label.into(), bytes, expected, wait_max }
 }
@@ -235,8 +235,7 @@ async fn truncated_requests_close_the_connection() -> Result<()> {
     let tester = Tester::start().await?;
     let mut random = seed::random();
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         let mut entropy = [0; 60];
         random.fill_bytes(&mut entropy);
         let body = RequestBody::sample(api, version, &entropy).context("served")?;
@@ -245,7 +244,8 @@ async fn truncated_requests_close_the_connection() -> Result<()> {
                 // Truncated by the sender: the length prefix is correct.
                 let truncated = framed(&frame[LENGTH_BYTES..LENGTH_BYTES + length])?;
                 cases.push(case(
-                    *target,
+                    api,
+                    version,
                     format!("truncated to {length} bytes"),
                     truncated,
                     Expected::Closed,
@@ -254,7 +254,7 @@ async fn truncated_requests_close_the_connection() -> Result<()> {
             // Truncated in transit: the length prefix exceeds the bytes sent.
             for sent in positions(1, frame.len(), 4) {
                 let bytes = frame[..sent].to_vec();
-                let truncated = case(*target, format!("{sent} bytes sent"), bytes, Expected::Closed);
+                let truncated = case(api, version, format!("{sent} bytes sent"), bytes, Expected::Closed);
                 cases.push(Case { wait_max: Duration::ZERO, ..truncated });
             }
         }
@@ -277,8 +277,7 @@ async fn invalid_lengths_and_counts_are_detected() -> Result<()> {
         b"\xff\xff\xff\xff\xff\xff",
     ];
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         let mut entropy = [0; 80];
         random.fill_bytes(&mut entropy);
         let body = RequestBody::sample(api, version, &entropy).context("served")?;
@@ -291,7 +290,8 @@ async fn invalid_lengths_and_counts_are_detected() -> Result<()> {
                 bytes.extend(bad_value);
                 bytes.extend(frame.get(at + bad_value.len()..).unwrap_or_default());
                 cases.push(case(
-                    *target,
+                    api,
+                    version,
                     format!("{bad_value:?} at {at}"),
                     framed(&bytes)?,
                     Expected::Either,
@@ -301,7 +301,13 @@ async fn invalid_lengths_and_counts_are_detected() -> Result<()> {
         // A client id length that exceeds the frame.
         let mut counts = frame[LENGTH_BYTES..CLIENT_ID_AT].to_vec();
         counts.extend(b"\x7f\xff");
-        cases.push(case(*target, "a client id longer than the frame", framed(&counts)?, Expected::Closed));
+        cases.push(case(
+            api,
+            version,
+            "a client id longer than the frame",
+            framed(&counts)?,
+            Expected::Closed,
+        ));
     }
     tester.run_cases(cases).await?;
     tester.stop().await
@@ -326,8 +332,7 @@ async fn unknown_tagged_fields_are_skipped_and_malformed_ones_close_the_connecti
         ("falling tags", b"\x02\x63\0\x62\0", Expected::Closed),
     ];
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         if !api.flexible(version) {
             continue;
         }
@@ -341,10 +346,10 @@ async fn unknown_tagged_fields_are_skipped_and_malformed_ones_close_the_connecti
                 expected => expected,
             };
             let header = [front, tags, body].concat();
-            cases.push(case(*target, format!("header: {label}"), framed(&header)?, expected));
+            cases.push(case(api, version, format!("header: {label}"), framed(&header)?, expected));
             if let Some((_, body)) = body.split_last() {
                 let end = [front, &[0], body, tags].concat();
-                cases.push(case(*target, format!("end: {label}"), framed(&end)?, expected));
+                cases.push(case(api, version, format!("end: {label}"), framed(&end)?, expected));
             }
         }
     }
@@ -356,10 +361,9 @@ async fn unknown_tagged_fields_are_skipped_and_malformed_ones_close_the_connecti
 async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() -> Result<()> {
     let tester = Tester::start().await?;
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         let expected = if responds_when_empty(api) { Expected::Response } else { Expected::Either };
-        cases.push(case(*target, "empty", encode_empty(api, version)?, expected));
+        cases.push(case(api, version, "empty", encode_empty(api, version)?, expected));
     }
     let known: Vec<ApiKey> = tester.apis.iter().map(|(api, _)| *api).collect();
     let raw_request = |api: i16, version: i16, rest: &[u8]| {
@@ -372,7 +376,7 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
         let last = *later.map_or(api.served(), |later| later.served()).end();
         for version in [first - 1, last + 1, last + 100, i16::MIN, i16::MAX] {
             let bytes = raw_request(api.number(), version, b"\xff\xff\0\0\0\0\0\0\0\0")?;
-            cases.push(case((api, version), "an unknown version", bytes, Expected::Closed));
+            cases.push(case(api, version, "an unknown version", bytes, Expected::Closed));
         }
     }
     let numbers = (-3..=120).chain([i16::MIN, 1000, i16::MAX]);
@@ -381,7 +385,7 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
         for version in [-1, 0, 3, i16::MAX] {
             let bytes = raw_request(number, version, b"\xff\xff\0\0\0\0")?;
             let label = format!("API {number}, version {version}");
-            cases.push(case((ApiKey::ApiVersions, 0), label, bytes, Expected::Closed));
+            cases.push(case(ApiKey::ApiVersions, 0, label, bytes, Expected::Closed));
         }
     }
     tester.run_cases(cases).await?;
@@ -405,18 +409,17 @@ async fn long_strings_get_a_response_and_invalid_utf8_closes_the_connection() ->
     let tester = Tester::start().await?;
     let huge = "x".repeat(0x7fff);
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         // Fetch identifies topics by id from version 13.
         let Some(body) = string_requests::request_with(api, version, &huge) else {
             ensure!(api == ApiKey::Fetch, "{api} has no string field");
             continue;
         };
-        cases.push(case(*target, "32 KiB of text", encode(&body, version)?, Expected::Response));
+        cases.push(case(api, version, "32 KiB of text", encode(&body, version)?, Expected::Response));
         for odd in ["", "..", "/", "\0", "a\nb", "水", "../../etc/passwd", "%s%n", "'; --"] {
             let body =
                 string_requests::request_with(api, version, odd).context("the request has a string field")?;
-            cases.push(case(*target, format!("{odd:?}"), encode(&body, version)?, Expected::Response));
+            cases.push(case(api, version, format!("{odd:?}"), encode(&body, version)?, Expected::Response));
         }
         let body =
             string_requests::request_with(api, version, MARK).context("the request has a string field")?;
@@ -426,7 +429,7 @@ async fn long_strings_get_a_response_and_invalid_utf8_closes_the_connection() ->
             for bytes in [&b"\xff\xfe\xfd\xfc\xfb\xfa\xf9\xf8"[..], b"MARK\xc3(AR", b"\xed\xa0\x80MARKM"] {
                 let mut broken = frame.clone();
                 broken[at..at + MARK.len()].copy_from_slice(bytes);
-                cases.push(case(*target, "a string that is not UTF-8", broken, Expected::Closed));
+                cases.push(case(api, version, "a string that is not UTF-8", broken, Expected::Closed));
             }
         }
         // A client id of maximum length, and one that is not UTF-8.
@@ -437,8 +440,14 @@ async fn long_strings_get_a_response_and_invalid_utf8_closes_the_connection() ->
             let front = &frame[LENGTH_BYTES..CLIENT_ID_AT];
             framed(&[front, &length, name, &frame[CLIENT_ID_END..]].concat())
         };
-        cases.push(case(*target, "a client id of 32 KiB", named(huge.as_bytes())?, expected));
-        cases.push(case(*target, "a client id that is not UTF-8", named(b"\xff\xfe")?, Expected::Closed));
+        cases.push(case(api, version, "a client id of 32 KiB", named(huge.as_bytes())?, expected));
+        cases.push(case(
+            api,
+            version,
+            "a client id that is not UTF-8",
+            named(b"\xff\xfe")?,
+            Expected::Closed,
+        ));
     }
     tester.run_cases(cases).await?;
     tester.stop().await
@@ -449,8 +458,7 @@ async fn random_corruption_gets_a_response_or_closes_the_connection() -> Result<
     let tester = Tester::start().await?;
     let mut random = seed::random();
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         for round in 0..20 {
             let mut entropy = [0; 200];
             random.fill_bytes(&mut entropy);
@@ -480,7 +488,7 @@ async fn random_corruption_gets_a_response_or_closes_the_connection() -> Result<
                     }
                 }
             }
-            cases.push(case(*target, format!("round {round}"), framed(&bytes)?, Expected::Either));
+            cases.push(case(api, version, format!("round {round}"), framed(&bytes)?, Expected::Either));
         }
     }
     tester.run_cases(cases).await?;
@@ -492,14 +500,13 @@ async fn random_corruption_gets_a_response_or_closes_the_connection() -> Result<
 async fn oversized_frames_are_rejected_by_length_prefix() -> Result<()> {
     let tester = Tester::start().await?;
     let mut cases = Vec::new();
-    for target in &tester.apis {
-        let (api, version) = *target;
+    for &(api, version) in &tester.apis {
         let frame = encode_empty(api, version)?;
         // The limit is 16 MiB for Produce and 4 MiB for other requests.
         let least = if api == ApiKey::Produce { (16 << 20) + 1 } else { (4 << 20) + 1 };
         for length in [least, 100 << 20, i32::MAX, -1, i32::MIN, 0, 7] {
             let bytes = [&length.to_be_bytes()[..], &frame[LENGTH_BYTES..]].concat();
-            cases.push(case(*target, format!("a frame of {length} bytes"), bytes, Expected::Closed));
+            cases.push(case(api, version, format!("a frame of {length} bytes"), bytes, Expected::Closed));
         }
     }
     tester.run_cases(cases).await?;

@@ -51,7 +51,7 @@ async fn committed_records_settings_and_later_partitions_and_topics_are_copied()
     write_unusual_records(&source).await?;
     let arguments = "t --regex new.* --exclude .*-tmp --prefix east. --config segment.ms=2h";
     let mut mirror = source.mirror_to(&target, arguments)?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("east.t")).await?, 8);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "east.t").await?, 8);
     assert_eq!(own_setting(&target, "east.t", "retention.ms").await?.as_deref(), Some("-1"));
     assert_eq!(own_setting(&target, "east.t", "segment.ms").await?.as_deref(), Some("7200000"));
 
@@ -60,8 +60,8 @@ async fn committed_records_settings_and_later_partitions_and_topics_are_copied()
     admin.create_topic(NewTopic::named("new").config("message.timestamp.type", "LogAppendTime")).await?;
     write(&source.client, "t", 10..1010, 100).await?;
     write(&source.client, "new", 0..10, 100).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("east.t")).await?, 1008);
-    assert_eq!(mirror.wait_for_copy(source.topic("new"), target.topic("east.new")).await?, 10);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "east.t").await?, 1008);
+    assert_eq!(mirror.wait_for_copy(&source.client, "new", &target.client, "east.new").await?, 10);
     assert_eq!(own_setting(&target, "east.t", "retention.ms").await?, None);
     ensure!(target.client.admin().describe_topic("east.new-tmp").await.is_err());
 
@@ -99,7 +99,7 @@ async fn two_mirrors_in_opposite_directions_copy_each_record_once() -> Result<()
         records.iter().find_map(|record| record.headers.last(ORIGIN_HEADER)?.value).context("a copy")?;
     let derived = numbered("derived", 0, 10).header(ORIGIN_HEADER, origin);
     west.client.producer().build().await?.send_and_wait(derived).await?;
-    assert_eq!(mirrors[1].wait_for_copy(west.topic("derived"), east.topic("derived")).await?, 1);
+    assert_eq!(mirrors[1].wait_for_copy(&west.client, "derived", &east.client, "derived").await?, 1);
     Ok(())
 }
 

@@ -65,7 +65,7 @@ async fn copy_through_crashes(brokers: u8, rounds: u32) -> Result<()> {
     }
     ensure!(stop.send(()).is_ok(), "the load has failed: {:?}", loads.join_next().await);
     let written = loads.join_next().await.context("the load")???;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, written);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?, written);
     println!("{written} records were copied exactly once through {} crashes", rounds * 6);
     mirror.kill()
 }
@@ -96,6 +96,6 @@ async fn second_instance_fences_the_first_in_the_middle_of_a_transaction() -> Re
     let second = source.mirror_to(&target, "t")?;
     assert_eq!(first.exit_code(false).await?, Some(1));
     ensure!(first.output().contains(r#""fenced":true"#), "{}", first.output());
-    assert_eq!(second.wait_for_copy(source.topic("t"), target.topic("t")).await?, 3000);
+    assert_eq!(second.wait_for_copy(&source.client, "t", &target.client, "t").await?, 3000);
     second.kill()
 }

@@ -25,7 +25,7 @@ async fn rejected_record_suspends_only_its_topic_until_the_cause_is_removed() ->
     let mirror = source.mirror_to(&target, "t strict")?;
     assert_eq!(mirror.wait_for("problem", 1).await?[0]["name"], "strict");
     write(&source.client, "t", 10..20, 10).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 20);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?, 20);
     assert_eq!(mirror.metric("cairn_mirror_topic_failing").await?, Some(1.0));
     let lagging =
         async || Ok(Some(target.status("")?).filter(|status| status["topics"][0]["lag"].as_i64() > Some(0)));
@@ -34,7 +34,7 @@ async fn rejected_record_suspends_only_its_topic_until_the_cause_is_removed() ->
     assert_eq!(status["topics"][1]["errors"], serde_json::json!([]));
 
     target.client.admin().alter_topic(TopicAlteration::of("strict").reset_config(SETTING)).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("strict"), target.topic("strict")).await?, 6);
+    assert_eq!(mirror.wait_for_copy(&source.client, "strict", &target.client, "strict").await?, 6);
     mirror.wait_for("problem_resolved", 1).await?;
     assert_eq!(mirror.metric("cairn_mirror_topic_failing").await?, None);
     Ok(())
@@ -60,15 +60,15 @@ async fn offline_target_partition_does_not_block_the_other_topics() -> Result<()
         write(&source.client, topic, 0..5, 10).await?;
     }
     let mirror = source.mirror_to(&target, "t single")?;
-    mirror.wait_for_copy(source.topic("single"), target.topic("single")).await?;
+    mirror.wait_for_copy(&source.client, "single", &target.client, "single").await?;
     let broker =
         target.client.admin().describe_topic("single").await?.partitions[0].replicas[0].try_into()?;
     target.cluster.kill(broker)?;
     write(&source.client, "single", 5..10, 10).await?;
     write(&source.client, "t", 5..10, 10).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 10);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?, 10);
     target.cluster.start_one(broker)?;
-    assert_eq!(mirror.wait_for_copy(source.topic("single"), target.topic("single")).await?, 10);
+    assert_eq!(mirror.wait_for_copy(&source.client, "single", &target.client, "single").await?, 10);
     ensure!(
         mirror.events("problem").iter().any(|problem| problem["name"] == "single"),
         "{}",
@@ -82,7 +82,7 @@ async fn status_shows_topics_as_failing_while_the_source_is_down() -> Result<()>
     let (mut source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..10, 10).await?;
     let mirror = source.mirror_to(&target, "t --request-timeout 5s")?;
-    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?;
     let is_failing = || anyhow::Ok(target.status("")?["topics"][0]["errors"] != serde_json::json!([]));
     source.cluster.kill(1)?;
     eventually("a stored error", async || Ok(is_failing()?.then_some(()))).await?;

@@ -71,7 +71,7 @@ async fn recreated_topic_on_either_side_is_reported_and_copied_from_its_start() 
     let (source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..10, 10).await?;
     let mirror = source.mirror_to(&target, "t")?;
-    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?;
     source.client.admin().delete_topic("t").await?;
     mirror.wait_for("topic_deleted", 1).await?;
     source.client.admin().create_topic(NewTopic::named("t")).await?;
@@ -81,7 +81,7 @@ async fn recreated_topic_on_either_side_is_reported_and_copied_from_its_start() 
     target.client.admin().delete_topic("t").await?;
     target.client.admin().create_topic(NewTopic::named("t")).await?;
     write(&source.client, "t", 30..40, 10).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 30);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?, 30);
     assert_eq!(losses(&mirror), json!([["source_recreated", 10, null], ["target_recreated", 0, 20]]));
     Ok(())
 }
@@ -95,7 +95,7 @@ async fn create_replicated(site: &Site) -> Result<(u8, u8)> {
 }
 
 /// Replaces the leader with the follower, which has been down.
-async fn elect_unclean(site: &mut Site, (leader, follower): (u8, u8)) -> Result<()> {
+async fn elect_unclean(site: &mut Site, leader: u8, follower: u8) -> Result<()> {
     site.cluster.kill(leader)?;
     site.cluster.start_one(follower)?;
     let admin = site.client.admin();
@@ -117,13 +117,13 @@ async fn elect_unclean(site: &mut Site, (leader, follower): (u8, u8)) -> Result<
 async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_divergence() -> Result<()> {
     let mut source = Site::start(3).await?;
     let target = Site::start(1).await?;
-    let replicas = create_replicated(&source).await?;
+    let (leader, follower) = create_replicated(&source).await?;
     write(&source.client, "t", 0..100, 10).await?;
-    source.cluster.kill(replicas.1)?;
+    source.cluster.kill(follower)?;
     write(&source.client, "t", 100..200, 10).await?;
     source.copy_to(&target, "t", 0).await?;
     source.copy_to(&target, "t --name at-end --prefix at-end.", 0).await?;
-    elect_unclean(&mut source, replicas).await?;
+    elect_unclean(&mut source, leader, follower).await?;
 
     // The log ends at the mirror's position again, so only the leader epochs show the truncation.
     write(&source.client, "t", 200..300, 10).await?;
@@ -143,15 +143,15 @@ async fn target_that_lost_copied_records_is_reported() -> Result<()> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;
     source.client.admin().create_topic(NewTopic::named("t")).await?;
-    let replicas = create_replicated(&target).await?;
+    let (leader, follower) = create_replicated(&target).await?;
     write(&source.client, "t", 0..100, 10).await?;
     source.copy_to(&target, "t", 0).await?;
     read_all(&target.client, "t").await?;
-    target.cluster.kill(replicas.1)?;
+    target.cluster.kill(follower)?;
     write(&source.client, "t", 100..200, 10).await?;
     source.copy_to(&target, "t", 0).await?;
     read_all(&target.client, "t").await?;
-    elect_unclean(&mut target, replicas).await?;
+    elect_unclean(&mut target, leader, follower).await?;
     write(&source.client, "t", 200..210, 10).await?;
     assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["target_truncated", 100, 200]]));
     expect_numbers(&target, &[0..100, 200..210]).await
@@ -178,11 +178,11 @@ async fn deleted_target_is_copied_again_although_the_source_is_idle() -> Result<
     let (source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..2, 10).await?;
     let mirror = source.mirror_to(&target, "t")?;
-    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?;
     target.client.admin().delete_topic("t").await?;
     mirror.wait_for("loss", 1).await?;
     assert_eq!(losses(&mirror), json!([["target_recreated", 0, 2]]));
-    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await.map(drop)
+    mirror.wait_for_copy(&source.client, "t", &target.client, "t").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -191,7 +191,7 @@ async fn recreated_target_is_noticed_although_the_write_gets_the_expected_offset
     write(&source.client, "t", 0..2, 10).await?;
     let [from, to] = [&source, &target].map(|site| site.cluster.addresses());
     let mirror = MirrorProcess::start(CAIRN, &from, &to, "t --refresh-interval 1h")?;
-    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?;
     target.client.admin().delete_topic("t").await?;
     target.client.admin().create_topic(NewTopic::named("t")).await?;
     write(&target.client, "t", 100..103, 10).await?;

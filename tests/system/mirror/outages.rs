@@ -89,7 +89,7 @@ async fn deposed_source_leader_that_is_cut_off_causes_no_second_copy() -> Result
     tokio::time::sleep(Duration::from_secs(8)).await;
     pause_others(false)?;
     write(&source.client, "t", 20..30, 1).await?;
-    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 30);
+    assert_eq!(mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?, 30);
     ensure!(mirror.events("loss").is_empty(), "{}", mirror.output());
     Ok(())
 }

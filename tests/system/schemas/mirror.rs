@@ -27,7 +27,7 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
 
     let arguments = "t _schemas --commit-interval 10ms";
     let mut mirror = MirrorProcess::start(CAIRN, &source.addresses(), &target.addresses(), arguments)?;
-    assert_eq!(mirror.wait_for_copy((&from, "t"), (&to, "t")).await?, 2);
+    assert_eq!(mirror.wait_for_copy(&from, "t", &to, "t").await?, 2);
     let has_versions = async |versions: Value| {
         let is_copied =
             async || Ok((standby.get("/subjects/t-value/versions").await? == versions).then_some(()));
@@ -51,7 +51,7 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
 
     producer.send_and_wait(Record::to("t").value(framed(uncopied, &[0]))).await?;
     let mirror = MirrorProcess::start(CAIRN, &source.addresses(), &target.addresses(), arguments)?;
-    assert_eq!(mirror.wait_for_copy((&from, "t"), (&to, "t")).await?, 3);
+    assert_eq!(mirror.wait_for_copy(&from, "t", &to, "t").await?, 3);
     mirror.wait_for("problem", 1).await?;
     ensure!(mirror.output().contains("has its own schema registry"), "{}", mirror.output());
     Ok(())

@@ -123,7 +123,7 @@ async fn new_ids_pass_in_order_without_a_retry() -> Result<()> {
 }
 
 /// A topic whose only replica is on this broker.
-fn topic_on(broker: i32, name: &str, (setting, value): (&str, &str)) -> CreatableTopic {
+fn topic_on(broker: i32, name: &str, setting: &str, value: &str) -> CreatableTopic {
     CreatableTopic {
         name: name.into(),
         num_partitions: -1,
@@ -139,8 +139,7 @@ async fn known_ids_pass_and_others_are_retriable_while_the_registry_is_down() ->
     let (mut cluster, [_, _, _]) = start(&fixture, &[]).await?;
     let address = &cluster.kafka_addresses()[0];
     // An external registry's topic can have a single replica.
-    let topics =
-        vec![topic_on(1, "t", (VALUES, "true")), topic_on(3, "_schemas", ("cleanup.policy", "compact"))];
+    let topics = vec![topic_on(1, "t", VALUES, "true"), topic_on(3, "_schemas", "cleanup.policy", "compact")];
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     let created = KafkaConnection::open(address).await?.call(7, &request).await?;
     ensure!(created.topics.iter().all(|topic| topic.error_code.is_none()), "{created:?}");

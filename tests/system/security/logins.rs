@@ -16,18 +16,15 @@ async fn each_mechanism_accepts_only_the_password_and_no_secret_is_recorded() ->
     let secured = Secured::start(&["--log-level", "trace"]).await?;
     let mut failures = Vec::new();
     for mechanism in [Some(Mechanism::ScramSha256), Some(Mechanism::ScramSha512), None] {
-        for login in [(USER, PASSWORD), (USER, "a-wrong-secret"), ("a-secret-as-name", PASSWORD)] {
+        for (user, password) in [(USER, PASSWORD), (USER, "a-wrong-secret"), ("a-secret-as-name", PASSWORD)] {
             let mut connection = secured.kafka().await?;
             let response = match mechanism {
-                Some(mechanism) => sasl::scram(&mut connection, mechanism, login).await?,
-                None => sasl::plain(&mut connection, login.0, login.1).await?,
+                Some(mechanism) => sasl::scram(&mut connection, mechanism, user, password).await?,
+                None => sasl::plain(&mut connection, user, password).await?,
             };
-            assert_eq!(
-                connection.call(12, &metadata_request(TOPIC, false)).await.is_ok(),
-                login == (USER, PASSWORD)
-            );
-            failures
-                .extend((login != (USER, PASSWORD)).then_some((response.error_code, response.error_message)));
+            let is_valid = user == USER && password == PASSWORD;
+            assert_eq!(connection.call(12, &metadata_request(TOPIC, false)).await.is_ok(), is_valid);
+            failures.extend((!is_valid).then_some((response.error_code, response.error_message)));
         }
     }
     failures.dedup();

@@ -69,7 +69,7 @@ async fn change_of_one_mechanism_revokes_the_password_for_all() -> Result<()> {
     }];
     alter_credentials(&secured, AlterUserScramCredentialsRequest { upsertions, ..Default::default() })
         .await?;
-    let old = sasl::scram(&mut secured.kafka().await?, ScramSha256, (USER, PASSWORD)).await?;
+    let old = sasl::scram(&mut secured.kafka().await?, ScramSha256, USER, PASSWORD).await?;
     assert_eq!(old.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
     assert!(secured.user_client().await.is_err());
     secured.connect(secured.files.login(USER, "new")?).await?;

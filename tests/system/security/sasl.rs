@@ -55,7 +55,8 @@ pub(super) async fn bearer(
 pub(super) async fn scram(
     connection: &mut KafkaConnection,
     mechanism: Mechanism,
-    (user, password): (&str, &str),
+    user: &str,
+    password: &str,
 ) -> Result<SaslAuthenticateResponse> {
     ensure!(handshake(connection, 1, mechanism.name()).await?.error_code.is_none());
     let first = format!("n={user},r=nonce");

@@ -24,7 +24,8 @@ async fn write(client: &Client, prefix: &str, count: usize) -> Result<()> {
 
 async fn expect_record(
     next: impl AsyncFnOnce() -> Option<Result<ConsumedRecord, ConsumeError>>,
-    (offset, value): (i64, String),
+    offset: i64,
+    value: &str,
 ) -> Result<()> {
     let record = tokio::time::timeout(TIMEOUT, next()).await?.context("open")??;
     ensure!(
@@ -79,9 +80,9 @@ async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
         client.consumer().assign("t", [0]).from(StartAt::Beginning).out_of_range(OutOfRange::Earliest);
     let mut reader = reader.build().await?;
     for (offset, number) in (0..200).zip((0..100).chain(0..100)) {
-        let expected = (offset, format!("{} {number}", if offset < 100 { "kept" } else { "lost" }));
-        expect_record(async || member.next_record().await, expected.clone()).await?;
-        expect_record(async || reader.next_record().await, expected).await?;
+        let value = format!("{} {number}", if offset < 100 { "kept" } else { "lost" });
+        expect_record(async || member.next_record().await, offset, &value).await?;
+        expect_record(async || reader.next_record().await, offset, &value).await?;
     }
     tokio::time::timeout(TIMEOUT, member.commit()).await??;
     member.close().await?;
@@ -100,9 +101,9 @@ async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
     ensure!(events.first().map(|event| event.replica) == Some(u32::from(other)), "{events:?}");
     let mut member = group().await?;
     for (offset, number) in (100..310).zip(0..) {
-        let expected = (offset, format!("new {number}"));
-        expect_record(async || member.next_record().await, expected.clone()).await?;
-        expect_record(async || reader.next_record().await, expected).await?;
+        let value = format!("new {number}");
+        expect_record(async || member.next_record().await, offset, &value).await?;
+        expect_record(async || reader.next_record().await, offset, &value).await?;
     }
     tokio::time::timeout(TIMEOUT, member.commit()).await??;
     member.close().await?;

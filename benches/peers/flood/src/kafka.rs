@@ -15,10 +15,12 @@ use crate::{
     options::Options,
 };
 
-/// API keys and versions.
-const PRODUCE: (i16, i16) = (0, 7);
-const FETCH: (i16, i16) = (1, 4);
-const API_VERSIONS: (i16, i16) = (18, 0);
+/// An API key and a version.
+type Api = (i16, i16);
+
+const PRODUCE: Api = (0, 7);
+const FETCH: Api = (1, 4);
+const API_VERSIONS: Api = (18, 0);
 
 const FETCH_BYTES: usize = 1 << 20;
 /// Every field that is checked lies within this many bytes, even with the longest topic name.
@@ -104,7 +106,8 @@ pub(crate) fn produce_response(error_code: i16) -> Result<Vec<u8>> {
     with_length(&body)
 }
 
-fn request((key, version): (i16, i16), body: &[u8]) -> Result<Vec<u8>> {
+fn request(api: Api, body: &[u8]) -> Result<Vec<u8>> {
+    let (key, version) = api;
     let mut message = Vec::new();
     message.put_i16(key);
     message.put_i16(version);

@@ -89,7 +89,7 @@ pub(crate) async fn deleting_records(side: &mut Side) -> Result<()> {
 
 pub(crate) async fn directories_and_producers(side: &mut Side) -> Result<()> {
     side.create_topic("measured", 2, &[]).await?;
-    produce(side, "measured", idempotent((4_000, 3), 0, &[b"one", b"two"])?).await?;
+    produce(side, "measured", idempotent(4_000, 3, 0, &[b"one", b"two"])?).await?;
     let topic = |name: &str, partitions: &[i32]| DescribableLogDirTopic {
         topic: name.into(),
         partitions: partitions.to_vec(),

@@ -36,8 +36,12 @@ pub(super) fn compressed(compression: Compression, values: &[&[u8]]) -> Result<B
 }
 
 /// Builds a batch from an idempotent producer.
-pub(super) fn idempotent(producer: (i64, i16), base_sequence: i32, values: &[&[u8]]) -> Result<Bytes> {
-    let (producer_id, producer_epoch) = producer;
+pub(super) fn idempotent(
+    producer_id: i64,
+    producer_epoch: i16,
+    base_sequence: i32,
+    values: &[&[u8]],
+) -> Result<Bytes> {
     let options = BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() };
     let now = now_ms();
     let records: Vec<RecordSpec<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();

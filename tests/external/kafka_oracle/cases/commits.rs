@@ -17,7 +17,7 @@ pub(crate) async fn committing(side: &mut Side) -> Result<()> {
         let standalone = format!("alone-{version}");
         let standalone = standalone.as_str();
         let at = |index| ("committed", index);
-        for (case, group, member, target, offset) in [
+        for (case, group, member, target, (offset, metadata)) in [
             ("of no group", standalone, NO_MEMBER, at(0), (5, Some("note"))),
             ("without a note", standalone, NO_MEMBER, at(1), (5, None)),
             ("an empty note", standalone, NO_MEMBER, at(1), (5, Some(""))),
@@ -35,12 +35,12 @@ pub(crate) async fn committing(side: &mut Side) -> Result<()> {
             ("a generation of an unknown group", "absent", ("somebody", 3), at(0), (5, None)),
             ("a generation below -1", standalone, ("", -5), at(0), (5, None)),
         ] {
-            side.call(case, version, &commit(group, member, target, offset)).await?;
+            side.call(case, version, &commit(group, member, target, offset, metadata)).await?;
         }
         for length in [4096, 4097] {
             let metadata = "n".repeat(length);
             let case = format!("a note of {length}");
-            side.call(&case, version, &commit(standalone, NO_MEMBER, at(0), (5, Some(&metadata)))).await?;
+            side.call(&case, version, &commit(standalone, NO_MEMBER, at(0), 5, Some(&metadata))).await?;
         }
         let partition = |partition_index| OffsetCommitRequestPartition {
             partition_index,
@@ -86,7 +86,7 @@ async fn commit_as_members(side: &mut Side, version: i16, standalone: &str) -> R
         ("of nobody beside a member", NO_MEMBER),
         ("of a member without a generation", (id, -1)),
     ] {
-        side.call(case, version, &commit(&group, member, ("committed", 0), (5, None))).await?;
+        side.call(case, version, &commit(&group, member, ("committed", 0), 5, None)).await?;
     }
     side.call(&format!("committed in {version}"), 4, &heartbeat(&group, (id, generation))).await?;
     let fetch = offset_fetch(8, &[standalone, &group], None);
@@ -98,7 +98,7 @@ pub(crate) async fn committed_offsets(side: &mut Side) -> Result<()> {
     side.create_topic("kept", 3, &[]).await?;
     side.create_topic("kept-too", 1, &[]).await?;
     for (target, offset) in [(("kept", 0), 3), (("kept", 2), 7), (("kept-too", 0), 9)] {
-        let mut request = commit("keeping", NO_MEMBER, target, (offset, Some("note")));
+        let mut request = commit("keeping", NO_MEMBER, target, offset, Some("note"));
         request.topics[0].partitions[0].committed_leader_epoch = 4;
         side.kafka.call(8, &request).await?;
     }

@@ -221,7 +221,7 @@ pub(crate) async fn consumer_group_offsets(side: &mut Side) -> Result<()> {
         ("no member", ("", -1), (TOPIC, 0)),
     ] {
         for version in [8, 9] {
-            side.call(case, version, &commit(GROUP, (id, epoch), partition, (5, None))).await?;
+            side.call(case, version, &commit(GROUP, (id, epoch), partition, 5, None)).await?;
         }
         let request = producer.commit_offset(GROUP, partition, 6);
         side.call_extended(
@@ -330,7 +330,7 @@ pub(crate) async fn consumer_group_migration(side: &mut Side) -> Result<()> {
         classic_member(side, group, assignment).await?;
         side.call_extended(case, 1, Consumer::new(1, group, "a").join(&[SUBSCRIBED])).await?;
     }
-    side.kafka.call(8, &commit("migrating-offsets", ("", -1), (SUBSCRIBED, 0), (1, None))).await?;
+    side.kafka.call(8, &commit("migrating-offsets", ("", -1), (SUBSCRIBED, 0), 1, None)).await?;
     let request = Consumer::new(1, "migrating-offsets", "a").join(&[SUBSCRIBED]);
     side.call_extended("a group with offsets only", 1, request).await?;
 
@@ -341,7 +341,7 @@ pub(crate) async fn consumer_group_migration(side: &mut Side) -> Result<()> {
     member.send(side, "joining a classic group", member.join(&[SUBSCRIBED])).await?;
     side.call("the classic member must release", 4, &group_requests::heartbeat(GROUP, (&id, generation)))
         .await?;
-    side.call("the classic member commits", 8, &commit(GROUP, (&id, generation), (SUBSCRIBED, 1), (5, None)))
+    side.call("the classic member commits", 8, &commit(GROUP, (&id, generation), (SUBSCRIBED, 1), 5, None))
         .await?;
     let rejoined = side.kafka.call(9, &group_requests::join(9, GROUP, &id)).await?;
     let classic = (id.as_str(), rejoined.generation_id);
@@ -353,7 +353,7 @@ pub(crate) async fn consumer_group_migration(side: &mut Side) -> Result<()> {
     side.call("the classic member is stable", 4, &group_requests::heartbeat(GROUP, classic)).await?;
     let later = (classic.0, classic.1 + 100);
     side.call("a later generation", 4, &group_requests::heartbeat(GROUP, later)).await?;
-    side.call("a later generation", 8, &commit(GROUP, later, (SUBSCRIBED, 0), (5, None))).await?;
+    side.call("a later generation", 8, &commit(GROUP, later, (SUBSCRIBED, 0), 5, None)).await?;
     record_group(side, "with both protocols", &member).await?;
     side.call("the classic member leaves", 5, &group_requests::leave(5, GROUP, &[(&id, None)])).await?;
     reconcile(side, &mut [&mut member], 2).await?;

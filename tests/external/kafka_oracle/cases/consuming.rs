@@ -38,7 +38,7 @@ pub(crate) async fn fetching(side: &mut Side) -> Result<()> {
     let mut bytes = 0;
     for number in 0..5_u8 {
         let records = match number {
-            3 => idempotent((5000, 1), 0, &[b"a", b"b"])?,
+            3 => idempotent(5000, 1, 0, &[b"a", b"b"])?,
             _ => batch(&[&[number; 500], &[number; 500]])?,
         };
         bytes = i32::try_from(records.len())?;

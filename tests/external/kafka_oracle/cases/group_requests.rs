@@ -1,6 +1,6 @@
 //! Builds the requests of a group member, in any version.
 
-use super::clamp_version;
+use super::{clamp_version, transaction_requests::Partition};
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -18,6 +18,9 @@ use cairn_proto::kafka::{
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
 use cairn_tests::kafka::metadata_request;
+
+/// A member id and its generation.
+pub(super) type Member<'a> = (&'a str, i32);
 
 /// The topic that classic members subscribe to.
 pub(super) const SUBSCRIBED: &str = "subscribed";
@@ -59,7 +62,8 @@ pub(super) fn protocols(names: &[&str]) -> Vec<JoinGroupRequestProtocol> {
     names.iter().map(entry).collect()
 }
 
-pub(super) fn sync(version: i16, group: &str, (member_id, generation_id): (&str, i32)) -> SyncGroupRequest {
+pub(super) fn sync(version: i16, group: &str, member: Member<'_>) -> SyncGroupRequest {
+    let (member_id, generation_id) = member;
     let named = |name: &str| (version >= 5).then(|| name.to_owned());
     SyncGroupRequest {
         group_id: group.into(),
@@ -79,7 +83,8 @@ pub(super) fn assignments(member_ids: &[&str]) -> Vec<SyncGroupRequestAssignment
     member_ids.iter().map(entry).collect()
 }
 
-pub(super) fn heartbeat(group: &str, (member_id, generation_id): (&str, i32)) -> HeartbeatRequest {
+pub(super) fn heartbeat(group: &str, member: Member<'_>) -> HeartbeatRequest {
+    let (member_id, generation_id) = member;
     HeartbeatRequest {
         group_id: group.into(),
         generation_id,
@@ -113,10 +118,13 @@ pub(super) fn leave(version: i16, group: &str, members: &[(&str, Option<&str>)])
 /// Builds a request that commits one offset for one partition.
 pub(super) fn commit(
     group: &str,
-    (member_id, generation): (&str, i32),
-    (topic, partition_index): (&str, i32),
-    (committed_offset, metadata): (i64, Option<&str>),
+    member: Member<'_>,
+    partition: Partition<'_>,
+    committed_offset: i64,
+    metadata: Option<&str>,
 ) -> OffsetCommitRequest {
+    let (member_id, generation) = member;
+    let (topic, partition_index) = partition;
     let partition = OffsetCommitRequestPartition {
         partition_index,
         committed_offset,

@@ -28,7 +28,7 @@ pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
     join_without_sync(side, "shown-completing").await?;
     let (id, _) = join_as_leader(side, "shown-left").await?;
     side.kafka.call(5, &leave(5, "shown-left", &[(&id, None)])).await?;
-    side.kafka.call(8, &commit("shown-commits", NO_MEMBER, ("described", 0), (1, None))).await?;
+    side.kafka.call(8, &commit("shown-commits", NO_MEMBER, ("described", 0), 1, None)).await?;
     for version in ApiKey::DescribeGroups.served().chain(ExtendedApi::DescribeGroups.served()) {
         for group in ["shown-stable", "shown-completing", "shown-left", "shown-commits", "unheard-of", ""] {
             call_describe_groups(side, &format!("group '{group}'"), version, describe(&[group], false))
@@ -96,7 +96,7 @@ pub(crate) async fn deleting_groups(side: &mut Side) -> Result<()> {
             groups_names: groups.iter().map(|group| (*group).into()).collect(),
         };
         let name = format!("deleted-{version}");
-        side.kafka.call(8, &commit(&name, NO_MEMBER, ("forgotten", 0), (1, None))).await?;
+        side.kafka.call(8, &commit(&name, NO_MEMBER, ("forgotten", 0), 1, None)).await?;
         for (case, groups) in [
             ("an unknown group", &["unheard-of"][..]),
             ("an empty name", &[""]),
@@ -133,8 +133,8 @@ pub(crate) async fn deleting_offsets(side: &mut Side) -> Result<()> {
     side.create_topic("unsubscribed", 2, &[]).await?;
     let (id, generation) = join_as_leader(side, "reading").await?;
     for topic in ["subscribed", "unsubscribed"] {
-        side.kafka.call(8, &commit("reading", (&id, generation), (topic, 0), (1, None))).await?;
-        side.kafka.call(8, &commit("idle", NO_MEMBER, (topic, 0), (1, None))).await?;
+        side.kafka.call(8, &commit("reading", (&id, generation), (topic, 0), 1, None)).await?;
+        side.kafka.call(8, &commit("idle", NO_MEMBER, (topic, 0), 1, None)).await?;
     }
     let nothing: &[(&str, &[i32])] = &[];
     for (case, group, rows) in [

@@ -169,7 +169,7 @@ async fn pending_offsets(side: &mut Side) -> Result<()> {
     let group = "pending-offsets";
     let mut producer = Producer::init(side, group, Protocol::V2).await?;
     for partition in [0, 1] {
-        side.kafka.call(8, &commit(group, ("", -1), (INPUT, partition), (1, None))).await?;
+        side.kafka.call(8, &commit(group, ("", -1), (INPUT, partition), 1, None)).await?;
     }
     side.call_extended("a pending offset", 5, producer.commit_offset(group, (INPUT, 0), 5)).await?;
     for version in 7..=9 {
@@ -178,7 +178,7 @@ async fn pending_offsets(side: &mut Side) -> Result<()> {
     }
     let all = OffsetFetchRequest { require_stable: true, ..offset_fetch(8, &[group], None) };
     side.call("pending, require_stable, all topics", 8, &all).await?;
-    side.call("a plain commit after a pending offset", 8, &commit(group, ("", -1), (INPUT, 0), (3, None)))
+    side.call("a plain commit after a pending offset", 8, &commit(group, ("", -1), (INPUT, 0), 3, None))
         .await?;
     producer.finish(side, true).await?;
     fetch_offsets(side, "the later write wins", 8, group, true).await?;

@@ -29,8 +29,7 @@ pub(crate) async fn joining(side: &mut Side) -> Result<()> {
         let group = format!("joined-{version}");
         rejected_joins(side, version, &group).await?;
         let joined = join_twice(side, "the first member", version, &group).await?;
-        let member = (joined.member_id.as_str(), joined.generation_id);
-        single_member(side, version, &group, member).await?;
+        single_member(side, version, &group, &joined.member_id, joined.generation_id).await?;
     }
     Ok(())
 }
@@ -59,12 +58,7 @@ async fn rejected_joins(side: &mut Side, version: i16, group: &str) -> Result<()
 }
 
 /// Exercises a group's only member, from its first generation until it leaves.
-async fn single_member(
-    side: &mut Side,
-    version: i16,
-    group: &str,
-    (id, generation): (&str, i32),
-) -> Result<()> {
+async fn single_member(side: &mut Side, version: i16, group: &str, id: &str, generation: i32) -> Result<()> {
     let at = |api| clamp_version(api, version);
     let sync_v = at(ApiKey::SyncGroup);
     let heartbeat_v = at(ApiKey::Heartbeat);
@@ -108,7 +102,7 @@ async fn single_member(
             }
         }
     }
-    further_joins(side, version, group, (id, generation)).await?;
+    further_joins(side, version, group, id, generation).await?;
     for (case, group_id, members) in [
         ("an unknown member leaves", group, ("nobody", None)),
         ("nobody leaves", group, ("", None)),
@@ -130,12 +124,7 @@ async fn single_member(
 }
 
 /// Sends joins from other clients that must be rejected, and rejoins as the existing member.
-async fn further_joins(
-    side: &mut Side,
-    version: i16,
-    group: &str,
-    (id, generation): (&str, i32),
-) -> Result<()> {
+async fn further_joins(side: &mut Side, version: i16, group: &str, id: &str, generation: i32) -> Result<()> {
     let version = clamp_version(ApiKey::JoinGroup, version);
     let other = join(version, group, "");
     let rows = [
@@ -171,7 +160,7 @@ pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
     side.call("preparing", 5, &describe(group)).await?;
     side.call("preparing", 4, &heartbeat(group, member)).await?;
     side.call("preparing", 5, &sync(5, group, member)).await?;
-    side.call("preparing", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
+    side.call("preparing", 8, &commit(group, member, ("subscribed", 0), 1, None)).await?;
     side.call("preparing, an older generation", 4, &heartbeat(group, (first.as_str(), generation - 1)))
         .await?;
     let again = JoinGroupRequest { protocols: protocols(&["roundrobin", "range"]), ..join(9, group, &first) };
@@ -183,7 +172,7 @@ pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
 
     side.call("completing", 5, &describe(group)).await?;
     side.call("completing", 4, &heartbeat(group, member)).await?;
-    side.call("completing", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
+    side.call("completing", 8, &commit(group, member, ("subscribed", 0), 1, None)).await?;
     let name = joined.protocol_name.clone();
     let with = |request: SyncGroupRequest| SyncGroupRequest { protocol_name: name.clone(), ..request };
     other.send(5, &with(sync(5, group, (second, follower.generation_id)))).await?;
@@ -206,8 +195,8 @@ pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
     side.call("after the follower left", 5, &describe(group)).await?;
     side.call("the leader leaves", 5, &leave(5, group, &[(first.as_str(), None)])).await?;
     side.call("empty", 5, &describe(group)).await?;
-    side.call("empty, a commit of nobody", 8, &commit(group, ("", -1), ("subscribed", 0), (1, None))).await?;
-    side.call("empty, a commit of somebody", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
+    side.call("empty, a commit of nobody", 8, &commit(group, ("", -1), ("subscribed", 0), 1, None)).await?;
+    side.call("empty, a commit of somebody", 8, &commit(group, member, ("subscribed", 0), 1, None)).await?;
     let joined = join_without_sync(side, group).await?;
     side.record(
         "the generation after all left",
@@ -253,7 +242,7 @@ pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
                 ..sync(5, group, (member_id, member.1))
             };
             side.call(&case, 5, &request).await?;
-            let mut request = commit(group, (member_id, member.1), ("subscribed", 0), (1, None));
+            let mut request = commit(group, (member_id, member.1), ("subscribed", 0), 1, None);
             request.group_instance_id = instance(name);
             side.call(&case, 8, &request).await?;
         }

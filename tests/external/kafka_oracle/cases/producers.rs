@@ -79,8 +79,7 @@ pub(crate) async fn sequences(side: &mut Side) -> Result<()> {
     let single: &[&[u8]] = &[b"x"];
     side.create_topic("numbered", 1, &[]).await?;
     for sequence in 0..7 {
-        send(side, &format!("sequence {sequence}"), "numbered", idempotent((id, 0), sequence, single)?)
-            .await?;
+        send(side, &format!("sequence {sequence}"), "numbered", idempotent(id, 0, sequence, single)?).await?;
     }
     for (case, epoch, sequence) in [
         ("the last again", 0, 6),
@@ -97,7 +96,7 @@ pub(crate) async fn sequences(side: &mut Side) -> Result<()> {
         ("an epoch far ahead", 30, 0),
         ("the epoch between", 2, 0),
     ] {
-        send(side, case, "numbered", idempotent((id, epoch), sequence, single)?).await?;
+        send(side, case, "numbered", idempotent(id, epoch, sequence, single)?).await?;
     }
     side.create_topic("numbered-in-pairs", 1, &[]).await?;
     let pair: &[&[u8]] = &[b"x", b"y"];
@@ -109,18 +108,17 @@ pub(crate) async fn sequences(side: &mut Side) -> Result<()> {
         ("what overlaps", 1, pair),
         ("the next pair", 2, pair),
     ] {
-        send(side, case, "numbered-in-pairs", idempotent((id, 0), sequence, values)?).await?;
+        send(side, case, "numbered-in-pairs", idempotent(id, 0, sequence, values)?).await?;
     }
     side.create_topic("numbered-late", 1, &[]).await?;
-    send(side, "a first sequence that is not 0", "numbered-late", idempotent((id, 0), 5, single)?).await?;
-    send(side, "a first sequence of 0", "numbered-late", idempotent((id, 0), 0, single)?).await?;
+    send(side, "a first sequence that is not 0", "numbered-late", idempotent(id, 0, 5, single)?).await?;
+    send(side, "a first sequence of 0", "numbered-late", idempotent(id, 0, 0, single)?).await?;
     side.create_topic("numbered-to-the-end", 1, &[]).await?;
-    send(side, "the greatest sequence", "numbered-to-the-end", idempotent((id, 0), i32::MAX, single)?)
-        .await?;
-    send(side, "behind the greatest comes 0", "numbered-to-the-end", idempotent((id, 0), 0, single)?).await?;
+    send(side, "the greatest sequence", "numbered-to-the-end", idempotent(id, 0, i32::MAX, single)?).await?;
+    send(side, "behind the greatest comes 0", "numbered-to-the-end", idempotent(id, 0, 0, single)?).await?;
     side.create_topic("numbered-and-not", 1, &[]).await?;
-    send(side, "with a number", "numbered-and-not", idempotent((id, 0), 0, single)?).await?;
+    send(side, "with a number", "numbered-and-not", idempotent(id, 0, 0, single)?).await?;
     send(side, "without a number", "numbered-and-not", batch(single)?).await?;
-    send(side, "with the next number", "numbered-and-not", idempotent((id, 0), 1, single)?).await?;
+    send(side, "with the next number", "numbered-and-not", idempotent(id, 0, 1, single)?).await?;
     Ok(())
 }

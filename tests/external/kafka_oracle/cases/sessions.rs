@@ -24,15 +24,15 @@ pub(crate) async fn fetch_sessions(side: &mut Side) -> Result<()> {
         let name = format!("session-{version}");
         let id = side.create_topic(&name, 3, &[]).await?;
         side.kafka.produce(11, &name, batch(&[b"x"])?).await?;
-        session_lifecycle(side, version, (&name, id)).await?;
+        session_lifecycle(side, version, &name, id).await?;
         side.forget_ids();
-        invalid_sessions(side, version, (&name, id)).await?;
+        invalid_sessions(side, version, &name, id).await?;
     }
     Ok(())
 }
 
 /// Opens, uses and closes one session.
-async fn session_lifecycle(side: &mut Side, version: i16, (name, id): (&str, Uuid)) -> Result<()> {
+async fn session_lifecycle(side: &mut Side, version: i16, name: &str, id: Uuid) -> Result<()> {
     let all = vec![partition(0, 0), partition(1, 0), partition(2, 0)];
     let first = in_session(0, 0, vec![topic(name, id, all)]);
     let opened = side.call("a full request", version, &first).await?.context("a session")?;
@@ -65,7 +65,7 @@ async fn session_lifecycle(side: &mut Side, version: i16, (name, id): (&str, Uui
     Ok(())
 }
 
-async fn invalid_sessions(side: &mut Side, version: i16, (name, id): (&str, Uuid)) -> Result<()> {
+async fn invalid_sessions(side: &mut Side, version: i16, name: &str, id: Uuid) -> Result<()> {
     let topics_at = |offset| vec![topic(name, id, vec![partition(0, offset)])];
     side.call("an unknown session", version, &in_session(123_456, 1, topics_at(0))).await?;
     side.call("no session, epoch 1", version, &in_session(0, 1, topics_at(0))).await?;

@@ -106,7 +106,7 @@ async fn other_group_types(side: &mut Side, group: &str, topic: &str) -> Result<
         .await?;
     side.call_extended(case, 1, Consumer::new(1, group, "c").join(&[topic])).await?;
     side.call(case, 5, &join(5, group, "")).await?;
-    side.call(case, 8, &commit(group, ("", -1), (topic, 0), (0, None))).await?;
+    side.call(case, 8, &commit(group, ("", -1), (topic, 0), 0, None)).await?;
     side.call(case, 7, &offset_fetch(7, &[group], None)).await?;
     for kind in ["share", "consumer"] {
         let request = ListGroupsRequest { types_filter: vec![kind.into()], ..Default::default() };

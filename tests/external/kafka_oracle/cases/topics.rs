@@ -21,14 +21,19 @@ fn configured(name: &str, configs: &[(&str, Option<&str>)]) -> CreatableTopic {
     CreatableTopic { configs: configs.iter().map(config).collect(), ..topic(name, 1, 1) }
 }
 
-fn assigned(name: &str, counts: (i32, i16), assignments: &[(i32, &[i32])]) -> CreatableTopic {
+fn assigned(
+    name: &str,
+    partitions: i32,
+    replication_factor: i16,
+    assignments: &[(i32, &[i32])],
+) -> CreatableTopic {
     let assignment = |(partition_index, broker_ids): &(i32, &[i32])| CreatableReplicaAssignment {
         partition_index: *partition_index,
         broker_ids: broker_ids.to_vec(),
     };
     CreatableTopic {
         assignments: assignments.iter().map(assignment).collect(),
-        ..topic(name, counts.0, counts.1)
+        ..topic(name, partitions, replication_factor)
     }
 }
 
@@ -56,13 +61,13 @@ fn invalid_topics() -> Vec<(&'static str, CreatableTopic)> {
         ("a word that is none of the choices", configured("w", &[("cleanup.policy", Some("shred"))])),
         ("a compression that does not exist", configured("w", &[("compression.type", Some("rar"))])),
         ("too many in-sync replicas", configured("w", &[("min.insync.replicas", Some("0"))])),
-        ("counts and assignments", assigned("w", (1, 1), &[(0, &[1])])),
-        ("an assignment to an unknown broker", assigned("w", (-1, -1), &[(0, &[99])])),
-        ("an assignment with a gap", assigned("w", (-1, -1), &[(0, &[1]), (2, &[1])])),
-        ("an assignment twice", assigned("w", (-1, -1), &[(0, &[1]), (0, &[1])])),
-        ("an assignment to nobody", assigned("w", (-1, -1), &[(0, &[])])),
-        ("an assignment to a broker twice", assigned("w", (-1, -1), &[(0, &[1, 1])])),
-        ("an assignment below 0", assigned("w", (-1, -1), &[(-1, &[1])])),
+        ("counts and assignments", assigned("w", 1, 1, &[(0, &[1])])),
+        ("an assignment to an unknown broker", assigned("w", -1, -1, &[(0, &[99])])),
+        ("an assignment with a gap", assigned("w", -1, -1, &[(0, &[1]), (2, &[1])])),
+        ("an assignment twice", assigned("w", -1, -1, &[(0, &[1]), (0, &[1])])),
+        ("an assignment to nobody", assigned("w", -1, -1, &[(0, &[])])),
+        ("an assignment to a broker twice", assigned("w", -1, -1, &[(0, &[1, 1])])),
+        ("an assignment below 0", assigned("w", -1, -1, &[(-1, &[1])])),
     ]
 }
 
@@ -82,7 +87,7 @@ pub(crate) async fn creating_topics(side: &mut Side) -> Result<()> {
         let valid = [
             ("the defaults", topic(&named("defaults"), -1, -1)),
             ("three partitions", topic(&named("three"), 3, 1)),
-            ("an assignment", assigned(&named("assigned"), (-1, -1), &[(0, &[1]), (1, &[1])])),
+            ("an assignment", assigned(&named("assigned"), -1, -1, &[(0, &[1]), (1, &[1])])),
             ("a config", configured(&named("configured"), &[("retention.ms", Some("86400000"))])),
             ("the longest name", topic(&format!("long-{version}-{}", "x".repeat(242)), 1, 1)),
         ];

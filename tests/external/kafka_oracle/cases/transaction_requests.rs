@@ -87,7 +87,8 @@ impl Producer {
     }
 
     /// Adds a partition to the transaction, if the protocol requires that.
-    pub(super) async fn register(&self, side: &mut Side, (topic, index): Partition<'_>) -> Result<()> {
+    pub(super) async fn register(&self, side: &mut Side, partition: Partition<'_>) -> Result<()> {
+        let (topic, index) = partition;
         if self.protocol == Protocol::V1 {
             let response = side.kafka.call_extended(3, self.add_partitions(&[(topic, &[index])])).await?;
             let ExtendedResponse::AddPartitionsToTxn(added) = &response else { bail!("{response:?}") };
@@ -190,10 +191,11 @@ impl Producer {
 
     pub(super) fn produce_batch(
         &self,
-        (topic, index): Partition<'_>,
+        partition: Partition<'_>,
         base_sequence: i32,
         transactional: bool,
     ) -> Result<ProduceRequest> {
+        let (topic, index) = partition;
         let producer_id = self.id;
         let producer_epoch = self.epoch;
         let options = BatchOptions {
@@ -213,9 +215,10 @@ impl Producer {
     pub(super) fn commit_offset(
         &self,
         group: &str,
-        (topic, partition_index): Partition<'_>,
+        partition: Partition<'_>,
         committed_offset: i64,
     ) -> TxnOffsetCommitRequest {
+        let (topic, partition_index) = partition;
         let partition =
             TxnOffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() };
         TxnOffsetCommitRequest {

@@ -95,14 +95,15 @@ impl Consumer {
     }
 
     pub(super) async fn commit(&mut self, epoch: i32, partition: i32) -> Result<ErrorCode> {
-        commit(&mut self.kafka, (&self.id, epoch), partition).await
+        commit(&mut self.kafka, &self.id, epoch, partition).await
     }
 }
 
 /// Commits offset 5 for one partition.
 pub(super) async fn commit(
     kafka: &mut KafkaConnection,
-    (id, epoch): (&str, i32),
+    id: &str,
+    epoch: i32,
     partition_index: i32,
 ) -> Result<ErrorCode> {
     let partitions =

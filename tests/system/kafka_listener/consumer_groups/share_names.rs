@@ -34,8 +34,7 @@ async fn share_group_keeps_its_name_and_members_until_it_is_deleted() -> Result<
     let (mut server, address) = start().await?;
     let kafka = &mut server.kafka;
     let other_type = ErrorCode::GROUP_ID_NOT_FOUND;
-    let no_member = ("", -1);
-    expect_code(commit(kafka, no_member, 0).await?, ErrorCode::NONE, "a commit")?;
+    expect_code(commit(kafka, "", -1, 0).await?, ErrorCode::NONE, "a commit")?;
     expect_code(heartbeat(kafka, 0, TOPIC).await?.error_code, other_type, "a join of a consumer group")?;
     expect_code(delete(kafka).await?, ErrorCode::NONE, "the consumer group's deletion")?;
 
@@ -54,7 +53,7 @@ async fn share_group_keeps_its_name_and_members_until_it_is_deleted() -> Result<
     let kafka = &mut server.kafka;
     let resumed = heartbeat(kafka, joined.member_epoch, TOPIC).await?;
     ensure!(resumed.error_code.is_none() && resumed.assignment == joined.assignment, "{resumed:?}");
-    expect_code(commit(kafka, no_member, 0).await?, other_type, "a commit")?;
+    expect_code(commit(kafka, "", -1, 0).await?, other_type, "a commit")?;
     expect_code(consumer.call(1, consumer.join()).await?.error_code, other_type, "a KIP-848 join")?;
     let classic = JoinGroupRequest {
         group_id: GROUP.into(),
