@@ -4,6 +4,9 @@
 
 #![cfg(test)]
 
+#[path = "layering/statements.rs"]
+mod statements;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs,
@@ -621,6 +624,7 @@ fn all_violations(sources: &[Source]) -> Vec<String> {
             home_violations(source),
             header_violations(source),
             name_violations(source),
+            statements::violations(source),
         ]
     };
     sources.iter().flat_map(violations).flatten().chain(cycle_violations(&imports)).collect()
