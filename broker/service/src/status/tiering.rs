@@ -16,7 +16,7 @@ use cairn_proto::v1::{self, PendingAdoption, StoreCondition, TierMode};
 use cairn_replication::OffsetQuery;
 use cairn_telemetry::metrics::TierValues;
 use cairn_tier::{MarkerState, Ownership, PendingUpload, TierStatus, health::Fault, restore::BackupStatus};
-use std::{collections::HashMap, ops::Bound, time::Duration};
+use std::{collections::HashMap, ops::Bound, sync::Arc, time::Duration};
 
 /// An upload is stalled this long after it became due, or `FAILING_MAX` after that if its last attempt failed.
 const LATE_MAX: Duration = Duration::from_secs(300);
@@ -79,7 +79,7 @@ impl Broker {
         counts.filter(|(_, count)| *count > 0).collect()
     }
 
-    fn tier_report(&self, context: &Context, view: &ClusterView, visible: &[&Topic]) -> v1::TierReport {
+    fn tier_report(&self, context: &Context, view: &ClusterView, visible: &[&Arc<Topic>]) -> v1::TierReport {
         let image = &*view.image;
         let backup = self.backup_status();
         let topics = visible.iter().map(|topic| self.topic_report(image, topic, backup.as_ref())).collect();
