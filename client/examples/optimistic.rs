@@ -33,11 +33,11 @@ pub(crate) async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(
         let sale = Record::to(topic).partition(0).value(format!("ticket {} sold by {seller}", sold + 1));
         match client.append_at(position, [sale]).send().await {
             Ok(_) => {
-                sales = sales + 1;
+                sales += 1;
                 end = position + 1;
             }
             Err(AppendError::Conflict { end_offset, .. }) => {
-                conflicts = conflicts + 1;
+                conflicts += 1;
                 end = end_offset;
             }
             Err(error) => return Err(error.into()),

@@ -40,8 +40,8 @@ impl TrafficMeter {
         }
         let kept = (-seconds / TIME_CONSTANT.as_secs_f64()).exp();
         self.rates.retain(|_, (produced, fetched)| {
-            *produced = *produced * kept;
-            *fetched = *fetched * kept;
+            *produced *= kept;
+            *fetched *= kept;
             *produced + *fetched >= 1.0
         });
         let gain =

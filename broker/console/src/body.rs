@@ -125,8 +125,8 @@ pub(crate) fn check_shape(text: &[u8]) -> Result<()> {
     for (byte, _) in mark_strings(text).filter(|(_, in_string)| !in_string) {
         match byte {
             b'{' | b'[' => {
-                depth = depth + 1;
-                containers = containers + 1;
+                depth += 1;
+                containers += 1;
             }
             b'}' | b']' => depth = depth.saturating_sub(1),
             _ => continue,

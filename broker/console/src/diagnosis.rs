@@ -90,7 +90,7 @@ impl Caller {
                 break snapshot;
             }
             earlier = snapshot;
-            repeats = repeats + 1;
+            repeats += 1;
         };
         self.collect_pools(&mut snapshot, &mut denials).await;
         let (findings, snapshot) = off_thread(move || (diagnose(&snapshot), snapshot)).await?;

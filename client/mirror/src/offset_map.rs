@@ -156,12 +156,12 @@ mod tests {
             let mut source = 0;
             let mut target = 0;
             for (source_gap, target_gap, count) in steps {
-                source = source + source_gap;
-                target = target + target_gap;
+                source += source_gap;
+                target += target_gap;
                 map.push(Span { source, target, count });
                 copies.extend((0..count).map(|index| (source + index, target + index)));
-                source = source + count;
-                target = target + count;
+                source += count;
+                target += count;
             }
             let stored = OffsetMap::from_spans(map.to_store());
             for (map, precision) in [(&map, PRECISION), (&stored, STORED_PRECISION)] {

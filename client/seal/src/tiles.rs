@@ -17,7 +17,7 @@ fn tile_path(level: usize, index: u64, width: usize) -> String {
     let mut rest = index / 1000;
     while rest > 0 {
         name = format!("x{:03}/{name}", rest % 1000);
-        rest = rest / 1000;
+        rest /= 1000;
     }
     if width == WIDTH { format!("tile/{level}/{name}") } else { format!("tile/{level}/{name}.p/{width}") }
 }

@@ -137,7 +137,7 @@ impl Batch {
         }
         if let Some(horizon_ms) = horizon_ms {
             header.base_timestamp_ms = horizon_ms;
-            header.attributes = header.attributes | DELETE_HORIZON_BIT;
+            header.attributes |= DELETE_HORIZON_BIT;
         }
         match header.compression()? {
             Compression::None => Ok(assemble(header, records)),

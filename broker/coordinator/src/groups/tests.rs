@@ -302,7 +302,7 @@ fn static_member_with_zero_rebalance_timeout_does_not_spin_the_timer() {
     while let Some(next) = groups.next_deadline() {
         assert!(next > now, "{next:?} is not after {now:?}");
         now = next;
-        ticks = ticks + 1;
+        ticks += 1;
         groups.tick(now);
         assert!(ticks < 1000, "the deadlines never end");
     }

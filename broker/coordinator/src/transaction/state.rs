@@ -107,7 +107,7 @@ impl State {
             if self.ended.len() > UNMARKED_MAX {
                 return Err((TransactionError::Concurrent, false));
             }
-            self.number = self.number + 1;
+            self.number += 1;
             self.previous = None;
         }
         self.open

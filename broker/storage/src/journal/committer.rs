@@ -273,7 +273,7 @@ fn take_group(
         if !group.is_empty() && (taken.bytes + frame_bytes > group_bytes_max || !fits) {
             break;
         }
-        taken.bytes = taken.bytes + frame_bytes;
+        taken.bytes += frame_bytes;
         taken.written = written;
         taken.ring_bytes += (frame_bytes as u64).next_multiple_of(block);
         has_appends = appends;

@@ -184,8 +184,8 @@ impl Appender {
                 return Ok(Ok(()));
             };
             tree.push(leaf_hash(self.encoder.record(&record)));
-            self.pending_leaves = self.pending_leaves + 1;
-            self.pending_records = self.pending_records + 1;
+            self.pending_leaves += 1;
+            self.pending_records += 1;
             if self.pending_leaves >= PENDING_MAX {
                 self.publish()?;
             }

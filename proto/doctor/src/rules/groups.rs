@@ -208,8 +208,8 @@ pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
     let mut topics: BTreeMap<&str, (&TopicReport, u64, u64)> = BTreeMap::new();
     for topic in snapshot.reports().flat_map(|report| &report.topics) {
         let (_, bytes, records) = topics.entry(&topic.name).or_insert((topic, 0, 0));
-        *bytes = *bytes + topic.produced_bytes;
-        *records = *records + topic.produced_records;
+        *bytes += topic.produced_bytes;
+        *records += topic.produced_records;
     }
     let risk = |lag: &GroupPartitionReport| {
         let (topic, bytes, records) = topics.get(lag.topic.as_str())?;

@@ -157,7 +157,7 @@ impl Encoder<'_> {
             let Err(error) = self.value(ty, value, depth) else { return Ok(()) };
             self.spend(STEPS_PER_MISMATCH + (error.path.len() + error.message.len()) / BYTES_PER_STEP)?;
             self.out.truncate(start);
-            attempts = attempts + 1;
+            attempts += 1;
             last_error = Some(error);
         }
         Err(match last_error {

@@ -81,8 +81,8 @@ impl PipelinedProducer {
             self.restart(env);
         }
         while self.remaining_in_run > 0 && self.pending.len() < usize::try_from(IN_FLIGHT_MAX)? {
-            self.remaining = self.remaining - 1;
-            self.remaining_in_run = self.remaining_in_run - 1;
+            self.remaining -= 1;
+            self.remaining_in_run -= 1;
             let batch =
                 make_batch(self.session.partition, self.producer_id, 0, &mut self.next_sequence, env)?;
             self.pending.push_back(Pending { batch, progress: Progress::Queued });

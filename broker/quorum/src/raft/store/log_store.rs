@@ -145,7 +145,7 @@ impl LogStore {
                 break;
             }
             next = run.next_offset;
-            read_bytes = read_bytes + run.bytes.len();
+            read_bytes += run.bytes.len();
             let mut bytes = run.bytes;
             while let Some(batch) = Batch::split_first(&mut bytes).map_err(read_error)? {
                 entries.push(decode_batch(&batch)?);

@@ -81,7 +81,7 @@ impl DirectWriteFile {
                     Some(0) => self.flush_buffer().map(|()| 0)?,
                     Some(count) => count,
                 };
-                position = position + count as u64;
+                position += count as u64;
                 rest = rest.split_at(count).1;
             }
         }

@@ -164,7 +164,7 @@ impl Acks {
 
     fn record(&mut self, result: Result<(), AckError>) {
         if let Err(error) = result {
-            self.failed = self.failed + 1;
+            self.failed += 1;
             self.last_error = Some(error);
         }
     }

@@ -116,7 +116,9 @@ impl Instance<'_> {
         for step in 0..port.pick(1..4) {
             let [first, second] = self.layout.outputs;
             if next == Next::Commit {
-                next = self.produce(serial, if (serial + step) % 2 == 0 { first } else { second }).await?;
+                next = self
+                    .produce(serial, if (serial + step).is_multiple_of(2) { first } else { second })
+                    .await?;
             }
         }
         if port.chance(if timeout == TIMEOUT_MAX { 0.15 } else { 0.03 }) && !port.history().is_ending() {

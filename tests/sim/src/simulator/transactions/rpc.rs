@@ -229,7 +229,7 @@ impl Port {
     ) -> Option<Response> {
         {
             let mut state = self.state.borrow_mut();
-            state.number = state.number + 1;
+            state.number += 1;
             state.sent = Some((request, is_direct));
             state.is_awaiting_response = true;
         }

@@ -91,7 +91,7 @@ impl Run {
                 _ => continue,
             }
             *stage = Stage::Locked { owner, until_ms: now_ms + LOCK_MS };
-            *count = *count + 1;
+            *count += 1;
             expected.push((offset, *count));
         }
         let taken = take(&mut self.delivery, &self.log, owner, max, at(now_ms));
@@ -212,7 +212,7 @@ impl Run {
             match stage {
                 Stage::Locked { .. } => {
                     *stage = Stage::Waiting { due_ms: 0, write: 0 };
-                    *count = *count - 1;
+                    *count -= 1;
                 }
                 Stage::Waiting { write, .. } | Stage::Archiving { write } => *write = 0,
                 Stage::New | Stage::Done => {}

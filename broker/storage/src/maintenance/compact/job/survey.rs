@@ -14,7 +14,7 @@ impl Job {
             Ok(Some(batch)) => batch,
             Ok(None) => {
                 self.reader = None;
-                self.rewriting.at = self.rewriting.at + 1;
+                self.rewriting.at += 1;
                 return Ok(Progress::Working);
             }
             // No round would drop the tombstones after corrupt records.
