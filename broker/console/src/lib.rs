@@ -15,6 +15,7 @@ mod codec;
 mod cookies;
 mod diagnosis;
 mod methods;
+mod outcomes;
 mod pages;
 mod paging;
 mod pools;

@@ -1,6 +1,6 @@
 //! Errors, as `application/problem+json` (RFC 9457).
 
-use crate::api::{deliveries::FailedReceipt, produce::ProduceResult};
+use crate::outcomes::{FailedReceipt, ProduceResult};
 use axum::{
     Json,
     http::{HeaderValue, StatusCode, header},

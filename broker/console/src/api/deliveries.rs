@@ -6,6 +6,7 @@ use crate::{
     body::JsonBody,
     caller::{Caller, off_thread},
     methods::{ACKNOWLEDGE, QUEUE_HEARTBEAT, TAKE},
+    outcomes::FailedReceipt,
     problem::{Problem, Result},
 };
 use axum::{
@@ -78,14 +79,6 @@ pub(super) struct Acknowledgements {
     /// The time before the released records are delivered again. The default follows `share.redelivery.backoff.ms`.
     #[schema(maximum = 900_000)]
     delay_ms: Option<u32>,
-}
-
-/// An acknowledgement that was not confirmed.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub(crate) struct FailedReceipt {
-    receipt: String,
-    /// `NOT_ASSIGNED` if the lock had ended. Only after `OUTCOME_UNKNOWN` may the acknowledgement have taken effect.
-    error: &'static str,
 }
 
 fn receipt_text(receipt: &v1::Receipt) -> String {

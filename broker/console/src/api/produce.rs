@@ -6,6 +6,7 @@ use crate::{
     caller::{Caller, off_thread},
     codec::{self, Encoding, SchemaChoice},
     methods::{APPEND, SEND},
+    outcomes::{Outcome, ProduceResult},
     problem::{OffsetConflict, Problem, Result},
     safety::NOTE_HEADER,
 };
@@ -63,27 +64,6 @@ struct NewHeader {
 pub(super) struct Produced {
     /// One for each record, in the order of the request.
     results: Vec<ProduceResult>,
-}
-
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub(crate) struct ProduceResult {
-    outcome: Outcome,
-    partition: u32,
-    /// Null unless the record was written.
-    offset: Option<i64>,
-    timestamp_ms: Option<i64>,
-    /// The name of the error, unless the record was written.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'static str>,
-}
-
-/// Sending a record again can duplicate it, unless its outcome is `not_written`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-enum Outcome {
-    Written,
-    NotWritten,
-    Unknown,
 }
 
 impl ProduceRequest {

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     body::JsonBody,
     caller::{Caller, MissingBroker},
-    methods::{CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, LIST_TOPICS},
+    methods::{CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, GET_TOPIC_SHARES, LIST_TOPICS},
     paging::{ListQuery, Page, SortKey, sort, sorts_by},
     problem::{Problem, Result},
     reader::leader,
@@ -20,11 +20,16 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
-use cairn_proto::v1::{self, change_settings_request::Change};
+use cairn_proto::{
+    internal_v1::{TopicShare, TopicSharesRequest},
+    v1::{self, change_settings_request::Change},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use utoipa::{IntoParams, ToSchema};
 
+/// For more topics than this, a request asks for all instead of naming them.
+const NAMES_MAX: usize = 1000;
 const SORT_KEYS: &[SortKey<TopicSummary>] = &[
     ("partitions", |topic| Some(topic.partitions.into())),
     ("size", |topic| topic.usage?.size_bytes.map(float)),
@@ -168,6 +173,25 @@ impl Caller {
             corrupt_partitions: self.backend.corrupt_leaders(&topic.name),
             ..topic
         }
+    }
+
+    /// Sets the usage of each topic, and returns the brokers that did not report.
+    pub(crate) async fn measure_topics(&self, topics: &mut [TopicSummary]) -> Result<Vec<MissingBroker>> {
+        let names = match topics.len() {
+            0 => return Ok(Vec::new()),
+            1..=NAMES_MAX => topics.iter().map(|topic| topic.name.clone()).collect(),
+            _ => Vec::new(),
+        };
+        let gathered =
+            self.call_all(GET_TOPIC_SHARES, TopicSharesRequest { topics: names, broker: None }).await?;
+        let mut shares: HashMap<String, Vec<TopicShare>> = HashMap::new();
+        for share in gathered.responses.into_iter().flat_map(|(_, response)| response.topics) {
+            shares.entry(share.name.clone()).or_default().push(share);
+        }
+        for topic in topics {
+            topic.usage = Some(Usage::sum(&shares.remove(&topic.name).unwrap_or_default(), topic.partitions));
+        }
+        Ok(gathered.missing)
     }
 
     /// Lists the topics that the caller may describe by name, without their faults and usage.

@@ -1,8 +1,8 @@
 //! The size, traffic and retention of topics: summed over all brokers, or as one broker's share.
 
-use super::{history::float, topics::TopicSummary};
+use super::history::float;
 use crate::{
-    caller::{Caller, MissingBroker},
+    caller::Caller,
     methods::GET_TOPIC_SHARES,
     paging::{ListQuery, Page, SortKey, sort},
     problem::Result,
@@ -16,8 +16,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use utoipa::{IntoParams, ToSchema};
 
-/// For more topics than this, a request asks for all instead of naming them.
-const NAMES_MAX: usize = 1000;
 const SORT_KEYS: &[SortKey<BrokerTopic>] = &[
     ("leaders", |topic| Some(topic.leaders.into())),
     ("replicas", |topic| Some(topic.replicas.into())),
@@ -66,7 +64,7 @@ pub(crate) struct BrokerTopicsQuery {
 }
 
 impl Usage {
-    fn sum(shares: &[TopicShare], partitions: u32) -> Self {
+    pub(super) fn sum(shares: &[TopicShare], partitions: u32) -> Self {
         let leaders: u32 =
             shares.iter().filter(|share| share.measured.is_some()).map(|share| share.leaders).sum();
         let parts = (leaders == partitions).then(|| shares.iter().filter_map(|share| share.measured));
@@ -82,27 +80,6 @@ impl Usage {
                 compacted,
             }),
         }
-    }
-}
-
-impl Caller {
-    /// Sets the usage of each topic, and returns the brokers that did not report.
-    pub(crate) async fn measure_topics(&self, topics: &mut [TopicSummary]) -> Result<Vec<MissingBroker>> {
-        let names = match topics.len() {
-            0 => return Ok(Vec::new()),
-            1..=NAMES_MAX => topics.iter().map(|topic| topic.name.clone()).collect(),
-            _ => Vec::new(),
-        };
-        let gathered =
-            self.call_all(GET_TOPIC_SHARES, TopicSharesRequest { topics: names, broker: None }).await?;
-        let mut shares: HashMap<String, Vec<TopicShare>> = HashMap::new();
-        for share in gathered.responses.into_iter().flat_map(|(_, response)| response.topics) {
-            shares.entry(share.name.clone()).or_default().push(share);
-        }
-        for topic in topics {
-            topic.usage = Some(Usage::sum(&shares.remove(&topic.name).unwrap_or_default(), topic.partitions));
-        }
-        Ok(gathered.missing)
     }
 }
 

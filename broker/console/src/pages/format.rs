@@ -1,5 +1,6 @@
 //! Formats numbers, times and URLs for pages.
 
+use cairn_values::format::{bytes, counted, duration};
 use jiff::Timestamp;
 use maud::{Markup, Render, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -10,6 +11,8 @@ pub(super) const NONE: &str = "–";
 /// Stands for a value that no broker reported.
 pub(super) const UNKNOWN: &str = "unknown";
 
+const TIME_UNITS: [(u64, &str); 4] =
+    [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second")];
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// Escapes a name for a path segment or a query.
@@ -82,6 +85,23 @@ pub(super) fn date_time(time_ms: i64) -> String {
     time(time_ms, "%Y-%m-%d %H:%M:%S%.3f")
 }
 
+/// Formats the value of a setting that is a duration, a size or no limit.
+pub(super) fn readable(name: &str, value: &str) -> Option<String> {
+    let number: i64 = value.parse().ok()?;
+    if number == i64::MAX || (number == -1 && name.starts_with("retention.")) {
+        return Some("unlimited".into());
+    }
+    match (name.rsplit('.').next()?, u64::try_from(number).ok()?) {
+        ("bytes", size) => Some(bytes(size).replace(".0 ", " ")),
+        ("ms", ms) => Some(match TIME_UNITS.into_iter().find(|(size, _)| ms >= *size) {
+            Some((size, unit)) if ms.is_multiple_of(size) => counted(ms / size, unit),
+            _ if ms < 60_000 => format!("{ms} ms"),
+            _ => duration(ms),
+        }),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,5 +114,17 @@ mod tests {
             ["1970-01-01 00:00:01.500", "9223372036854775807 ms"]
         );
         assert_eq!(escape("a.b/c?d#e {f}%"), "a.b%2Fc%3Fd%23e%20%7Bf%7D%25");
+    }
+
+    #[test]
+    fn durations_sizes_and_missing_limits_are_readable() {
+        let times =
+            ["604800000", "5400000", "1500", "0", "-1"].map(|value| readable("retention.ms", value).unwrap());
+        assert_eq!(times, ["7 days", "1h 30m", "1500 ms", "0 ms", "unlimited"]);
+        assert_eq!(readable("segment.bytes", "268435456").unwrap(), "256 MiB");
+        assert_eq!(
+            [readable("local.retention.ms", "-2"), readable("min.insync.replicas", "2")],
+            [None, None]
+        );
     }
 }

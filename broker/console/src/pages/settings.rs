@@ -2,7 +2,7 @@
 
 use super::{
     View,
-    format::escape,
+    format::{escape, readable},
     forms::Action,
     layout::{Tone, badge},
     listing::{
@@ -19,32 +19,9 @@ use crate::{
 };
 use axum::extract::Path;
 use cairn_proto::v1;
-use cairn_values::{
-    format::{bytes, counted, duration},
-    setting::with_exact_unit,
-};
+use cairn_values::setting::with_exact_unit;
 use maud::{Markup, html};
 use serde_json::json;
-
-const TIME_UNITS: [(u64, &str); 4] =
-    [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second")];
-
-/// Formats the value of a setting that is a duration, a size or no limit.
-pub(super) fn readable(name: &str, value: &str) -> Option<String> {
-    let number: i64 = value.parse().ok()?;
-    if number == i64::MAX || (number == -1 && name.starts_with("retention.")) {
-        return Some("unlimited".into());
-    }
-    match (name.rsplit('.').next()?, u64::try_from(number).ok()?) {
-        ("bytes", size) => Some(bytes(size).replace(".0 ", " ")),
-        ("ms", ms) => Some(match TIME_UNITS.into_iter().find(|(size, _)| ms >= *size) {
-            Some((size, unit)) if ms.is_multiple_of(size) => counted(ms / size, unit),
-            _ if ms < 60_000 => format!("{ms} ms"),
-            _ => duration(ms),
-        }),
-        _ => None,
-    }
-}
 
 pub(super) async fn page(caller: Caller, Path(name): Path<String>) -> Result<View> {
     let described = caller.call(DESCRIBE_TOPIC, v1::DescribeTopicRequest { name: name.clone() }).await?;
@@ -86,22 +63,5 @@ fn setting_row(topic: &str, setting: &Setting) -> Markup {
             @if setting.source == Source::Topic { (change().body(json!({"reset": [setting.name]})).button("Reset")) }
             (change().dialog("Change", &setting.name, fields))
         } }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_sizes_and_missing_limits_are_readable() {
-        let times =
-            ["604800000", "5400000", "1500", "0", "-1"].map(|value| readable("retention.ms", value).unwrap());
-        assert_eq!(times, ["7 days", "1h 30m", "1500 ms", "0 ms", "unlimited"]);
-        assert_eq!(readable("segment.bytes", "268435456").unwrap(), "256 MiB");
-        assert_eq!(
-            [readable("local.retention.ms", "-2"), readable("min.insync.replicas", "2")],
-            [None, None]
-        );
     }
 }

@@ -2,14 +2,13 @@
 
 use super::{
     View,
-    format::{NONE, escape, measured, number, rounded, topic_link},
+    format::{NONE, escape, measured, number, readable, rounded, topic_link},
     forms::{Action, Kind, field},
     layout::{Tone, badge, heading, no_known_fault, outage_of},
     listing::{
         Column::{Actions, Extra, Number, Sorted, Text},
         Listing,
     },
-    settings::readable,
 };
 use crate::{
     api::{
