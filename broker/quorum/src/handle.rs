@@ -4,99 +4,27 @@
 mod proof;
 
 use crate::{
-    BoxStream, LeadershipError, MembershipError, MetadataError, PeerStreamKind, PeerStreamServer,
-    PeerTransport, QuorumLoss, QuorumView, Voter,
+    BoxStream, LeadershipError, MembershipError, MetadataError, MetadataSetup, PeerStreamKind,
+    PeerStreamServer, QuorumLoss, QuorumView, Voter,
     peer_stream::{PeerStream, Servers},
     raft::{self, AcceptedMessages, Proposal, QuorumHealth, Shared, Started},
 };
 use bytes::Bytes;
-use cairn_base::{
-    clock::{Monotonic, SharedClock},
-    ids::BrokerId,
-    levels::FeatureLevel,
-};
-use cairn_disk::SharedDisk;
+use cairn_base::{clock::Monotonic, ids::BrokerId, levels::FeatureLevel};
 use cairn_metadata::{ClusterState, Command, Committed};
 use cairn_metadata::{MetadataFailure, ProposeError};
-use cairn_storage::{CommitDriver, ScrubOptions};
 use parking_lot::Mutex;
 use std::{
-    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
-    time::Duration,
 };
 use tokio::sync::{oneshot, watch};
 
 /// The maximum size of an encoded command.
 const COMMAND_BYTES_MAX: usize = 2 << 20;
-
-/// Limits and timeouts of the metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MetadataOptions {
-    /// The maximum number of queued proposals. Further ones are rejected as busy.
-    pub proposals_max: usize,
-    /// A snapshot is written after this many commands.
-    pub snapshot_after_commands: u64,
-    /// A snapshot is also written once the log reaches this size.
-    pub snapshot_after_bytes: u64,
-    /// With several voters, the number of entries kept from before a snapshot, for followers that lag slightly.
-    pub retained_entries: u64,
-    /// Voters start an election after one to two times this long without contact with a leader. Should be several times
-    /// the worst sync latency of the metadata disk.
-    pub election_timeout: Duration,
-    /// The controller fences a broker that is silent for this long. A replacement process with its id must wait for
-    /// that.
-    pub session_timeout: Duration,
-    /// A proposal fails if it is not accepted or answered within this time.
-    pub proposal_timeout: Duration,
-    /// How the log is scrubbed for damage. A snapshot replaces damaged entries.
-    pub scrub: ScrubOptions,
-    /// The highest feature level that this broker reports, unless the cluster's is higher already.
-    pub level_limit: FeatureLevel,
-}
-
-impl Default for MetadataOptions {
-    fn default() -> Self {
-        Self {
-            proposals_max: 16_384,
-            snapshot_after_commands: 10_000,
-            snapshot_after_bytes: 16 << 20,
-            retained_entries: 1000,
-            election_timeout: Duration::from_secs(1),
-            session_timeout: Duration::from_secs(2),
-            proposal_timeout: Duration::from_secs(10),
-            scrub: ScrubOptions::default(),
-            level_limit: FeatureLevel::LATEST,
-        }
-    }
-}
-
-/// The parameters of [`Handle::open`].
-pub struct MetadataSetup {
-    /// The file system.
-    pub disk: SharedDisk,
-    /// The metadata directory (`<data-dir>/metadata`), created if missing. Its parent must exist.
-    pub path: PathBuf,
-    /// Limits and timeouts.
-    pub options: MetadataOptions,
-    /// The clock, used only for timestamps.
-    pub clock: SharedClock,
-    /// What drives the journal's syncs.
-    pub driver: CommitDriver,
-    /// This broker.
-    pub broker: BrokerId,
-    /// This broker's internal address as others reach it; empty without a transport.
-    pub address: String,
-    /// The initial voters: the same list on every broker, whether or not it includes this one. Empty for a single
-    /// broker. Ignored once the cluster is formed, when the metadata defines the membership.
-    pub voters: Vec<Voter>,
-    /// The transport to other brokers; `None` for a single broker.
-    pub transport: Option<Arc<dyn PeerTransport>>,
-}
 
 /// A handle to the metadata. Cheap to clone; dropping the last clone stops the metadata thread.
 #[derive(Clone)]
@@ -175,7 +103,7 @@ impl Handle {
         self.inner.shared.view.borrow().voters.iter().map(|voter| voter.broker).collect()
     }
 
-    /// See [`MetadataOptions::level_limit`].
+    /// See [`MetadataOptions::level_limit`](crate::MetadataOptions::level_limit).
     pub fn level_limit(&self) -> FeatureLevel {
         self.inner.shared.options.level_limit
     }
@@ -250,7 +178,7 @@ impl Handle {
         raft::remove_voter(&self.inner.shared, broker).await
     }
 
-    /// Serves a request from another broker's [`PeerTransport::call`]. Request and response are at most about 3 MiB
+    /// Serves a request from another broker's [`PeerTransport::call`](crate::PeerTransport::call). Request and response are at most about 3 MiB
     /// each.
     ///
     /// # Errors
@@ -262,7 +190,7 @@ impl Handle {
         raft::handle_request(&self.inner.shared, &self.inner.accepted, message).await
     }
 
-    /// Serves a stream opened by another broker's [`PeerTransport::open_peer_stream`]. The first message selects its
+    /// Serves a stream opened by another broker's [`PeerTransport::open_peer_stream`](crate::PeerTransport::open_peer_stream). The first message selects its
     /// kind.
     pub fn serve_peer_stream(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
         let shared = Arc::clone(&self.inner.shared);

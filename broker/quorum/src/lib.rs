@@ -21,6 +21,7 @@ mod lifecycle;
 mod peer_stream;
 mod raft;
 pub mod recovery;
+mod setup;
 mod snapshot;
 mod transport;
 mod verify;
@@ -28,12 +29,13 @@ mod view;
 
 pub use controller::Controller;
 pub use error::{MembershipError, MetadataError};
-pub use handle::{Handle, MetadataOptions, MetadataSetup};
+pub use handle::Handle;
 pub use heartbeat::{Heartbeats, HeartbeatsSetup};
 pub use lifecycle::{
     ControlledShutdownError, JoinError, Joined, controlled_shutdown, join, unfence_if_single_broker,
 };
 pub use raft::{QuorumHealth, VoterHealth};
+pub use setup::{MetadataOptions, MetadataSetup};
 pub use transport::{BoxFuture, BoxStream, PeerAddress, PeerTransport, TransportError};
 pub use verify::{DamagedFile, METADATA_DIRECTORY, MetadataDamage, verify};
 pub use view::{QuorumLoss, QuorumView, Voter};

@@ -62,9 +62,10 @@ pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::schemas::SchemaLookup;
 pub use manager::stats::{FetchMeter, Unread, UnreadQuery};
 pub use manager::{Replicas, feature_level::record_level};
-pub use partition::proof::{OnCutOff, OnProved, QuorumProof};
+pub use partition::proof::{OnCutOff, QuorumProof};
 pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
+pub use partition::waiters::OnProved;
 pub use protocol::append_id::{APPEND_ID_HEADER, StoredWrite, identify_write};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, ProduceRequest, Produced};
 #[cfg(feature = "planted-bugs")]

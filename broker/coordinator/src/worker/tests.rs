@@ -3,20 +3,22 @@
 
 use super::*;
 use crate::{
+    GroupOptions,
     groups::{Groups, PartitionKey},
     partitioned::{Event, Machine as _},
     record::CommittedOffset,
     shard::{AfterWrite, Shard},
 };
 use cairn_base::{
-    clock::Clock,
-    ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
+    clock::{Clock, SharedClock},
+    ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
     testing::ManualClock,
 };
 use cairn_disk::OsDisk;
-use cairn_metadata::Topic;
-use cairn_replication::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
-use std::collections::BTreeMap;
+use cairn_metadata::{ClusterState, Topic};
+use cairn_replication::{AppendWorkers, CommitDriver, Replicas, ReplicasOptions, ReplicasSetup};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);

@@ -1,5 +1,7 @@
 //! Replication throttles, under Kafka's names. Broker settings give the rates, and topic settings select the replicas.
 
+pub use crate::topic_config::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
+
 use crate::{ConfigError, topic_config::Values};
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use serde::{Deserialize, Serialize};
@@ -9,10 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 /// The broker setting that limits what a broker receives.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-/// The topic setting that selects the leaders to which [`LEADER_RATE`] applies.
-pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-/// The topic setting that selects the followers to which [`FOLLOWER_RATE`] applies.
-pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The name and the description of each rate.
 pub const RATES: [(&str, &str); 3] = [

@@ -1,7 +1,7 @@
 //! Tests of the metadata on a real directory: proposals, reopening, snapshots and lost snapshot copies.
 
 use super::*;
-use crate::{METADATA_DIRECTORY, MetadataDamage};
+use crate::{METADATA_DIRECTORY, MetadataDamage, MetadataOptions};
 use cairn_base::ids::MetadataIndex;
 use cairn_base::{
     clock::SystemClock,
@@ -10,6 +10,7 @@ use cairn_base::{
 use cairn_disk::OsDisk;
 use cairn_metadata::Outcome;
 use cairn_metadata::{Endpoints, Registration, Rejection};
+use cairn_storage::CommitDriver;
 use std::{collections::BTreeMap, path::Path, thread};
 use uuid::Uuid;
 

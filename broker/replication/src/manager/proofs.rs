@@ -5,7 +5,8 @@ use crate::{
     FetchError,
     partition::{
         Effects,
-        proof::{OnCutOff, OnProved, ProofWaiter, QuorumProof},
+        proof::{OnCutOff, QuorumProof},
+        waiters::{OnProved, ProofWaiter},
     },
 };
 use cairn_base::ids::{LeaderEpoch, TopicPartition};

@@ -2,9 +2,8 @@
 
 use super::{
     Effects, Partition, Role,
-    proof::ProofWaiter,
     tier::{RESETTING, RESTORING},
-    waiters::{Completion, Parked},
+    waiters::{Completion, Parked, ProofWaiter},
 };
 use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
 use cairn_base::ids::{LeaderEpoch, ProducerId};

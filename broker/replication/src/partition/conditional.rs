@@ -5,7 +5,10 @@
 //! * A conflict reports the log end at the time of the comparison. The leader sends it only after that end is committed and
 //!   it has proved that it had no successor then.
 
-use super::{Accepted, Partition, proof::ProofWaiter, waiters::Completion};
+use super::{
+    Accepted, Partition,
+    waiters::{Completion, ProofWaiter},
+};
 use crate::{Acks, OnProduced, ProduceError, setup::is_planted};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_storage::{Appended, Log};

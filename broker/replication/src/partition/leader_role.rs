@@ -4,12 +4,8 @@
 mod positions;
 
 use super::{
-    Effects, Partition, Role, State, complete_waiters,
-    deletion::RejectedMarkers,
-    fail_all, leave_role,
-    proof::{OnCutOff, ProofWaiter},
-    streams::PartitionStream,
-    transactions::Grants,
+    Effects, Partition, Role, State, complete_waiters, deletion::RejectedMarkers, fail_all, leave_role,
+    proof::OnCutOff, streams::PartitionStream, transactions::Grants, waiters::ProofWaiter,
 };
 use crate::{
     DeleteRecordsError, OnDeleted,

@@ -4,7 +4,7 @@
 use super::{
     Effects, Partition, Role, State, fail_all,
     leader_role::LeaderRole,
-    waiters::{Completion, Outbox},
+    waiters::{Completion, Outbox, ProofWaiter},
 };
 use crate::{ProduceError, setup::is_planted};
 use cairn_base::{
@@ -17,9 +17,6 @@ use std::sync::Arc;
 /// Called under the partition's lock when its leader becomes cut off. It must not block or call back.
 pub type OnCutOff = Box<dyn Fn() + Send>;
 
-/// Called under the partition's lock when a proof succeeds, and dropped if it fails. It must not block or call back.
-pub type OnProved = Box<dyn FnOnce() + Send>;
-
 /// A leader's request that the metadata quorum confirm its leader epoch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumProof {
@@ -28,13 +25,6 @@ pub struct QuorumProof {
     pub(crate) partition: TopicPartition,
     pub(crate) leader_epoch: LeaderEpoch,
     probe: u64,
-}
-
-/// What waits for a proof.
-pub(crate) enum ProofWaiter {
-    Request(OnProved),
-    /// The rejection of a batch that a successor might accept.
-    Rejection(Completion),
 }
 
 impl ProofWaiter {

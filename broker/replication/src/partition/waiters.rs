@@ -18,6 +18,16 @@ impl Completion {
     }
 }
 
+/// Called under the partition's lock when a proof succeeds, and dropped if it fails. It must not block or call back.
+pub type OnProved = Box<dyn FnOnce() + Send>;
+
+/// What waits for a proof.
+pub(crate) enum ProofWaiter {
+    Request(OnProved),
+    /// The rejection of a batch that a successor might accept.
+    Rejection(Completion),
+}
+
 /// Delivers a partition's responses in decision order, whichever threads decided them. One thread at a time drains it,
 /// including the responses that others add in the meantime.
 #[derive(Default)]

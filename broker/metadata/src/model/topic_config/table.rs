@@ -5,7 +5,6 @@ use super::setting::{
     Kind::{self, Boolean, Choice, GzipLevel, List, Number, OptionalList, Ratio, Replicas, Version},
     Setting,
 };
-use crate::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use cairn_base::levels::Feature::{self, BackupPolicies, Kafka44Settings, Schemas, TopicSettings};
 
 pub(crate) const RETENTION_MS: &str = "retention.ms";
@@ -36,6 +35,10 @@ pub(super) const DURABILITY: &str = "durability";
 pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 /// Makes the metadata state machine reject the topic's deletion.
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
+/// The topic setting that selects the leaders to which [`LEADER_RATE`](crate::throttles::LEADER_RATE) applies.
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+/// The topic setting that selects the followers to which [`FOLLOWER_RATE`](crate::throttles::FOLLOWER_RATE) applies.
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub(crate) const REMOTE_BACKUP_ENABLE: &str = "remote.backup.enable";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
