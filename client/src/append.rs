@@ -2,7 +2,7 @@
 
 use crate::{
     Delivered, ProduceError, Record,
-    client::Handle,
+    client_core::Handle,
     clock,
     connection::{CallError, call},
     retry::{Backoff, code_of, is_retryable, rejection_code},

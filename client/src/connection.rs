@@ -171,7 +171,7 @@ impl Connections {
         choose(all.entry(key).or_insert(Channels { first, overflow: Vec::new() }))
     }
 
-    pub(crate) fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
+    fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         // The socket detects a silent broker, so an unanswered ping needs no timeout.
         let endpoint = endpoint(address, &self.client_id)?
             .http2_keep_alive_interval(self.timeouts.keepalive_interval())
@@ -189,6 +189,19 @@ impl Connections {
     /// Drops all cached channels. Each connection closes once it has no other users.
     pub(crate) fn clear(&self) {
         self.channels.lock().clear();
+    }
+}
+
+impl Security {
+    /// Returns a channel to one broker, for the generated clients of `cairn-proto`. It connects on first use, and has no timeouts
+    /// and no failover. Call it inside a Tokio runtime.
+    ///
+    /// # Errors
+    /// The address is not `HOST:PORT`.
+    pub fn channel(&self, address: &str, client_id: &str) -> Result<Channel, ConnectError> {
+        let timeouts = Timeouts { connect: FOREVER, silence: FOREVER };
+        Connections::new(client_id.to_owned(), timeouts, self.clone(), tokio::runtime::Handle::current())
+            .connect(address)
     }
 }
 

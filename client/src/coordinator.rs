@@ -4,7 +4,7 @@
 
 use crate::{
     BrokerChannel, GroupError,
-    client::Core,
+    client_core::Core,
     clock,
     connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
     response::Answer,

@@ -41,6 +41,7 @@ mod append;
 mod batcher;
 mod channel;
 mod client;
+mod client_core;
 mod clock;
 mod config;
 mod connection;
@@ -102,7 +103,7 @@ pub use cairn_proto::tiering::{TierBroker, TierPartition, TierStatus, TierTopic}
 pub use cairn_proto::v1::{PendingAdoption, StoreCondition, TierMode};
 use channel::BrokerChannel;
 pub use channel::Channel;
-pub use client::{Client, ClientBuilder};
+pub use client::{Client, ClientBuilder, SecureClientBuilder};
 pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};
 pub use consumer::{
     ConsumedRecord, Consumer, ConsumerBuilder, RecordRun,
@@ -113,7 +114,7 @@ pub use payload::PayloadError;
 pub use producer::{Delivered, Delivery, Producer, ProducerBuilder};
 pub use queue::{Ack, AckError, QueueConsumer, QueueConsumerBuilder, QueueMessage};
 pub use record::Record;
-pub use security::{SecureClientBuilder, Security, SecurityError};
+pub use security::{Security, SecurityError};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use transaction::{Transaction, TransactionError, TransactionalProducer, TransactionalProducerBuilder};

@@ -1,12 +1,9 @@
 //! How a client secures its connections and identifies itself.
 
+use crate::ConnectError;
 #[cfg(feature = "tls")]
 use crate::Tls;
-use crate::{
-    Channel, Client, ClientBuilder, ConnectError, clock::FOREVER, config::Timeouts, connection::Connections,
-};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use cairn_proto::access::NOT_AUTHENTICATED;
 use std::{fmt, io, sync::Arc};
 use tonic::codegen::http::HeaderValue;
 
@@ -77,62 +74,6 @@ impl Security {
             Ok(value)
         }));
         self
-    }
-
-    /// Returns a channel to one broker, for the generated clients of `cairn-proto`. It connects on first use, and has no timeouts
-    /// and no failover. Call it inside a Tokio runtime.
-    ///
-    /// # Errors
-    /// The address is not `HOST:PORT`.
-    pub fn channel(&self, address: &str, client_id: &str) -> Result<Channel, ConnectError> {
-        let timeouts = Timeouts { connect: FOREVER, silence: FOREVER };
-        Connections::new(client_id.to_owned(), timeouts, self.clone(), tokio::runtime::Handle::current())
-            .connect(address)
-    }
-}
-
-/// Connects a client that has [`Security`] settings.
-///
-/// ```no_run
-/// use cairn_client::{Client, Security};
-///
-/// # async fn example() -> Result<(), cairn_client::Error> {
-/// // The client reads the file before each request, so it picks up a renewed token.
-/// let security = Security::default().token(|| std::fs::read_to_string("billing.jwt"));
-/// let client = Client::builder("127.0.0.1:9095").client_id("billing").security(security).build().await?;
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Clone, Debug)]
-#[must_use = "a builder does nothing until `build` is called"]
-pub struct SecureClientBuilder(pub(crate) ClientBuilder);
-
-impl SecureClientBuilder {
-    /// Connects to the first address that responds, and logs in.
-    ///
-    /// # Errors
-    /// See [`SecurityError`].
-    pub async fn build(self) -> Result<Client, SecurityError> {
-        #[cfg(feature = "tls")]
-        let connectors = self.0.connectors();
-        let result = self.0.build().await.map_err(|error| match error {
-            ConnectError::Unreachable { attempts } if attempts.contains(NOT_AUTHENTICATED) => {
-                SecurityError::Authentication(attempts)
-            }
-            ConnectError::Unreachable { attempts } if attempts.contains(TLS_FAILED) => {
-                SecurityError::Tls(attempts)
-            }
-            error => SecurityError::Connect(error),
-        });
-        #[cfg(feature = "tls")]
-        if let Err(SecurityError::Connect(ConnectError::Unreachable { attempts })) = &result {
-            for connector in connectors {
-                if let Some(reason) = connector.certificate_rejection(attempts).await {
-                    return Err(SecurityError::Tls(reason));
-                }
-            }
-        }
-        result
     }
 }
 

@@ -1,6 +1,9 @@
 //! Checkpoints (c2sp.org/tlog-checkpoint): a tree's origin, size and root hash, as the text of a signed note.
 
-use crate::{Cosignature, FormatError, Hash, Origin, PublicKey, SigningKey, WitnessKey, note::Note};
+use crate::{
+    Cosignature, FormatError, Hash, Origin, PublicKey, SigningKey, WitnessKey, note::Note,
+    syntax::parse_count,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use std::fmt;
 
@@ -103,12 +106,6 @@ impl fmt::Display for SignedCheckpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.note.fmt(formatter)
     }
-}
-
-/// Parses a decimal number below 2^63 that has no sign and no leading zeros.
-pub(crate) fn parse_count(text: &str) -> Option<u64> {
-    let count = u64::try_from(text.parse::<i64>().ok()?).ok()?;
-    (count.to_string() == text).then_some(count)
 }
 
 /// Parses a hash in base64.

@@ -5,7 +5,8 @@
 
 use crate::{
     Origin,
-    note::{FormatError, Note, Signature},
+    note::{Note, Signature},
+    syntax::{FormatError, check_name},
 };
 use aws_lc_rs::{
     digest::{SHA256, digest},
@@ -23,13 +24,6 @@ const KEY_TEXT_BYTES_MAX: usize = 1024;
 
 /// Selects a key among a note's signatures. It authenticates nothing.
 pub(crate) type KeyId = [u8; 4];
-
-pub(crate) fn check_name(name: &str) -> Result<(), FormatError> {
-    if name.is_empty() || name.contains(|c: char| c == '+' || c.is_whitespace() || c.is_control()) {
-        return Err(FormatError::new("a key's name must not be empty, or contain spaces or '+'"));
-    }
-    Ok(())
-}
 
 /// The fields of a key's text form `NAME+ID+BASE64`.
 struct KeyText<'a> {

@@ -1,7 +1,8 @@
 //! Signed notes (c2sp.org/signed-note): a text, an empty line, and one line for each signature.
 
 use crate::{
-    key::{KeyId, PublicKey, check_name},
+    key::{KeyId, PublicKey},
+    syntax::{FormatError, check_name},
     witness_key::{Cosignature, WitnessKey},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -9,17 +10,6 @@ use std::{borrow::Cow, fmt, str::FromStr};
 
 /// The specification requires verifiers to accept 16.
 const SIGNATURES_MAX: usize = 100;
-
-/// A key, note, checkpoint or proof is malformed, or its signature is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct FormatError(String);
-
-impl FormatError {
-    pub(crate) fn new(reason: impl Into<String>) -> Self {
-        Self(reason.into())
-    }
-}
 
 /// One signature line.
 #[derive(Clone, Debug, PartialEq, Eq)]

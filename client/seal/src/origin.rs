@@ -1,6 +1,6 @@
 //! The names of trees. Every checkpoint signs its tree's name, so the name holds all that an auditor must know about the tree.
 
-use crate::{FormatError, checkpoint::parse_count, key::check_name};
+use crate::syntax::{FormatError, check_name, parse_count};
 use std::{fmt, str::FromStr};
 
 /// One of a partition's trees, written `CREATED_MS-GENERATION-FIRST_OFFSET`. Later trees compare greater.

@@ -2,7 +2,8 @@
 
 use crate::{
     key::{PublicKey, TYPE_ED25519, key_id, key_text, parse_public},
-    note::{FormatError, Signature},
+    note::Signature,
+    syntax::FormatError,
 };
 use serde::Serialize;
 use std::{fmt, str::FromStr};

@@ -58,7 +58,7 @@ pub use types::{
 
 use crate::{
     AdminError, BrokerChannel,
-    client::Handle,
+    client_core::Handle,
     connection::{CallError, admin_client},
     response::Answer,
     retry::{code_of, is_retryable, rejection_code},

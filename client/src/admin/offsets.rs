@@ -3,7 +3,7 @@
 
 use super::{OffsetAt, PartitionOffset, convert};
 use crate::{
-    client::Core,
+    client_core::Core,
     clock,
     connection::{CallError, call, log_client},
     retry::{Backoff, code_of, is_retryable},

@@ -16,18 +16,19 @@ mod responses;
 mod run;
 mod seeking;
 mod session;
+mod start;
 mod state;
 mod truncation;
 mod yielding;
 
 pub use builder::ConsumerBuilder;
-pub(crate) use builder::offsets_error;
 pub(crate) use peek::{Peeked, UnreadRange, peek};
 pub use run::{ConsumedRecord, RecordRun};
+pub(crate) use start::offsets_error;
 
 use crate::{
     ConsumeError, Isolation, OutOfRange,
-    client::{Core, Handle},
+    client_core::{Core, Handle},
 };
 use cairn_proto::record::Batch;
 use futures_core::Stream;

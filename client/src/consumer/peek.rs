@@ -1,7 +1,11 @@
 //! Finds the first unread record of partitions, to compute a group's lag in time.
 
-use super::{Consumer, LogEnd, ReadOptions, builder::resolve_start, state::AssignedPartition};
-use crate::{ConsumeError, Isolation, OutOfRange, StartAt, client::Handle, consumer::builder::route_error};
+use super::{
+    Consumer, LogEnd, ReadOptions,
+    start::{resolve_start, route_error},
+    state::AssignedPartition,
+};
+use crate::{ConsumeError, Isolation, OutOfRange, StartAt, client_core::Handle};
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Instant};
 
 /// The fetch buffer is small because usually only the first batch of each partition is needed.

@@ -1,6 +1,6 @@
 //! Reading and changing a consumer's positions: seek, pause and resume.
 
-use super::{Consumer, LogEnd, Position, Progress, builder};
+use super::{Consumer, LogEnd, Position, Progress, start};
 use crate::{ConsumeError, StartAt};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Consumer {
         at: StartAt,
     ) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
         let isolation = self.shared.state.lock().isolation;
-        builder::resolve_start(&self.shared.core, topic, &[partition], at, isolation).await
+        start::resolve_start(&self.shared.core, topic, &[partition], at, isolation).await
     }
 
     pub(super) fn seek_to(&mut self, index: usize, position: Position, end: Option<LogEnd>) {

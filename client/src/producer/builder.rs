@@ -1,34 +1,12 @@
-//! [`ProducerBuilder`] and the validation of its options.
+//! [`ProducerBuilder`]: collects the options and starts a producer.
 
-use super::{Identity, Producer, Shared, driver, identity};
+use super::{Identity, Producer, ProducerOptions, Shared, check, driver, identity};
 use crate::{
-    Acks, Compression, ProduceError, TransactionalProducerBuilder,
-    client::Handle,
-    config::{BATCH_BYTES_DEFAULT, BUFFER_BYTES_DEFAULT, DELIVERY_TIMEOUT_DEFAULT, LINGER_DEFAULT},
+    Acks, Compression, ProduceError,
+    client_core::Handle,
+    config::{BATCH_BYTES_DEFAULT, BUFFER_BYTES_DEFAULT, DELIVERY_TIMEOUT_DEFAULT},
 };
 use std::{sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
-
-/// A producer's configuration.
-#[derive(Clone, Debug)]
-pub(crate) struct ProducerOptions {
-    pub(crate) acks: Acks,
-    pub(crate) idempotent: bool,
-    pub(crate) transactional_id: Option<Arc<str>>,
-    /// `None` sends immediately if the partition has no batch in flight, and otherwise lingers up to the default.
-    pub(crate) linger: Option<Duration>,
-    pub(crate) batch_bytes: usize,
-    pub(crate) compression: Compression,
-    pub(crate) buffer_bytes: usize,
-    pub(crate) delivery_timeout: Duration,
-}
-
-impl ProducerOptions {
-    /// Returns the longest time that a batch waits for more records.
-    pub(crate) fn linger_max(&self) -> Duration {
-        self.linger.unwrap_or(LINGER_DEFAULT)
-    }
-}
 
 /// Configures and creates a [`Producer`].
 ///
@@ -46,8 +24,8 @@ impl ProducerOptions {
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ProducerBuilder {
-    client: Arc<Handle>,
-    options: ProducerOptions,
+    pub(crate) client: Arc<Handle>,
+    pub(crate) options: ProducerOptions,
 }
 
 impl ProducerBuilder {
@@ -116,15 +94,6 @@ impl ProducerBuilder {
         self
     }
 
-    /// Switches to building a [`TransactionalProducer`](crate::TransactionalProducer) with this transactional id. Call it
-    /// after the other options.
-    ///
-    /// An application instance should keep its id across restarts. Two running instances must not share one: the later
-    /// instance fences the earlier.
-    pub fn transactional(self, transactional_id: impl Into<String>) -> TransactionalProducerBuilder {
-        TransactionalProducerBuilder::new(self.client, self.options, transactional_id.into())
-    }
-
     /// Creates the producer. An idempotent producer requests its producer id from a broker.
     ///
     /// # Errors
@@ -142,33 +111,4 @@ pub(crate) fn start(client: Arc<Handle>, options: ProducerOptions, identity: Opt
     let shared = Arc::new(Shared::new(Arc::clone(&client.core), options, identity));
     shared.core.spawn(driver::run(Arc::clone(&shared)));
     Producer::new(shared, client)
-}
-
-pub(crate) fn check(options: &ProducerOptions) -> Result<(), ProduceError> {
-    let problem = |text: String| Err(ProduceError::InvalidOptions(text));
-    if options.idempotent && options.acks != Acks::All {
-        return problem(format!(
-            "acks {:?} is incompatible with idempotence: use Acks::All, or call idempotent(false) and accept \
-             that a retry may append a record twice",
-            options.acks
-        ));
-    }
-    if options.batch_bytes == 0 {
-        return problem("batch_bytes must be at least 1".to_owned());
-    }
-    let buffer_bytes_max = Semaphore::MAX_PERMITS.min(usize::try_from(u32::MAX).unwrap_or(usize::MAX));
-    if options.buffer_bytes == 0 || options.buffer_bytes > buffer_bytes_max {
-        return problem(format!(
-            "buffer_bytes is {}: it must be 1 to {buffer_bytes_max}",
-            options.buffer_bytes
-        ));
-    }
-    if options.delivery_timeout <= options.linger_max() {
-        return problem(format!(
-            "delivery_timeout ({:?}) must be longer than linger ({:?})",
-            options.delivery_timeout,
-            options.linger_max()
-        ));
-    }
-    Ok(())
 }

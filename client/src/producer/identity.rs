@@ -3,7 +3,7 @@
 use super::window::Identity;
 use crate::{
     ProduceError,
-    client::Core,
+    client_core::Core,
     clock,
     connection::{CallError, log_client},
     retry::{Backoff, code_of, is_retryable, rejection_code},

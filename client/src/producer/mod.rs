@@ -14,20 +14,22 @@ mod delivery;
 mod driver;
 mod encode;
 mod identity;
+mod options;
 mod session;
 mod slot;
 mod state;
 mod window;
 
 pub use builder::ProducerBuilder;
-pub(crate) use builder::{ProducerOptions, check, start};
+pub(crate) use builder::start;
 pub(crate) use delivery::{Appended, BatchOutcome};
 pub use delivery::{Delivered, Delivery};
+pub(crate) use options::{ProducerOptions, check};
 pub(crate) use window::Identity;
 
 use crate::{
     Acks, ProduceError, Record,
-    client::{Core, Handle},
+    client_core::{Core, Handle},
     clock,
     config::RECORD_OVERHEAD_BYTES,
     routing::RouteError,

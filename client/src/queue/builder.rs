@@ -1,7 +1,7 @@
 //! [`QueueConsumerBuilder`]: the options of a queue's member.
 
 use super::{QueueConsumer, Shared, state::State, task};
-use crate::{ConsumeError, GroupError, client::Handle, clock, coordinator::Coordinator};
+use crate::{ConsumeError, GroupError, client_core::Handle, clock, coordinator::Coordinator};
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Notify;

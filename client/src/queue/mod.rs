@@ -11,7 +11,7 @@ pub use message::{Ack, AckError, QueueMessage};
 
 use crate::{
     ConsumeError,
-    client::{Core, Handle},
+    client_core::{Core, Handle},
     clock,
     coordinator::Coordinator,
 };

@@ -4,7 +4,7 @@
 use super::WatchSpec;
 use crate::{
     BrokerChannel,
-    client::Core,
+    client_core::Core,
     clock,
     connection::{StreamSlot, Traffic, cluster_client, describe},
     hedge::{HEDGE_DELAY, first_success},

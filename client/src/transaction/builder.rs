@@ -2,11 +2,11 @@
 
 use super::{TransactionError, TransactionalProducer, responses::identity_of};
 use crate::{
-    client::Handle,
+    client_core::Handle,
     clock,
     connection::transactions_client,
     coordinator::{Coordinator, Subject},
-    producer::{self, ProducerOptions},
+    producer::{self, ProducerBuilder, ProducerOptions},
 };
 use cairn_proto::v1::InitProducerRequest;
 use std::{sync::Arc, time::Duration};
@@ -35,8 +35,19 @@ pub struct TransactionalProducerBuilder {
     timeout: Duration,
 }
 
+impl ProducerBuilder {
+    /// Switches to building a [`TransactionalProducer`] with this transactional id. Call it
+    /// after the other options.
+    ///
+    /// An application instance should keep its id across restarts. Two running instances must not share one: the later
+    /// instance fences the earlier.
+    pub fn transactional(self, transactional_id: impl Into<String>) -> TransactionalProducerBuilder {
+        TransactionalProducerBuilder::new(self.client, self.options, transactional_id.into())
+    }
+}
+
 impl TransactionalProducerBuilder {
-    pub(crate) fn new(client: Arc<Handle>, options: ProducerOptions, transactional_id: String) -> Self {
+    fn new(client: Arc<Handle>, options: ProducerOptions, transactional_id: String) -> Self {
         Self { client, options, transactional_id, timeout: TIMEOUT_DEFAULT }
     }
 

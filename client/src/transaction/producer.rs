@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     Producer,
-    client::Handle,
+    client_core::Handle,
     clock,
     connection::transactions_client,
     consumer::group::ConsumedOffsets,

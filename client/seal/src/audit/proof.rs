@@ -3,9 +3,7 @@
 use super::Quorum;
 use crate::{
     Checkpoint, Cosignature, Entry, EntryRecord, FormatError, Hash, PublicKey, SignedCheckpoint,
-    checkpoint::{parse_count, parse_hash},
-    leaf_hash, node_hash,
-    note::normalized,
+    checkpoint::parse_hash, leaf_hash, node_hash, note::normalized, syntax::parse_count,
 };
 use base64::{Engine as _, display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;

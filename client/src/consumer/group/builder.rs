@@ -1,7 +1,7 @@
 //! [`GroupConsumerBuilder`]: the options of a group consumer.
 
 use super::{GroupConsumer, Options, session};
-use crate::{ConsumeError, GroupError, Isolation, OffsetReset, client::Handle, consumer::ReadOptions};
+use crate::{ConsumeError, GroupError, Isolation, OffsetReset, client_core::Handle, consumer::ReadOptions};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(45);

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     ConsumeError, GroupError,
-    client::Handle,
+    client_core::Handle,
     clock,
     consumer::{Consumer, ReadOptions},
     coordinator::{AttemptError, Coordinator},

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     GroupError, Isolation, OffsetReset, OutOfRange,
-    client::{Core, Handle},
+    client_core::{Core, Handle},
     consumer::{Consumer, state::AssignedPartition},
     coordinator::Coordinator,
 };

@@ -11,8 +11,8 @@ use crate::{
     clock,
     connection::{groups_client, transactions_client},
     consumer::{
-        builder::route_error,
         position::{LogEnd, Position},
+        start::route_error,
         state::AssignedPartition,
     },
     retry::Backoff,
