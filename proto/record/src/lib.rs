@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod bounded;
 mod builder;
 mod checksum;
 mod compression;

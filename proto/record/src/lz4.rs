@@ -2,7 +2,7 @@
 //! decompressed straight into the output, so that no size in the frame header reserves memory. The frame's own
 //! checksums are verified on produce only: once a batch is stored, its CRC-32C covers every byte of the frame.
 
-use crate::compression::{CodecError, reserve};
+use crate::bounded::{CodecError, reserve};
 use lz4_flex::{
     block::{DecompressError, decompress_into, decompress_into_with_dict},
     frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo},

@@ -5,7 +5,8 @@
 
 use crate::{
     BatchError, Compression, DecompressLimit,
-    compression::{CodecError, XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress, zstd_decompress},
+    bounded::CodecError,
+    compression::{XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress, zstd_decompress},
     lz4,
 };
 use bytes::Bytes;

@@ -5,7 +5,16 @@ use std::str::FromStr;
 
 use crate::compatibility::Check;
 use crate::output::Output;
-use crate::{Dependency, RecordError, SchemaError, UnknownName};
+use crate::{RecordError, SchemaError, UnknownName};
+
+/// A schema that another one refers to, directly or indirectly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dependency<'a> {
+    /// The reference's name: an Avro type name, a Protobuf import path or a JSON Schema URL.
+    pub name: &'a str,
+    /// The referenced schema.
+    pub text: &'a str,
+}
 
 /// A schema language.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -21,5 +21,5 @@ pub mod wire;
 pub use compatibility::{Conflict, Direction, Incompatibility, Level};
 pub use document::pretty;
 pub use error::{RecordError, SchemaError, UnknownName};
-pub use format::Format;
-pub use schema::{Dependency, Schema};
+pub use format::{Dependency, Format};
+pub use schema::Schema;

@@ -9,16 +9,7 @@ use crate::json::JsonSchema;
 use crate::limits::{MAX_JSON_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
 use crate::output::Output;
 use crate::protobuf::Protobuf;
-use crate::{Format, Incompatibility, Level, RecordError, SchemaError, wire};
-
-/// A schema that another one refers to, directly or indirectly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dependency<'a> {
-    /// The reference's name: an Avro type name, a Protobuf import path or a JSON Schema URL.
-    pub name: &'a str,
-    /// The referenced schema.
-    pub text: &'a str,
-}
+use crate::{Dependency, Format, Incompatibility, Level, RecordError, SchemaError, wire};
 
 /// A valid schema with its references resolved.
 pub struct Schema {

@@ -2,10 +2,10 @@
 
 use super::{
     error::{DecodeError, DecodeProblem, EncodeError, EncodeProblem},
+    form::Form,
     primitives::Wire,
     reader::Reader,
     sink::Sink,
-    table::Form,
 };
 
 /// The first flexible version of an API that has none (KIP-482).
@@ -123,9 +123,9 @@ macro_rules! api_table {
             }
 
             /// Returns the encoding of this version's bodies, or `None` if the version is not served.
-            pub(super) fn form(self, version: i16) -> Option<super::table::Form> {
+            pub(super) fn form(self, version: i16) -> Option<super::form::Form> {
                 let flexible = self.flexible(version);
-                self.served().contains(&version).then_some(super::table::Form { version, flexible, nullable: false })
+                self.served().contains(&version).then_some(super::form::Form { version, flexible, nullable: false })
             }
         }
 

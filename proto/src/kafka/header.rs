@@ -6,10 +6,10 @@ use super::{
     api::{ApiKey, Request, RequestBody, Response, ResponseBody, encode_body},
     error::{DecodeError, EncodeError},
     extended_api::{ExtendedApi, ExtendedRequest, ExtendedResponse},
+    form::Form,
     frame::Frame,
     reader::Reader,
     sink::{Sink, TaggedFields},
-    table::Form,
 };
 
 /// The client id is a non-compact nullable string in every version.

@@ -36,6 +36,7 @@ mod api_table;
 mod error;
 mod error_code;
 mod extended_api;
+mod form;
 mod frame;
 pub mod fuzz;
 mod header;

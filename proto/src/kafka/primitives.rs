@@ -4,10 +4,10 @@
 use super::{
     error::{DecodeError, DecodeProblem, EncodeError, EncodeProblem},
     error_code::ErrorCode,
+    form::Form,
     reader::{Reader, STRING_BYTES_MAX},
     sample::Entropy,
     sink::Sink,
-    table::Form,
 };
 use bytes::Bytes;
 use uuid::Uuid;
@@ -268,13 +268,13 @@ fn put_long_length(length: Option<usize>, sink: &mut Sink, form: Form) -> Result
 macro_rules! nullable_struct {
     ($name:ty) => {
         impl $crate::kafka::primitives::Nullable for $name {
-            fn null_bytes(_: $crate::kafka::table::Form) -> usize {
+            fn null_bytes(_: $crate::kafka::form::Form) -> usize {
                 1
             }
 
             fn decode_nullable(
                 reader: &mut $crate::kafka::reader::Reader,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Result<Option<Self>, $crate::kafka::error::DecodeError> {
                 let presence: i8 = $crate::kafka::primitives::Wire::decode(reader, form)?;
                 if presence < 0 {
@@ -286,7 +286,7 @@ macro_rules! nullable_struct {
             fn encode_nullable(
                 value: Option<&Self>,
                 sink: &mut $crate::kafka::sink::Sink,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Result<(), $crate::kafka::error::EncodeError> {
                 let Some(value) = value else {
                     sink.put(&[0xff]);
@@ -298,7 +298,7 @@ macro_rules! nullable_struct {
 
             fn sample_value(
                 entropy: &mut $crate::kafka::sample::Entropy<'_>,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Self {
                 $crate::kafka::primitives::Wire::sample(entropy, form.not_null())
             }

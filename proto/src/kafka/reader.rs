@@ -3,8 +3,8 @@
 
 use super::{
     error::{DecodeError, DecodeProblem},
+    form::Form,
     primitives::Wire,
-    table::Form,
 };
 use bytes::Bytes;
 

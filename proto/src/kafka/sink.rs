@@ -4,9 +4,9 @@
 use super::{
     error::{EncodeError, EncodeProblem},
     error_code::ErrorCode,
+    form::Form,
     frame::Frame,
     primitives::Wire,
-    table::Form,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 

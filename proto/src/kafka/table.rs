@@ -16,6 +16,8 @@
 //!
 //! Names and versions match Kafka's message definitions.
 
+use super::form::Form;
+
 /// One row of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Field {
@@ -106,24 +108,6 @@ pub(super) const fn well_formed(mut rows: &[Field]) -> bool {
     true
 }
 
-/// The encoding rules for a value in one API version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Form {
-    /// The API's version.
-    pub version: i16,
-    /// Whether lengths are compact and every struct ends with tagged fields.
-    pub flexible: bool,
-    /// Whether null is allowed.
-    pub nullable: bool,
-}
-
-impl Form {
-    /// For the elements of an array, which are never null.
-    pub(super) fn not_null(self) -> Self {
-        Self { nullable: false, ..self }
-    }
-}
-
 /// Expands to a row's default value.
 macro_rules! default_of {
     ($type:ty) => {
@@ -181,7 +165,7 @@ macro_rules! message {
         }
 
         impl $crate::kafka::primitives::Wire for $name {
-            fn bytes_min(form: $crate::kafka::table::Form) -> usize {
+            fn bytes_min(form: $crate::kafka::form::Form) -> usize {
                 let mut bytes = usize::from(form.flexible);
                 $(
                     if let Some(form) = Self::$field.form_in_place(form) {
@@ -193,7 +177,7 @@ macro_rules! message {
 
             fn decode(
                 reader: &mut $crate::kafka::reader::Reader,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Result<Self, $crate::kafka::error::DecodeError> {
                 let mut value = Self::default();
                 $(
@@ -221,7 +205,7 @@ macro_rules! message {
             fn encode(
                 &self,
                 sink: &mut $crate::kafka::sink::Sink,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Result<(), $crate::kafka::error::EncodeError> {
                 $(
                     if let Some(form) = Self::$field.form_in_place(form) {
@@ -252,7 +236,7 @@ macro_rules! message {
 
             fn sample(
                 entropy: &mut $crate::kafka::sample::Entropy<'_>,
-                form: $crate::kafka::table::Form,
+                form: $crate::kafka::form::Form,
             ) -> Self {
                 let mut value = Self::default();
                 $(

@@ -2,11 +2,11 @@
 
 use super::{
     error::{DecodeError, EncodeError},
+    form::Form,
     primitives::Wire,
     reader::Reader,
     sample::Entropy,
     sink::Sink,
-    table::Form,
 };
 use bytes::Bytes;
 use std::fmt;

@@ -4,8 +4,8 @@
 
 use super::{Random, content, every_version};
 use crate::kafka::{
-    ApiKey, ErrorCode, Reader, RequestBody, RequestHeader, ResponseBody, ResponseHeader, sink::Sink,
-    table::Form, table::message,
+    ApiKey, ErrorCode, Reader, RequestBody, RequestHeader, ResponseBody, ResponseHeader, form::Form,
+    sink::Sink, table::message,
 };
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes, BytesMut};
