@@ -229,8 +229,9 @@ async fn resolve(key: &'static str, address: &str, advertised: String) -> Result
 /// An unknown name is a configuration error. A temporary failure is a bind error, which supervisors retry.
 fn lookup_error(key: &'static str, address: &str, error: &io::Error) -> StartError {
     // The standard library keeps the code of `EAI_SYSTEM`, but only the text of `EAI_AGAIN`: glibc's or musl's.
+    const TRY_AGAIN: [&str; 2] = ["Temporary failure", "Try again"];
     let text = error.to_string();
-    if error.raw_os_error().is_some() || text.contains("Temporary failure") || text.contains("Try again") {
+    if error.raw_os_error().is_some() || TRY_AGAIN.iter().any(|phrase| text.contains(phrase)) {
         let detail = format!("{text}; check the name server, and start the broker again");
         return StartError::Bind { listener: key, address: address.to_owned(), detail };
     }

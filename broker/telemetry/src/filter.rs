@@ -3,7 +3,8 @@
 //! `EnvFilter` reads any unknown word as the name of a target, so a misspelled level would turn off all logging. This
 //! module rejects such a word. It also lets `cairn_broker` and its modules select the crates that it re-exports.
 
-use tracing::level_filters::LevelFilter;
+use std::error::Error as _;
+use tracing::level_filters::{LevelFilter, ParseLevelFilterError};
 use tracing_subscriber::EnvFilter;
 
 /// This target is off unless the filter names it. openraft logs routine events, such as a peer being down, as errors,
@@ -53,8 +54,11 @@ pub fn parse(text: &str) -> Result<EnvFilter, String> {
     }
     EnvFilter::try_new(expand(directives).join(",")).map_err(|error| {
         // The library's message for an unknown level has its own list of levels.
-        let error = error.to_string();
-        format!("{}: {LEVELS}", error.split(": expected one of").next().unwrap_or_default())
+        if error.source().is_some_and(|cause| cause.is::<ParseLevelFilterError>()) {
+            format!("error parsing level filter: {LEVELS}")
+        } else {
+            format!("{error}: {LEVELS}")
+        }
     })
 }
 
@@ -166,5 +170,11 @@ mod tests {
         assert!(has("cairn_storage=warn,cairn_broker=debug", "cairn_storage=warn"));
         let quiet_journal = "info,cairn_broker::storage::journal=off";
         assert!(has(quiet_journal, "cairn_storage::journal=off") && !has(quiet_journal, "cairn_storage=off"));
+    }
+
+    #[test]
+    fn unknown_level_of_a_target_gets_only_our_list_of_levels() {
+        let error = parse("h2=loud").unwrap_err();
+        assert!(error.starts_with("error parsing level filter: use error, warn"), "{error}");
     }
 }

@@ -22,6 +22,9 @@ use tokio::{
 /// The parent replaces a child that owes an outcome and sends nothing for this many seconds. A busy child sends
 /// heartbeats. The parent counts timer ticks, so a pause of the whole machine counts as one second.
 const SILENT_SECONDS_MAX: u32 = 10;
+/// What the Rust runtime prints before it aborts the child. The signal is the same for both causes.
+const ALLOCATION_FAILED: &str = "memory allocation of";
+const STACK_OVERFLOWED: &str = "overflowed its stack";
 
 /// Selects the program that runs as the child.
 #[derive(Clone, Debug, Default)]
@@ -96,9 +99,9 @@ impl Death {
         };
         if !faults.iter().any(|fault| status.signal() == Some(fault.as_raw())) {
             Self::Lost(detail)
-        } else if stderr.contains("memory allocation of") {
+        } else if stderr.contains(ALLOCATION_FAILED) {
             Self::OutOfMemory
-        } else if stderr.contains("overflowed its stack") {
+        } else if stderr.contains(STACK_OVERFLOWED) {
             Self::Crashed("the function overflowed its stack".into())
         } else {
             Self::Crashed(format!("the function crashed: {detail}"))

@@ -6,4 +6,4 @@
 pub mod pem;
 mod trust;
 
-pub use trust::{Authorities, certificate_problem};
+pub use trust::{Authorities, certificate_problem, is_unknown_issuer};

@@ -119,6 +119,13 @@ pub fn certificate_problem(error: &Error) -> Option<&'static str> {
     }
 }
 
+/// Whether the peer's certificate was rejected because the trusted authorities lack its issuer.
+#[must_use]
+pub fn is_unknown_issuer(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer))
+        || is_webpki_error(error, MARKED_AS_CA)
+}
+
 /// rustls has no variants for these errors, and does not export their type.
 fn is_webpki_error(error: &Error, name: &str) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{:?}", other.0) == name)

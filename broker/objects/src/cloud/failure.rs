@@ -21,6 +21,10 @@ const BUSY_CODES: [&str; 5] = [
     "OperationAborted",
     "Throttling",
 ];
+/// The standard library keeps only the text of `EAI_NONAME`: glibc's or musl's.
+const UNKNOWN_HOST: [&str; 2] = ["Name or service not known", "Name does not resolve"];
+/// Occurs in the errors of `object_store` for a token that it cannot read. They have no public type.
+const UNREADABLE_TOKEN: &str = "token file";
 
 /// The properties of a request that the meaning of its rejection depends on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -140,15 +144,14 @@ fn entra_code(body: &str) -> Option<&str> {
 pub(super) fn of_connection(server: &str, error: &(dyn StdError + 'static)) -> Error {
     let root = root_cause(error);
     let cause = root.to_string();
-    let mentions = |texts: &[&str]| texts.iter().any(|text| cause.contains(text));
+    let tls = tls_error(root);
     let failed =
         |kind, advice: &str| Error::new(kind, format!("the connection to {server} failed: {cause}{advice}"));
-    if mentions(&["UnknownIssuer", "CaUsedAsEndEntity"]) {
+    if tls.is_some_and(cairn_tls::is_unknown_issuer) {
         failed(ErrorKind::Rejected, "; put its authority's certificate into the file remote-store-ca")
-    } else if mentions(&["certificate", "fatal alert", "corrupt message", "is incompatible", "invalid HTTP"])
-    {
+    } else if tls.is_some_and(is_tls_mismatch) || root.downcast_ref().is_some_and(hyper::Error::is_parse) {
         failed(ErrorKind::Rejected, "; check the URL's endpoint and the server's TLS settings")
-    } else if mentions(&["Name or service not known", "Name does not resolve"]) {
+    } else if UNKNOWN_HOST.iter().any(|text| cause.contains(text)) {
         // The name of a deleted storage account no longer resolves.
         failed(ErrorKind::Rejected, "; check the URL")
     } else if root.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::TimedOut) {
@@ -156,6 +159,25 @@ pub(super) fn of_connection(server: &str, error: &(dyn StdError + 'static)) -> E
     } else {
         failed(ErrorKind::Unavailable, "").with(Recourse::Retry)
     }
+}
+
+/// Finds the error of rustls inside any number of I/O errors. `io::Error::source` skips the error that it wraps.
+fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+    let Some(wrapper) = error.downcast_ref::<io::Error>() else { return error.downcast_ref() };
+    let wrapped = wrapper.get_ref()?;
+    tls_error(wrapped)
+}
+
+/// Whether the two sides disagree about a certificate or the protocol, so that a retry would fail too.
+fn is_tls_mismatch(error: &rustls::Error) -> bool {
+    matches!(
+        error,
+        rustls::Error::InvalidCertificate(_)
+            | rustls::Error::NoCertificatesPresented
+            | rustls::Error::AlertReceived(_)
+            | rustls::Error::InvalidMessage(_)
+            | rustls::Error::PeerIncompatible(_)
+    )
 }
 
 /// Recovers the transport's error. The errors that wrap it quote the URL, which may contain a token.
@@ -166,7 +188,7 @@ pub(super) fn of_library(error: object_store::Error) -> Error {
     }
     // The library could not read a token, or cannot use a successful response.
     let problem = cause.to_string();
-    let kind = if problem.contains("token file") { ErrorKind::Denied } else { ErrorKind::Rejected };
+    let kind = if problem.contains(UNREADABLE_TOKEN) { ErrorKind::Denied } else { ErrorKind::Rejected };
     Error::new(kind, problem)
 }
 
@@ -206,11 +228,21 @@ mod tests {
     }
 
     #[test]
-    fn untrusted_or_unknown_server_is_no_outage() {
+    fn untrusted_server_is_no_outage() {
+        for (problem, advice) in [
+            (rustls::CertificateError::UnknownIssuer, "remote-store-ca"),
+            (rustls::CertificateError::Expired, "TLS settings"),
+        ] {
+            // tokio-rustls and hyper-rustls each add an I/O error.
+            let cause = io::Error::other(io::Error::other(rustls::Error::InvalidCertificate(problem)));
+            let error = of_connection("server", &cause);
+            assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains(advice), "{error}");
+        }
+    }
+
+    #[test]
+    fn unknown_host_is_no_outage() {
         for (cause, is_outage) in [
-            ("invalid peer certificate: UnknownIssuer", false),
-            ("invalid peer certificate: certificate expired", false),
-            ("received corrupt message of type InvalidContentType", false),
             ("failed to lookup address information: Name or service not known", false),
             ("failed to lookup address information: Temporary failure in name resolution", true),
             ("Connection refused (os error 111)", true),

@@ -259,3 +259,23 @@ async fn rejected_or_missing_token_is_denied() {
         assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
     }
 }
+
+#[tokio::test]
+async fn server_with_another_protocol_is_no_outage() {
+    let fixture = Fixture::new(S3, "").await;
+    for scheme in ["http", "https"] {
+        let url = format!("s3://logs/main?endpoint={scheme}://{}", fixture.listener.local_addr().unwrap());
+        let settings = Settings { credentials_file: Some(fixture.file.path().into()), ..Settings::default() };
+        let backend = Backend::open(&url.parse().unwrap(), settings).unwrap();
+        let store = backend.store();
+        let greet = async {
+            let mut socket = fixture.listener.accept().await.unwrap().0;
+            socket.read_u8().await.unwrap();
+            socket.write_all(b"SSH-2.0-other\r\n\r\n").await.unwrap();
+            socket
+        };
+        let (result, _socket) = tokio::join!(store.get("a"), greet);
+        let error = result.unwrap_err();
+        assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains("TLS settings"), "{error}");
+    }
+}

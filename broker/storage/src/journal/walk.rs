@@ -86,6 +86,15 @@ enum FrameLookup {
     Broken(&'static str),
 }
 
+/// Why the walk cannot continue at a position.
+#[derive(Clone, Copy)]
+enum Missing {
+    /// No frame of this generation starts there, as at the journal's end.
+    Absent,
+    /// The position has something other than the expected frame, for this reason.
+    Invalid(&'static str),
+}
+
 fn find(bytes: &mut FileBytes, position: usize, generation: u64) -> FrameLookup {
     let Some(head) = bytes.get(position, FRAME_HEADER_BYTES).and_then(FrameHead::parse) else {
         return FrameLookup::Absent;
@@ -143,23 +152,27 @@ impl Walker<'_> {
                 self.result.stop = Stop::Bound;
                 return false;
             }
-            return self.handle_missing("the next file's header records different frames here");
+            return self
+                .handle_missing(Missing::Invalid("the next file's header records different frames here"));
         }
         match find(self.bytes, self.result.position, self.generation) {
             FrameLookup::Intact(head) => self.accept(&head),
-            FrameLookup::Absent => self.handle_missing("no frame at this position"),
-            FrameLookup::Broken(reason) => self.handle_missing(reason),
+            FrameLookup::Absent => self.handle_missing(Missing::Absent),
+            FrameLookup::Broken(reason) => self.handle_missing(Missing::Invalid(reason)),
         }
     }
 
     fn accept(&mut self, head: &FrameHead) -> bool {
         let frame_position = head.position;
         if (frame_position.sequence, frame_position.chain) != (self.result.sequence, self.result.chain) {
-            return self.handle_missing("the frame at this position does not follow the previous one");
+            return self.handle_missing(Missing::Invalid(
+                "the frame at this position does not follow the previous one",
+            ));
         }
         if frame_position.first == self.in_group || frame_position.synced > frame_position.sequence {
-            return self
-                .handle_missing("the frame at this position has inconsistent group flags or sync marker");
+            return self.handle_missing(Missing::Invalid(
+                "the frame at this position has inconsistent group flags or sync marker",
+            ));
         }
         if let Err(FrameError::Newer { found }) = check_known(head) {
             self.result.stop = Stop::Newer(found);
@@ -197,7 +210,11 @@ impl Walker<'_> {
     }
 
     /// Handles a missing frame. Continues after the gap if the checkpoint covers all missing frames.
-    fn handle_missing(&mut self, reason: &'static str) -> bool {
+    fn handle_missing(&mut self, missing: Missing) -> bool {
+        let reason = match missing {
+            Missing::Absent => "no frame at this position",
+            Missing::Invalid(reason) => reason,
+        };
         let position = self.result.position;
         let sequence = self.result.sequence;
         let end = self.limits.bound.map_or(self.bytes.len(), |(end, _, _)| end);
@@ -240,7 +257,7 @@ impl Walker<'_> {
             || self.bytes.unreadable_from(position).is_some();
         self.result.stop = if was_synced {
             Stop::Damaged(detail)
-        } else if self.in_group || reason != "no frame at this position" {
+        } else if self.in_group || matches!(missing, Missing::Invalid(_)) {
             Stop::Torn(detail)
         } else {
             Stop::Clean

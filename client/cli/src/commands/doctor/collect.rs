@@ -39,7 +39,6 @@ const CLOCK_READINGS: usize = 3;
 /// If no broker responds, each address gets this many more connections, which start `RETRY_INTERVAL` apart.
 const RETRIES: u32 = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const NO_RESPONSE: &str = "no response within";
 
 /// The result of one request.
 enum Response {
@@ -297,13 +296,12 @@ async fn explained_status(
     channel: Channel,
     limit: Duration,
 ) -> Result<Box<StatusResponse>, String> {
-    match limited(limit, status(channel)).await {
-        Err(error) if !is_rejected_login(&error) => {
-            let has_timed_out = error.starts_with(NO_RESPONSE);
-            Err(listeners::explain_failure(&address, has_timed_out).await.unwrap_or(error))
-        }
-        result => result,
-    }
+    let (error, has_timed_out) = match timeout(limit, status(channel)).await {
+        Ok(Err(error)) if !is_rejected_login(&error) => (error, false),
+        Ok(result) => return result,
+        Err(_elapsed) => (no_response(limit), true),
+    };
+    Err(listeners::explain_failure(&address, has_timed_out).await.unwrap_or(error))
 }
 
 async fn health(channel: Channel, limit: Duration) -> Health {
@@ -357,5 +355,9 @@ async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOff
 }
 
 async fn limited<T>(limit: Duration, request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(format!("{NO_RESPONSE} {limit:?}")))
+    timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(no_response(limit)))
+}
+
+fn no_response(limit: Duration) -> String {
+    format!("no response within {limit:?}")
 }

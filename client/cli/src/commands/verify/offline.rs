@@ -14,7 +14,10 @@ use cairn_disk::{
 use cairn_quorum::{DamagedFile, METADATA_DIRECTORY};
 use cairn_storage::{OpenError, VerifyDamage, VerifyReport};
 use serde_json::{Value, json};
-use std::{fmt::Write, path::Path};
+use std::{
+    fmt::Write,
+    path::{Path, PathBuf},
+};
 
 /// The finding for a remembered directory that is not at its path.
 const MISSING: &str = "the data directory is missing, unreadable or outdated";
@@ -33,7 +36,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         add_extra(&mut report, &extra, lock_and_verify(&*disk, &extra)?);
     }
     let damage = |file| VerifyDamage { file, position: 0, offsets: None, detail: MISSING.into() };
-    report.damage.extend(missing.into_iter().map(damage));
+    report.damage.extend(missing.iter().cloned().map(damage));
     output.print(&report_json(&report), || report_text(&report))?;
     match report.damage.len() {
         0 => Ok(()),
@@ -41,7 +44,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             "corruption found in '{}' (locations: {damaged})",
             directory.display()
         ))
-        .advise(advice_for(&report))
+        .advise(advice_for(&report, &missing))
         .detail("damaged", damaged)),
     }
 }
@@ -73,10 +76,10 @@ fn add_extra(report: &mut VerifyReport, path: &Path, extra: VerifyReport) {
     report.notes.extend(extra.notes);
 }
 
-fn advice_for(report: &VerifyReport) -> &'static str {
+fn advice_for(report: &VerifyReport, missing_directories: &[PathBuf]) -> &'static str {
     match report.refuses_start {
         true => "a broker refuses to start on this directory until it is repaired; no files were modified",
-        false if report.damage.iter().any(|damage| damage.detail == MISSING) => {
+        false if !missing_directories.is_empty() => {
             "mount the missing directory, or give its path in --extra-data-dirs; no files were modified"
         }
         false if report.damage.iter().any(|damage| damage.offsets.is_some()) => {
@@ -218,8 +221,8 @@ mod tests {
         let report = verify_directory(&*disk, directory.path()).unwrap();
         let files: Vec<_> = report.damage.iter().map(|damage| damage.file.clone()).collect();
         assert_eq!(files, [metadata.join("snapshot")]);
-        assert!(!advice_for(&report).contains("offsets"), "{}", advice_for(&report));
-        assert!(advice_for(&damaged()).contains("offsets"), "{}", advice_for(&damaged()));
+        assert!(!advice_for(&report, &[]).contains("offsets"), "{}", advice_for(&report, &[]));
+        assert!(advice_for(&damaged(), &[]).contains("offsets"), "{}", advice_for(&damaged(), &[]));
     }
 
     #[test]
@@ -233,5 +236,10 @@ mod tests {
         let failure = run(&args, Output::new(OutputFormat::Json)).unwrap_err();
         assert!(failure.message.contains(META_FILE), "{}", failure.message);
         assert_eq!(OsDisk::shared().read_dir(directory.path()).unwrap(), []);
+    }
+
+    #[test]
+    fn missing_directory_gets_the_advice_to_mount_it() {
+        assert!(advice_for(&damaged(), &["disk-2".into()]).starts_with("mount the missing directory"));
     }
 }
