@@ -3,7 +3,7 @@
 
 use crate::{
     Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder, Security, SecurityError,
-    client_core::{ClientOptions, Core, Handle},
+    client_core::{ClientOptions, Core, Handle, NONE_REACHABLE},
     clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, check_address, cluster_client},
@@ -213,7 +213,7 @@ impl ClientBuilder {
             let wait = backoff.wait(rand::random());
             if matches!(error, CallError::Rejected(_)) || clock::now() + wait >= deadline {
                 let attempts = error.reason();
-                let attempts = attempts.strip_prefix("no broker reachable: ").unwrap_or(attempts).to_owned();
+                let attempts = attempts.strip_prefix(NONE_REACHABLE).unwrap_or(attempts).to_owned();
                 return Err(ConnectError::Unreachable { attempts });
             }
             tokio::time::sleep(wait).await;

@@ -17,6 +17,9 @@ use tokio::{runtime, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Response, Status};
 
+/// Starts the reason of a request that failed at every address.
+pub(crate) const NONE_REACHABLE: &str = "no broker reachable: ";
+
 /// Shared by all public handles; dropping it stops the tasks. No task holds it, except that a group member's task holds
 /// it briefly to leave the group.
 #[derive(Debug)]
@@ -142,7 +145,7 @@ impl Core {
                 Err(failures) => failures,
             };
             if !(std::mem::take(&mut may_rebootstrap) && self.rebootstrap(&failures).await) {
-                return Err(CallError::NotSent(format!("no broker reachable: {}", failures.join("; "))));
+                return Err(CallError::NotSent(format!("{NONE_REACHABLE}{}", failures.join("; "))));
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Joins the client's wording of an error with the broker's reason, without repeating what the reason says.
 
+use cairn_proto::phrases::UNKNOWN_TOPIC;
+
 const UNKNOWN: &str = "outcome unknown";
 
 /// Starts the reason with "outcome unknown", once.
@@ -22,7 +24,7 @@ pub(crate) fn unknown_change(reason: &str) -> String {
 }
 
 pub(crate) fn unknown_topic(topic: &str, reason: &str) -> String {
-    match reason.starts_with("there is no topic") {
+    match reason.starts_with(UNKNOWN_TOPIC) {
         true => format!("topic {topic:?} does not exist"),
         false => format!("topic {topic:?} does not exist: {reason}"),
     }

@@ -9,6 +9,8 @@ use tonic::codegen::http::HeaderValue;
 
 /// Starts the reason of a failed TLS handshake.
 pub(crate) const TLS_FAILED: &str = "the TLS handshake failed: ";
+/// Occurs in that reason if the broker did not accept the client's certificate, or its absence.
+pub(crate) const CLIENT_CERTIFICATE: &str = "client certificate";
 
 /// Returns the value of the `authorization` header for the next call.
 pub(crate) type Credentials = Arc<dyn Fn() -> io::Result<HeaderValue> + Send + Sync>;
@@ -97,5 +99,11 @@ impl SecurityError {
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Connect(error) if error.retryable())
+    }
+
+    /// Whether the broker requires a client certificate, or rejected the one that the client presented.
+    #[must_use]
+    pub fn is_client_certificate_rejection(&self) -> bool {
+        matches!(self, Self::Tls(reason) if reason.contains(CLIENT_CERTIFICATE))
     }
 }

@@ -1,6 +1,10 @@
 //! The client's TLS settings and handshake.
 
-use crate::{SecurityError, security::TLS_FAILED, socket::Socket};
+use crate::{
+    SecurityError,
+    security::{CLIENT_CERTIFICATE, TLS_FAILED},
+    socket::Socket,
+};
 use cairn_tls::{Authorities, certificate_problem, pem};
 use parking_lot::Mutex;
 use rustls::{
@@ -138,12 +142,14 @@ impl Tls {
 pub(crate) fn certificate_rejection(error: &io::Error) -> Option<String> {
     let rustls::Error::AlertReceived(alert) = error.get_ref()?.downcast_ref()? else { return None };
     let problem = match alert {
-        AlertDescription::CertificateRequired => "this listener requires a client certificate",
-        AlertDescription::CertificateExpired => "the client certificate has expired or is not valid yet",
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "the broker does not trust the issuer of the client certificate"
+        AlertDescription::CertificateRequired => format!("this listener requires a {CLIENT_CERTIFICATE}"),
+        AlertDescription::CertificateExpired => {
+            format!("the {CLIENT_CERTIFICATE} has expired or is not valid yet")
         }
-        _ => "the broker rejected the client certificate, and logs the reason",
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            format!("the broker does not trust the issuer of the {CLIENT_CERTIFICATE}")
+        }
+        _ => format!("the broker rejected the {CLIENT_CERTIFICATE}, and logs the reason"),
     };
     Some(format!("{TLS_FAILED}{problem} ({alert:?})"))
 }
@@ -155,4 +161,24 @@ fn connector(mut config: ClientConfig) -> TlsConnector {
 
 fn invalid(problem: impl fmt::Display) -> SecurityError {
     SecurityError::Tls(problem.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_alert_of_the_broker_is_a_client_certificate_rejection() {
+        for alert in [
+            AlertDescription::CertificateRequired,
+            AlertDescription::CertificateExpired,
+            AlertDescription::UnknownCA,
+            AlertDescription::BadCertificate,
+        ] {
+            let reason =
+                certificate_rejection(&io::Error::other(rustls::Error::AlertReceived(alert))).unwrap();
+            assert!(SecurityError::Tls(reason).is_client_certificate_rejection(), "{alert:?}");
+        }
+        assert!(!Tls::trusting(b"").unwrap_err().is_client_certificate_rejection());
+    }
 }

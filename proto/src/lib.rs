@@ -10,6 +10,7 @@ pub mod identity;
 pub mod kafka;
 pub mod keepalive;
 pub mod partitioning;
+pub mod phrases;
 pub mod schemas;
 pub mod tiering;
 pub mod transactions;

@@ -3,6 +3,7 @@
 //! `Handle::confirm_leadership`.
 
 use cairn_base::ids::BrokerId;
+use cairn_values::quorum::FORMING;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -66,9 +67,7 @@ impl QuorumLoss {
         let voters = format_ids(&self.voters);
         let seconds = self.since_last_contact.as_secs();
         if let Some(reason) = &self.formation_blocker {
-            return format!(
-                "a new cluster forms only when all of its voters (brokers {voters}) are present: {reason}"
-            );
+            return format!("{FORMING} all of its voters (brokers {voters}) are present: {reason}");
         }
         if self.has_majority() {
             return format!("the metadata quorum (brokers {voters}) has had no leader for {seconds} s");
@@ -149,5 +148,8 @@ mod tests {
         loss.unresponsive = Vec::new();
         loss.empty = brokers(&[3, 4]);
         assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
+
+        loss.formation_blocker = Some("broker 3 is missing".into());
+        assert!(loss.reason().starts_with(FORMING), "{}", loss.reason());
     }
 }

@@ -8,7 +8,8 @@ use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
 use cairn_metadata::{
     ClusterState, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
 };
-use cairn_quorum::{Handle, Heartbeats, JoinError, Joined};
+use cairn_proto::phrases::WAITING_FOR_QUORUM;
+use cairn_quorum::{Handle, Heartbeats, JoinError, Joined, QuorumLoss};
 use cairn_service::{AppliedImages, Phase, Readiness};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
@@ -196,17 +197,31 @@ async fn join(
 
 /// Logs what startup is waiting for, with advice, and sets it as the readiness phase.
 async fn report_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
-    let cause = match (metadata.quorum_loss().await, error) {
+    let message = wait_message(metadata.quorum_loss().await, error);
+    tracing::info!("{message}");
+    readiness.set(Phase::Starting(message.into()));
+}
+
+fn wait_message(loss: Option<QuorumLoss>, error: &ProposeError) -> String {
+    let cause = match (loss, error) {
         (Some(loss), _) => format!("{}. {}", loss.reason(), loss.advice()),
         // Registration is idempotent, so the operator need not check whether it was applied.
         (None, ProposeError::Unanswered) => "it has not responded yet".into(),
         (None, error) => error.to_string(),
     };
-    let message = format!("waiting for the quorum: {cause}");
-    tracing::info!("{message}");
-    readiness.set(Phase::Starting(message.into()));
+    format!("{WAITING_FOR_QUORUM}: {cause}")
 }
 
 fn may_succeed_later(error: &ProposeError) -> bool {
     error.retryable() || matches!(error, ProposeError::Unanswered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_message_has_the_phrase_that_the_doctor_searches_for() {
+        assert!(wait_message(None, &ProposeError::Unanswered).starts_with(WAITING_FOR_QUORUM));
+    }
 }

@@ -3,6 +3,7 @@
 use super::{Admin, check_code, invalid};
 use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
 use cairn_access::{Acl, AclFilter, AclMode, QuotaEntity, QuotaKey, UnknownName};
+use cairn_proto::phrases::UNKNOWN_QUOTA;
 use cairn_proto::{
     access,
     v1::{self, security_client::SecurityClient},
@@ -279,7 +280,7 @@ impl Admin {
         let newest = QuotaKey::ControllerMutationRate;
         match send(request.clone()).await {
             // Removing `QuotaKey::ALL` must also work on a broker that predates this quota.
-            Err(error) if remove.contains(&newest) && error.to_string().contains("unknown quota") => {}
+            Err(error) if remove.contains(&newest) && error.to_string().contains(UNKNOWN_QUOTA) => {}
             result => return result.map(drop),
         }
         request.remove.retain(|name| name != newest.name());

@@ -10,7 +10,10 @@ use crate::{
     hedge::{HEDGE_DELAY, first_success},
     retry::Backoff,
 };
-use cairn_proto::v1::{WatchRequest, WatchResponse};
+use cairn_proto::{
+    phrases::WATCH_TOPICS_KEY,
+    v1::{WatchRequest, WatchResponse},
+};
 use std::{convert::Infallible, future::pending, pin::pin, sync::Arc, time::Duration};
 use tonic::{Code, Status, Streaming};
 
@@ -180,7 +183,7 @@ async fn open_at(core: &Core, address: String, spec: &WatchSpec) -> Result<(Watc
 /// Whether the broker rejected the topic list as too large or too long. For too many topics, match the name of the
 /// setting: the status code alone can also mean too many connections, or a broker that is waiting for its quorum.
 fn is_topic_limit_error(status: &Status) -> bool {
-    status.code() == Code::OutOfRange || status.message().contains("watch-topics-max")
+    status.code() == Code::OutOfRange || status.message().contains(WATCH_TOPICS_KEY)
 }
 
 async fn start_watch(

@@ -3,6 +3,12 @@
 use crate::ValueError;
 use std::time::Duration;
 
+/// The setting that selects the leaders to which a replication throttle applies. The doctor recognizes a paused copy by this
+/// name in the broker's advice.
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+/// The setting that selects the followers to which a replication throttle applies.
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
 /// Converts `7d` for a `.ms` key and `1GB` for a `.bytes` key. Any value that does not start with a digit, and any
 /// integer, is left for the broker to validate.
 ///

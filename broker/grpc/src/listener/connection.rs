@@ -2,6 +2,7 @@
 //! timeout.
 
 use super::silence::SilenceTimer;
+use cairn_proto::phrases::{CONNECTION_LIMIT, CONNECTION_MEMORY_KEY, NO_MEMORY};
 use cairn_service::{
     accept::ConnectionSlot, response_memory::SendProgress, security::Client, socket::LazySocket,
 };
@@ -246,13 +247,18 @@ impl Connected for ServerSocket {
 /// `ENHANCE_YOUR_CALM` and the reason as text.
 pub(super) fn goaway_frame(connections_max: usize) -> Vec<u8> {
     goaway_with(&format!(
-        "this broker has reached its connection limit (at most {connections_max}, connections-max) or connection-memory-bytes-max"
+        "this broker {CONNECTION_LIMIT} (at most {connections_max}, connections-max) or {CONNECTION_MEMORY_KEY}"
     ))
 }
 
 /// The same for a connection that the memory budget does not admit.
 pub(super) fn memory_goaway_frame() -> Vec<u8> {
-    goaway_with("this broker has no memory for another connection (connection-memory-bytes-max)")
+    goaway_with(&no_memory_for("connection"))
+}
+
+/// The message for a connection, call or response that the memory budget does not admit.
+pub(super) fn no_memory_for(subject: &str) -> String {
+    format!("this broker {NO_MEMORY} {subject} ({CONNECTION_MEMORY_KEY})")
 }
 
 fn goaway_with(message: &str) -> Vec<u8> {
@@ -262,4 +268,18 @@ fn goaway_with(message: &str) -> Vec<u8> {
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     [&settings, goaway.as_slice(), &ENHANCE_YOUR_CALM, message.as_bytes()].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejections_have_the_phrases_that_clients_search_for() {
+        for (frame, cause) in [(goaway_frame(9), CONNECTION_LIMIT), (memory_goaway_frame(), NO_MEMORY)] {
+            let text = String::from_utf8_lossy(&frame);
+            let start = text.find(cairn_proto::phrases::CONNECTION_REJECTED).unwrap();
+            assert!(text[start..].contains(cause) && text[start..].contains(CONNECTION_MEMORY_KEY), "{text}");
+        }
+    }
 }

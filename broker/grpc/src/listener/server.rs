@@ -248,9 +248,8 @@ impl Driver {
         let header_bytes = headers.values().map(|value| HEADER_BYTES + value.len()).sum();
         let Some((state, window)) = self.server.options.memory.admit_call(kind, header_bytes) else {
             // Clients treat this code as proof that the call had no effect, and retry.
-            let status = Status::resource_exhausted(
-                "this broker has no memory for another call (connection-memory-bytes-max): retry later",
-            );
+            let status =
+                Status::resource_exhausted(format!("{}: retry later", connection::no_memory_for("call")));
             // This fails only if the client has cancelled the call.
             let _ = responder.send_response(status.into_http(), true);
             return;

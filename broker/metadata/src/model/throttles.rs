@@ -1,6 +1,6 @@
 //! Replication throttles, under Kafka's names. Broker settings give the rates, and topic settings select the replicas.
 
-pub use crate::topic_config::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
+pub use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 
 use crate::{ConfigError, topic_config::Values};
 use cairn_base::ids::{BrokerId, PartitionIndex};

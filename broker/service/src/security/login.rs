@@ -5,6 +5,7 @@ use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism, QuotaEntity};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
+use cairn_proto::phrases::LOGIN_QUORUM_TIMEOUT_KEY;
 use cairn_security::{
     jwt::{Token, TokenError},
     sasl::Malformed,
@@ -42,8 +43,9 @@ pub enum LoginError {
     #[error("the quota connections_max allows no further connection")]
     TooManyConnections,
     #[error(
-        "this broker has had no contact with the quorum for login-quorum-timeout-ms, so it accepts new logins only for diagnosis: \
-         use another broker, or restore the quorum"
+        "this broker has had no contact with the quorum for {}, so it accepts new logins only for diagnosis: \
+         use another broker, or restore the quorum",
+        LOGIN_QUORUM_TIMEOUT_KEY
     )]
     NoQuorum,
 }
@@ -314,5 +316,10 @@ mod tests {
         };
         assert_eq!([0, 1, 2, 3, 4, 5].map(|second| fail(1, second)), [100, 200, 400, 800, 1600, 1600]);
         assert_eq!([fail(2, 5), fail(1, 65)], [100, 100]);
+    }
+
+    #[test]
+    fn rejection_without_a_quorum_names_its_configuration_key() {
+        assert!(LoginError::NoQuorum.to_string().contains(LOGIN_QUORUM_TIMEOUT_KEY));
     }
 }

@@ -60,7 +60,7 @@ impl Broker {
                 subject: "topic names",
                 actual: given,
                 max,
-                limit: "watch-topics-max",
+                limit: cairn_proto::phrases::WATCH_TOPICS_KEY,
             });
         }
         let names = (!names.is_empty()).then(|| names.into_iter().collect());

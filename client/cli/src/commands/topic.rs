@@ -6,7 +6,7 @@ mod confirm;
 mod describe;
 mod elect;
 mod reassign;
-pub(crate) mod throttles;
+mod throttles;
 
 use crate::support::{
     deletions::{self, ConsentArgs, Deletion},

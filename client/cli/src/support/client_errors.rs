@@ -4,10 +4,11 @@ use crate::support::{exit::Exit, failure::Failure};
 use cairn_client::{
     AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SchemaError, SecurityError,
 };
+use cairn_proto::phrases::{CONNECTION_MEMORY_KEY, LOGIN_QUORUM_TIMEOUT_KEY};
 use cairn_values::text::{operand, operand_with};
 
 /// A running broker names one of these keys when it rejects a connection. A restart would not help it.
-const REJECTING_KEYS: [&str; 2] = ["login-quorum-timeout-ms", "connection-memory-bytes-max"];
+const REJECTING_KEYS: [&str; 2] = [LOGIN_QUORUM_TIMEOUT_KEY, CONNECTION_MEMORY_KEY];
 
 /// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started
 /// without them creates a new, empty cluster.
@@ -54,8 +55,8 @@ impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Self {
         match error {
             SecurityError::Connect(error) => error.into(),
-            SecurityError::Tls(reason) if reason.contains("client certificate") => {
-                Failure::failed(reason).advise("check --cert-file and --key-file")
+            error if error.is_client_certificate_rejection() => {
+                Failure::failed(error.to_string()).advise("check --cert-file and --key-file")
             }
             SecurityError::Tls(reason) => Failure::failed(reason)
                 .advise("check --ca-file, and that the broker's certificate names this host"),

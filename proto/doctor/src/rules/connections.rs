@@ -1,31 +1,36 @@
 //! Names the cause of a failed connection to a running process: a certificate, a limit, or a pause.
 //!
-//! Probes and older brokers report only the text of an error, so the rules match on it. System tests produce each text.
+//! Probes and older brokers report only the text of an error, so the rules match on it.
 
 use super::partitions::impact_of;
 use crate::{
     finding::{Finding, FindingId, Severity},
     snapshot::{SILENT_LISTENER, Snapshot},
 };
-use cairn_proto::v1::BrokerStatus;
+use cairn_proto::{
+    phrases::{CONNECTION_LIMIT, NO_MEMORY, PROBE_TIMED_OUT, WAITING_FOR_QUORUM},
+    v1::BrokerStatus,
+};
 
 pub(super) const RESUME_ADVICE: &str = "Its process exists, so do not start another. If it is paused, resume it (`kill -CONT PID`, `docker unpause`). \
     If its log shows a startup or a recovery, wait. Otherwise check its host for swapping or a hung disk, and restart it.";
 const WAIT_COMMAND: &str = "cairn cluster health --wait 1m";
 
+/// How rustls starts the error for a certificate that it rejects.
+const INVALID_CERTIFICATE: &str = "invalid peer certificate";
+/// The texts with which rustls continues that error, and the fault that they indicate.
+const CERTIFICATE_FAULTS: [([&str; 2], &str); 3] = [
+    (["UnknownIssuer", "BadSignature"], "is from another authority"),
+    (["not valid for name", "NotValidForName"], "is for another host"),
+    (["expired", "Expired"], "has expired"),
+];
+
 /// What is wrong with the certificate that the other side presented.
 fn certificate_fault(error: &str) -> Option<&'static str> {
-    let (_, detail) = error.split_once("invalid peer certificate")?;
-    let has = |texts: [&str; 2]| texts.iter().any(|text| detail.contains(text));
-    Some(if has(["UnknownIssuer", "BadSignature"]) {
-        "is from another authority"
-    } else if has(["not valid for name", "NotValidForName"]) {
-        "is for another host"
-    } else if has(["expired", "Expired"]) {
-        "has expired"
-    } else {
-        "is not valid"
-    })
+    let (_, detail) = error.split_once(INVALID_CERTIFICATE)?;
+    let known =
+        CERTIFICATE_FAULTS.into_iter().find(|(texts, _)| texts.iter().any(|text| detail.contains(text)));
+    Some(known.map_or("is not valid", |(_, fault)| fault))
 }
 
 fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
@@ -41,9 +46,9 @@ fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
 }
 
 fn limit(broker: &str, error: &str) -> Option<Finding> {
-    let (state, remedy) = if error.contains("has no memory for another") {
+    let (state, remedy) = if error.contains(NO_MEMORY) {
         ("has used up its memory for connections", "connection-memory-bytes-max")
-    } else if error.contains("has reached its connection limit") {
+    } else if error.contains(CONNECTION_LIMIT) {
         ("has reached its connection limit", "connections-max and limit of open files")
     } else {
         return None;
@@ -65,7 +70,7 @@ pub(super) fn no_response(snapshot: &Snapshot) -> Finding {
         let broker = format!("the broker at {address}");
         server_certificate(&broker, error).or_else(|| limit(&broker, error))
     });
-    let (id, summary, advice) = if has_error("waiting for the quorum") {
+    let (id, summary, advice) = if has_error(WAITING_FOR_QUORUM) {
         (
             FindingId::QuorumLost,
             "the brokers that run are waiting for the metadata quorum",
@@ -97,9 +102,9 @@ pub(super) fn is_paused(snapshot: &Snapshot, broker: &BrokerStatus) -> bool {
     match snapshot.errors.get(&broker.grpc_address) {
         Some(error) => error == SILENT_LISTENER,
         // A probe that cannot connect fails sooner, with another error.
-        None => snapshot
-            .probes_to(broker.broker_id)
-            .any(|(_, probe)| probe.error.starts_with("no response within")),
+        None => {
+            snapshot.probes_to(broker.broker_id).any(|(_, probe)| probe.error.starts_with(PROBE_TIMED_OUT))
+        }
     }
 }
 
@@ -160,4 +165,36 @@ fn internal_certificate(snapshot: &Snapshot, id: u32) -> Option<Finding> {
                 WAIT_COMMAND,
             ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::{
+        CertificateError,
+        pki_types::{ServerName, UnixTime},
+    };
+    use std::time::Duration;
+
+    #[test]
+    fn certificate_errors_of_rustls_are_recognized() {
+        let time = UnixTime::since_unix_epoch(Duration::ZERO);
+        let expected = ServerName::try_from("broker").unwrap();
+        for (problem, fault) in [
+            (CertificateError::UnknownIssuer, "is from another authority"),
+            (CertificateError::BadSignature, "is from another authority"),
+            (CertificateError::NotValidForName, "is for another host"),
+            (
+                CertificateError::NotValidForNameContext { expected, presented: Vec::new() },
+                "is for another host",
+            ),
+            (CertificateError::Expired, "has expired"),
+            (CertificateError::ExpiredContext { time, not_after: time }, "has expired"),
+            (CertificateError::Revoked, "is not valid"),
+        ] {
+            let error = rustls::Error::InvalidCertificate(problem).to_string();
+            assert_eq!(certificate_fault(&error), Some(fault), "{error}");
+        }
+        assert_eq!(certificate_fault(&rustls::Error::DecryptError.to_string()), None);
+    }
 }

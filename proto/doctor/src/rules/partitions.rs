@@ -6,10 +6,8 @@ use crate::{
 };
 use cairn_proto::v1::{ReplicaShortage, StatusResponse};
 use cairn_values::format::counted;
+use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use cairn_values::text::{operand, operand_with};
-
-const LEADER_THROTTLE: &str = "leader.replication.throttled.replicas";
-const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
 
 /// Whether this cause can keep the replicas on its brokers out of sync.
 pub(super) fn disrupts_replication(cause: &Finding) -> bool {
@@ -211,8 +209,8 @@ fn degraded_finding(degraded: &[&ReplicaShortage]) -> Option<Finding> {
 /// Replaces the advice to wait if a throttle pauses a copy, which only the text in the status reveals.
 fn with_throttle_remedy(snapshot: &Snapshot, finding: Finding) -> Finding {
     let mut degraded = snapshot.view.iter().flat_map(|view| &view.degraded);
-    let Some(paused) = degraded.find(|found| found.advice.contains(LEADER_THROTTLE)) else { return finding };
-    let options = format!("--config {LEADER_THROTTLE}= --config {FOLLOWER_THROTTLE}=");
+    let Some(paused) = degraded.find(|found| found.advice.contains(LEADER_REPLICAS)) else { return finding };
+    let options = format!("--config {LEADER_REPLICAS}= --config {FOLLOWER_REPLICAS}=");
     finding.remedy(&paused.advice, format!("cairn topic alter {}", operand_with(&paused.topic, &options)))
 }
 

@@ -6,9 +6,7 @@ use crate::{
     remedy::{command_line, fixes_for},
     snapshot::Snapshot,
 };
-
-/// How `QuorumLoss::reason` begins on a broker that knows no cluster.
-const FORMING: &str = "a new cluster forms only when";
+use cairn_values::quorum::FORMING;
 
 /// A secure broker has no users yet, so it gives this reason in its response to the login instead of in a status.
 pub(super) fn forming(snapshot: &Snapshot) -> Option<Finding> {

@@ -6,7 +6,7 @@ use super::{
     leader::{Lookup, Position},
     partition_count, unknown_partition,
 };
-use crate::listener::convert;
+use crate::listener::{connection::no_memory_for, convert};
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
@@ -98,8 +98,7 @@ impl Call<'_> {
         let kept = (fetched.batches.len() <= KEPT_BYTES_MAX || self.is_leader(partition)).then_some(fetched);
         let reserve = admission.draining().run_until_cancelled(memory.reserve(bytes));
         let permit = tokio::time::timeout(self.time_left(), reserve).await.map_err(|_elapsed| {
-            let message =
-                "this broker has no memory for another response (connection-memory-bytes-max): retry later";
+            let message = format!("{}: retry later", no_memory_for("response"));
             Failure::new(ErrorCode::Throttled, message)
         })?;
         let permit = permit.ok_or(AdmissionError::ShuttingDown)?;

@@ -7,7 +7,7 @@ use crate::peers::{
     dialer::Dialer,
 };
 use cairn_base::clock::SharedClock;
-use cairn_proto::identity::is_misrouted;
+use cairn_proto::{identity::is_misrouted, phrases::PROBE_TIMED_OUT};
 use cairn_quorum::PeerAddress;
 use cairn_service::Certificates;
 use std::{error::Error, time::Duration};
@@ -60,10 +60,26 @@ impl GrpcTransport {
             Ok(())
         };
         let error = tokio::time::timeout(PROBE_TIMEOUT, measure).await.ok().and_then(Result::err);
-        shortest.ok_or_else(|| error.unwrap_or_else(|| format!("no response within {PROBE_TIMEOUT:?}")))
+        shortest.ok_or_else(|| error.unwrap_or_else(|| format!("{PROBE_TIMED_OUT} {PROBE_TIMEOUT:?}")))
     }
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {
     std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_base::{clock::SystemClock, ids::BrokerId};
+
+    #[tokio::test]
+    async fn probe_of_a_silent_listener_reports_a_timeout() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let peer = PeerAddress { address, broker: BrokerId(2), cluster: None };
+        let clock = SystemClock::shared();
+        let error = GrpcTransport::probe(&peer, &Certificates::default(), &clock).await.unwrap_err();
+        assert!(error.starts_with(PROBE_TIMED_OUT), "{error}");
+    }
 }

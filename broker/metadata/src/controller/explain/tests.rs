@@ -59,7 +59,8 @@ fn zero_throttle_is_named_only_if_it_selects_the_copy() {
         [2, 3].into_iter().for_each(|broker| cluster.fence(broker));
         cluster.unfence(3);
         std::sync::Arc::make_mut(&mut cluster.state.throttles).defaults = map(&[(name, rate)]);
-        let named: Vec<bool> = explanations(&cluster).iter().map(|line| line.contains("throttle")).collect();
+        let named: Vec<bool> =
+            explanations(&cluster).iter().map(|line| line.contains(LEADER_REPLICAS)).collect();
         assert_eq!(named, [is_paused, false, is_paused], "{list} with {name}={rate}");
     }
 }

@@ -6,6 +6,7 @@ use super::setting::{
     Setting,
 };
 use cairn_base::levels::Feature::{self, BackupPolicies, Kafka44Settings, Schemas, TopicSettings};
+use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 
 pub(crate) const RETENTION_MS: &str = "retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
@@ -35,10 +36,6 @@ pub(super) const DURABILITY: &str = "durability";
 pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 /// Makes the metadata state machine reject the topic's deletion.
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
-/// The topic setting that selects the leaders to which [`LEADER_RATE`](crate::throttles::LEADER_RATE) applies.
-pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-/// The topic setting that selects the followers to which [`FOLLOWER_RATE`](crate::throttles::FOLLOWER_RATE) applies.
-pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub(crate) const REMOTE_BACKUP_ENABLE: &str = "remote.backup.enable";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";

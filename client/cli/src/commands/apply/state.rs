@@ -1,8 +1,9 @@
 //! The topics, users, ACLs and quotas that a file declares or that a cluster has.
 
 use super::{document::SchemaEntry, function_entry::FunctionEntry, group_entry::Groups};
-use crate::commands::{canary, topic::throttles};
+use crate::commands::canary;
 use cairn_client::{Acl, Pattern, QuotaEntity, QuotaKey, ResourceType};
+use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -80,7 +81,7 @@ pub(super) fn is_managed_topic(name: &str) -> bool {
 
 /// Whether to export and prune this setting. Throttles belong to a reassignment.
 pub(super) fn is_managed_setting(name: &str) -> bool {
-    ![throttles::LEADER_REPLICAS, throttles::FOLLOWER_REPLICAS].contains(&name)
+    ![LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&name)
 }
 
 /// Whether a file can express this ACL. Only Kafka's tools create the others.

@@ -2,6 +2,7 @@
 
 use crate::support::kafka_port;
 use cairn_doctor::SILENT_LISTENER;
+use cairn_proto::phrases::CONNECTION_REJECTED;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -11,8 +12,6 @@ use tokio::{
 
 /// The time limit of each step.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How the text in a broker's rejection of a connection begins.
-const REJECTION_START: &str = "this broker has ";
 
 /// Returns a more exact error for a gRPC address, if there is one. A broker sends the reason for a rejection before any TLS
 /// handshake and closes the connection, so only a client that sends nothing is sure to receive it.
@@ -23,7 +22,7 @@ pub(super) async fn explain_failure(address: &str, has_timed_out: bool) -> Optio
         return has_timed_out.then(|| SILENT_LISTENER.into());
     }
     let text = String::from_utf8_lossy(&received);
-    text.get(text.find(REJECTION_START)?..).map(str::to_owned)
+    text.get(text.find(CONNECTION_REJECTED)?..).map(str::to_owned)
 }
 
 /// Sends a Kafka request, and names the protocol of the response if it is certainly another one.

@@ -3,6 +3,7 @@
 use crate::support::{exit::Exit, failure::Failure, position};
 use cairn_client::{GroupError, TransactionError};
 use cairn_function::PoolError;
+use cairn_proto::access::NOT_AUTHORIZED;
 use cairn_values::text::operand;
 
 const PERMISSION_ADVICE: &str = "\
@@ -48,7 +49,7 @@ impl From<PoolError> for Failure {
             }
             _ => Self::failed(message),
         };
-        if failure.message.contains("not authorized") { failure.advise(PERMISSION_ADVICE) } else { failure }
+        if failure.message.contains(NOT_AUTHORIZED) { failure.advise(PERMISSION_ADVICE) } else { failure }
     }
 }
 

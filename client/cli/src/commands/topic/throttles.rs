@@ -5,10 +5,8 @@ use crate::support::{
     table::{self, Align, Table},
 };
 use cairn_client::{PartitionDescription, TopicDescription};
+use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use std::collections::{BTreeMap, BTreeSet};
-
-pub(crate) const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// Returns a table of the throttled replicas, or nothing if the topic has none.
 pub(super) async fn text(description: &TopicDescription, session: &Session) -> String {
