@@ -1,6 +1,6 @@
-//! Enforces the architecture: a module imports only lower layers, imports form no cycles, dangerous or replaceable APIs
-//! are confined to specific files, and every file has a header comment. The rules are in the tables below, and each is
-//! tested with a planted violation. The import rules do not apply to test code.
+//! Enforces the architecture: a module imports only lower layers, import cycles are small or absent, dangerous or
+//! replaceable APIs are confined to specific files, and every file has a header comment. The rules are in the tables below,
+//! and each is tested with a planted violation. The import rules do not apply to test code.
 
 #![cfg(test)]
 
@@ -144,6 +144,7 @@ const CRATES: &[Layers] = &[
 
 /// In these directories, sibling modules at any depth form no import cycle. A module's imports include its submodules'.
 const ACYCLIC: &[&str] = &[
+    "broker/console/src/",
     "broker/grpc/src/",
     "broker/kafka/src/",
     "broker/quorum/src/raft/",
@@ -156,6 +157,15 @@ const ACYCLIC: &[&str] = &[
 /// In these directories, a module also imports no item that one of its ancestors defines. Elsewhere it may, for example
 /// to add methods to its parent's type.
 const NO_ANCESTOR_ITEMS: &[&str] = &["client/cli/src/"];
+
+/// The crates in these directories are the product.
+const PRODUCT: &[&str] = &["broker/", "client/", "proto/"];
+
+/// In the product, at most this many files may import each other, directly or through other files.
+///
+/// A file imports the file that defines each item or module that it names. The rule follows re-exports to that file, and
+/// counts a `pub use` as an import too. Naming an ancestor module or one of its own items is not an import.
+const CYCLE_FILES_MAX: usize = 3;
 
 /// A token that may appear only in files whose path starts with one of the allowed prefixes.
 struct Home {
@@ -221,6 +231,10 @@ const HOMES: &[Home] = &[
 struct Source {
     path: String,
     text: String,
+}
+
+fn is_in(directories: &[&str], file: &str) -> bool {
+    directories.iter().any(|directory| file.starts_with(directory))
 }
 
 fn project_root() -> PathBuf {
@@ -408,6 +422,50 @@ impl<'a> Modules<'a> {
     /// Limits the re-exports that one lookup follows, because globs may import each other.
     const HOPS_MAX: u32 = 6;
 
+    /// Parses the product's code among `sources`.
+    fn of(sources: &'a [Source]) -> Self {
+        let mut modules = Self::default();
+        for source in sources.iter().filter(|source| is_in(PRODUCT, &source.path)) {
+            if let Some(path) = module_path(&source.path) {
+                modules.parse(&source.path, path, &tokens(&source.text));
+            }
+        }
+        modules
+    }
+
+    /// Returns the imports between modules. An import ends at the first module that is not an ancestor of the importer.
+    fn imports(&self) -> BTreeSet<Import<'a>> {
+        let mut imports = BTreeSet::new();
+        for (from, module) in &self.0 {
+            let targets = module
+                .mentions
+                .iter()
+                .filter_map(|path| self.resolve(Some(from), from, path, Self::HOPS_MAX));
+            imports.extend(targets.filter(|to| to != from).map(|to| Import {
+                file: module.file,
+                from: from.clone(),
+                to,
+            }));
+        }
+        imports
+    }
+
+    /// Returns the files that each file imports, as `CYCLE_FILES_MAX` defines it.
+    fn file_imports(&self) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+        let mut imports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (from, module) in &self.0 {
+            // An item that a macro defines has no visible definition. The module that exports it stands for one.
+            let definition = |path: &Segments<'a>| {
+                let resolve = |importer| self.resolve(importer, from, path, Self::HOPS_MAX);
+                resolve(None).or_else(|| resolve(Some(from)))
+            };
+            let targets = module.mentions.iter().filter_map(definition).filter(|to| !from.starts_with(to));
+            let files = targets.filter_map(|to| Some(self.0.get(&to)?.file));
+            imports.entry(module.file).or_default().extend(files);
+        }
+        imports
+    }
+
     fn parse(&mut self, file: &'a str, path: Segments<'a>, mut tokens: &[&'a str]) {
         let mut module = Module { file, ..Module::default() };
         loop {
@@ -449,16 +507,17 @@ impl<'a> Modules<'a> {
         self.0.insert(path, module);
     }
 
-    /// Returns the module that `path` leads to from `scope`, or `None` if it leaves the crate. Follows the `use`
-    /// declarations of the importer and its ancestors, and stops at the first other module.
+    /// Returns the module that `path` leads to from `scope`, or `None` if it leaves the crate. With an `importer`, follows
+    /// the `use` declarations of that module and its ancestors, and stops at the first other module. Without one, follows
+    /// all of them to the module that defines the item.
     fn resolve(
         &self,
-        importer: &[&str],
+        importer: Option<&[&str]>,
         scope: &[&'a str],
         path: &[&'a str],
         hops: u32,
     ) -> Option<Segments<'a>> {
-        let Some((name, rest)) = path.split_first().filter(|_| importer.starts_with(scope)) else {
+        let Some((name, rest)) = path.split_first().filter(|_| may_enter(importer, scope)) else {
             return Some(scope.to_vec());
         };
         let next = match *name {
@@ -474,7 +533,7 @@ impl<'a> Modules<'a> {
     /// Resolves a path whose first segment is not a submodule of `scope`.
     fn resolve_item(
         &self,
-        importer: &[&str],
+        importer: Option<&[&str]>,
         scope: &[&'a str],
         path: &[&'a str],
         hops: u32,
@@ -488,38 +547,15 @@ impl<'a> Modules<'a> {
         }
         module.bindings.iter().filter(|(name, _)| *name == "*").find_map(|(_, glob)| {
             let source = self.resolve(importer, scope, glob, hops)?;
-            let found = self.resolve(&source, &source, path, hops)?;
-            Some(if importer.starts_with(&source) { found } else { source })
+            let found = self.resolve(importer.and(Some(&source[..])), &source, path, hops)?;
+            Some(if may_enter(importer, &source) { found } else { source })
         })
     }
 }
 
-/// The directories to which an import rule applies.
-fn ruled_directories() -> impl Iterator<Item = &'static str> {
-    CRATES.iter().map(|layers| layers.source_directory).chain(ACYCLIC.iter().copied())
-}
-
-fn imports(sources: &[Source]) -> BTreeSet<Import<'_>> {
-    let mut modules = Modules::default();
-    for source in sources {
-        let has_rule = |path: &Segments<'_>| {
-            ruled_directories().any(|directory| directory.split("/src/").next() == Some(path[0]))
-        };
-        if let Some(path) = module_path(&source.path).filter(has_rule) {
-            modules.parse(&source.path, path, &tokens(&source.text));
-        }
-    }
-    let mut imports = BTreeSet::new();
-    for (from, module) in &modules.0 {
-        let targets =
-            module.mentions.iter().filter_map(|path| modules.resolve(from, from, path, Modules::HOPS_MAX));
-        imports.extend(targets.filter(|to| to != from).map(|to| Import {
-            file: module.file,
-            from: from.clone(),
-            to,
-        }));
-    }
-    imports
+/// Whether a lookup for `importer` continues inside `module`.
+fn may_enter(importer: Option<&[&str]>, module: &[&str]) -> bool {
+    importer.is_none_or(|importer| importer.starts_with(module))
 }
 
 fn layering_violations(source: &Source, imports: &BTreeSet<Import<'_>>) -> Vec<String> {
@@ -561,8 +597,6 @@ fn shortest_path<Node: Copy + Ord>(
 
 /// Reports each import that is part of a cycle.
 fn cycle_violations(imports: &BTreeSet<Import<'_>>) -> Vec<String> {
-    let is_in =
-        |directories: &[&str], file: &str| directories.iter().any(|directory| file.starts_with(directory));
     let checked = imports.iter().filter(|import| is_in(ACYCLIC, import.file));
     let edges = checked.clone().filter_map(Import::siblings).collect();
     let violation = |import: &Import<'_>| {
@@ -576,6 +610,37 @@ fn cycle_violations(imports: &BTreeSet<Import<'_>>) -> Vec<String> {
         Some(format!("{}: import cycle {}", import.file, names.join(" -> ")))
     };
     checked.filter_map(violation).collect()
+}
+
+/// The files that `start` imports directly or indirectly, including itself.
+fn reachable<'a>(imports: &BTreeMap<&'a str, BTreeSet<&'a str>>, start: &'a str) -> BTreeSet<&'a str> {
+    let mut seen = BTreeSet::from([start]);
+    let mut pending = vec![start];
+    while let Some(file) = pending.pop() {
+        pending.extend(imports.get(file).into_iter().flatten().filter(|next| seen.insert(**next)));
+    }
+    seen
+}
+
+/// Reports each set of too many files that import each other, with the imports among them.
+fn large_cycle_violations(modules: &Modules<'_>) -> Vec<String> {
+    let imports = modules.file_imports();
+    let reach: BTreeMap<_, _> = imports.keys().map(|file| (*file, reachable(&imports, file))).collect();
+    let cycles: BTreeSet<BTreeSet<&str>> = reach
+        .iter()
+        .map(|(file, others)| others.iter().copied().filter(|other| reach[other].contains(file)).collect())
+        .collect();
+    let violation = |cycle: &BTreeSet<&str>| {
+        let mut text =
+            format!("{} files import each other; move the items that close the cycle:", cycle.len());
+        for file in cycle {
+            let others: Vec<&str> =
+                imports[file].intersection(cycle).copied().filter(|other| other != file).collect();
+            text += &format!("\n  {file} -> {}", others.join(", "));
+        }
+        text
+    };
+    cycles.iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX).map(violation).collect()
 }
 
 fn home_violations(source: &Source) -> Vec<String> {
@@ -617,7 +682,8 @@ fn name_violations(source: &Source) -> Vec<String> {
 }
 
 fn all_violations(sources: &[Source]) -> Vec<String> {
-    let imports = imports(sources);
+    let modules = Modules::of(sources);
+    let imports = modules.imports();
     let violations = |source| {
         [
             layering_violations(source, &imports),
@@ -627,7 +693,8 @@ fn all_violations(sources: &[Source]) -> Vec<String> {
             statements::violations(source),
         ]
     };
-    sources.iter().flat_map(violations).flatten().chain(cycle_violations(&imports)).collect()
+    let cycles = [cycle_violations(&imports), large_cycle_violations(&modules)];
+    sources.iter().flat_map(violations).chain(cycles).flatten().collect()
 }
 
 #[test]
@@ -638,7 +705,7 @@ fn source_tree_follows_layer_location_and_header_rules() {
         collect(&root.join(top), &root, &mut sources);
     }
     assert!(sources.len() > 50, "only {} files found below {}", sources.len(), root.display());
-    for directory in ruled_directories() {
+    for directory in CRATES.iter().map(|layers| &layers.source_directory).chain(ACYCLIC) {
         assert!(root.join(directory).is_dir(), "a rule names {directory}, which does not exist");
     }
     let violations = all_violations(&sources);
@@ -681,7 +748,7 @@ fn planted_cycles(directory: &str, code: &str) -> Vec<String> {
     ];
     let sources =
         files.map(|(path, text)| Source { path: format!("{directory}/src/{path}"), text: text.into() });
-    cycle_violations(&imports(&sources))
+    cycle_violations(&Modules::of(&sources).imports())
 }
 
 #[test]
@@ -724,6 +791,45 @@ fn tests_comments_strings_and_other_crates_form_no_cycle() {
 fn ancestor_item_is_found_only_where_it_is_forbidden() {
     assert_eq!(planted_cycles("client/cli", "use super::super::Own;").len(), 1);
     assert_eq!(planted_cycles("broker/service", "use super::super::Own;").len(), 0);
+}
+
+/// Checks all rules on a crate in which `a` imports `b`, `b` imports `c` through a re-export, and `c` imports `d`. Plants
+/// `code` in `d`.
+fn planted_chain(directory: &str, code: &str) -> Vec<String> {
+    let files = [
+        ("lib.rs", "mod a; mod b; mod d; mod outer; pub use a::A; pub struct Root(A);"),
+        ("a.rs", "use crate::b::B; pub struct A;"),
+        ("b.rs", "use crate::outer::C; pub struct B;"),
+        ("outer.rs", "mod c; mod e; pub use c::*; pub use e::E;"),
+        ("outer/c.rs", "use crate::d::D; pub struct C;"),
+        ("outer/e.rs", "pub struct E;"),
+        ("d.rs", &format!("pub struct D; {code}")),
+    ];
+    all_violations(&files.map(|(path, code)| Source {
+        path: format!("{directory}/src/{path}"),
+        text: format!("//! A planted file.\n{code}\n"),
+    }))
+}
+
+#[test]
+fn cycle_of_four_files_is_found_in_every_part_of_the_product() {
+    for directory in ["broker/disk", "client", "proto/record"] {
+        for code in ["use crate::a::A;", "use crate::A;", "use super::*; fn f(x: A) {}"] {
+            let found = planted_chain(directory, code).concat();
+            assert!(found.starts_with("4 files import each other"), "{code}: {found}");
+            assert!(found.contains(&format!("{directory}/src/d.rs -> {directory}/src/a.rs")), "{found}");
+        }
+    }
+    assert_eq!(planted_chain("tests/sim", "use crate::A;"), [""; 0]);
+}
+
+#[test]
+fn three_files_ancestors_and_unrelated_re_exports_form_no_large_cycle() {
+    for code in
+        ["use crate::b::B;", "use crate::Root;", "use crate::{b::B, outer::E};", "#[cfg(test)] use crate::A;"]
+    {
+        assert_eq!(planted_chain("client", code), [""; 0], "{code}");
+    }
 }
 
 #[test]
