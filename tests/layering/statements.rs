@@ -1,7 +1,10 @@
 //! Enforces that each name stands beside its value or type: no statement packs several values into a tuple or array only
 //! to unpack them, and no function parameter has a tuple pattern. The rules also apply to test code and inside macros.
 
-use super::{Source, is_word_character, tokens};
+use super::{
+    source::Source,
+    tokens::{is_word_character, tokens},
+};
 
 /// Programs written against a release, which never change.
 const EXEMPT: &str = "tests/released/";
