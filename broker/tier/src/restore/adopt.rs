@@ -11,7 +11,7 @@ mod takeover;
 use super::{
     call::{
         ATTEMPTS, Counter, OnProgress, PARTITIONS_IN_FLIGHT, PARTITIONS_PER_COMMAND, PartitionRange,
-        RestoreError, check_store, commit,
+        RestoreError, check_store, commit, recheck_store,
     },
     heartbeat,
     search::Search,
@@ -144,6 +144,7 @@ pub(crate) async fn adopt(
         let adoption = Adoption { context, cluster, options, on_progress, ancestors, is_deposed };
         return adoption.take_own_prefix(adopted, may_apply).boxed().await;
     }
+    recheck_store(context).await?;
     if may_apply {
         // Fence first, or an unfenced source could still delete objects that this cluster has adopted.
         ancestors.fence(context, cluster).await?;
@@ -221,6 +222,7 @@ impl Adoption<'_> {
             } else {
                 pointers = newer_pointers(context, cluster, options, on_progress).await?;
             }
+            recheck_store(context).await?;
             lost.extend(later_backups(&context.host.image(), &pointers));
             let loses_records = !lost.is_empty() || pointers.iter().any(|entry| entry.replaces_log);
             adopted.abandon(lost);

@@ -129,6 +129,15 @@ pub(super) async fn check_store(context: &Context) -> Result<ClusterId, TierErro
     context.host.image().cluster.ok_or(TierError::NoStore)
 }
 
+/// Checks the marker after a search, because a folder that was unmounted meanwhile looks empty. A copy from before the
+/// cluster had a store knows no marker, and passes.
+pub(super) async fn recheck_store(context: &Context) -> Result<(), TierError> {
+    if context.host.image().tiering.store.is_none() {
+        return Ok(());
+    }
+    retry(context, || context.check_marker()).await
+}
+
 /// Proposes a command that may apply twice, and waits until this broker's image has it.
 pub(crate) async fn commit(context: &Context, command: Command) -> Result<(), ProposeError> {
     let mut failures = 0;

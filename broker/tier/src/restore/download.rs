@@ -112,9 +112,11 @@ impl Download {
         if log.end() >= self.end && open_transactions().await.is_empty() {
             return Ok(());
         }
-        // Before the inspection, or an unmounted folder would pass for a loss that the operator has accepted.
+        // Check before and after the inspection, or a folder that is unmounted during a part of it would pass for a loss
+        // that the operator has accepted.
         context.check_marker().await?;
         let found = inspect_committed(context, self.partition).await?;
+        context.check_marker().await?;
         let (objects, damaged) = found.map(|found| (found.objects, found.damaged)).unwrap_or_default();
         if let Some(damage) = damaged.first().filter(|_| !self.restore.accept_loss) {
             return Err(TierError::corrupt(&damage.object, "repeat cairn cluster restore for details").into());
@@ -149,14 +151,14 @@ impl Download {
         from: Offset,
     ) -> Result<Option<Vec<AbortedTransaction>>, DownloadError> {
         let context = &*self.context;
-        let Some(mut index) = self.unless_lost(context.index(self.partition, object).await)? else {
+        let Some(mut index) = self.unless_lost(context.index(self.partition, object).await).await? else {
             return Ok(None);
         };
         index.chunks.retain(|chunk| chunk.end > from);
         let name = Kind::Log.name(self.partition, object.id);
         let mut chunks = read_chunks(context, &name, index.chunks);
         while let Some((_, bytes)) = chunks.next().await {
-            let Some(bytes) = self.unless_lost(bytes)? else { continue };
+            let Some(bytes) = self.unless_lost(bytes).await? else { continue };
             let download = self.clone();
             context.blocking(move || download.append_chunk(bytes, from)).await?;
         }
@@ -164,8 +166,16 @@ impl Download {
     }
 
     /// Skips a missing or corrupt object if the operator has accepted the loss.
-    fn unless_lost<T>(&self, result: Result<T, TierError>) -> Result<Option<T>, TierError> {
-        if self.restore.accept_loss { if_intact(result) } else { result.map(Some) }
+    async fn unless_lost<T>(&self, result: Result<T, TierError>) -> Result<Option<T>, TierError> {
+        if !self.restore.accept_loss {
+            return result.map(Some);
+        }
+        let intact = if_intact(result)?;
+        if intact.is_none() {
+            // The next append makes the gap permanent, and every object looks missing in an unmounted folder.
+            self.context.check_marker().await?;
+        }
+        Ok(intact)
     }
 
     fn append_chunk(&self, mut bytes: Bytes, from: Offset) -> Result<(), DownloadError> {

@@ -24,7 +24,11 @@ pub(crate) async fn has_later_backup(context: &Context, cluster: ClusterId) -> R
         Err(RestoreError::Rejected(_)) => return Ok(true),
         result => result?.0,
     };
-    let Some(stored) = stored else { return Ok(false) };
+    let Some(stored) = stored else {
+        // An unmounted folder has no backups either.
+        context.check_marker().await?;
+        return Ok(false);
+    };
     let image = context.host.image();
     if stored.version.index > image.index {
         return Ok(true);
@@ -46,5 +50,10 @@ pub(crate) async fn heartbeat(
     context: &Context,
     cluster: ClusterId,
 ) -> Result<Option<(Bytes, Duration)>, TierError> {
-    Ok(heartbeat::read(context, cluster).await?.map(|(content, heartbeat)| (content, heartbeat.timeout())))
+    let Some((content, heartbeat)) = heartbeat::read(context, cluster).await? else {
+        // An unmounted folder has no heartbeat either.
+        context.check_marker().await?;
+        return Ok(None);
+    };
+    Ok(Some((content, heartbeat.timeout())))
 }

@@ -77,6 +77,21 @@ pub(super) struct LossyStore {
     pub(super) forbids_overwriting: Mutex<bool>,
     /// Whether it denies every conditional write.
     pub(super) forbids_creating: Mutex<bool>,
+    /// After this many requests, all others reach `mount_point` instead of `memory`.
+    pub(super) requests_until_unmount: Mutex<Option<usize>>,
+    mount_point: MemoryStore,
+}
+
+impl LossyStore {
+    /// Counts a request, and returns the store that serves it.
+    fn route(&self) -> &MemoryStore {
+        let mut left = self.requests_until_unmount.lock();
+        if *left == Some(0) {
+            return &self.mount_point;
+        }
+        *left = left.map(|count| count - 1);
+        &self.memory
+    }
 }
 
 impl Store for LossyStore {
@@ -86,7 +101,7 @@ impl Store for LossyStore {
         }
         let mut bytes = parts.concat();
         bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
-        self.memory.put(name, vec![bytes.into()])
+        self.route().put(name, vec![bytes.into()])
     }
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
         if *self.forbids_creating.lock() {
@@ -94,22 +109,22 @@ impl Store for LossyStore {
         }
         let mut bytes = parts.concat();
         bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
-        self.memory.create(name, vec![bytes.into()])
+        self.route().create(name, vec![bytes.into()])
     }
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
-        self.memory.get(name)
+        self.route().get(name)
     }
     fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        self.memory.get_range(name, range)
+        self.route().get_range(name, range)
     }
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>> {
-        self.memory.list(prefix)
+        self.route().list(prefix)
     }
     fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>> {
-        self.memory.list_prefixes(prefix)
+        self.route().list_prefixes(prefix)
     }
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
-        self.memory.delete(name)
+        self.route().delete(name)
     }
 }
 

@@ -4,6 +4,7 @@ mod fixture;
 mod lost_objects;
 mod ownership;
 mod repair;
+mod unmounting;
 
 use crate::{
     Host, MarkerState,

@@ -6,7 +6,7 @@ use cairn_base::levels::FeatureLevel;
 use cairn_objects::Store;
 use futures_util::FutureExt;
 
-fn owner() -> Node {
+pub(super) fn owner() -> Node {
     let mut node = Node::start(&[("local.retention.ms", "30000")]);
     node.world.cluster.lock().state.feature_level = FeatureLevel::LATEST;
     node.run_until(|node| claim_names(node).len() > 1);

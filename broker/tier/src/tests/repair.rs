@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// Returns all local batches that have records, or `None` if one is corrupt.
-    fn batches(&self) -> Option<Vec<(i64, Bytes)>> {
+    pub(super) fn batches(&self) -> Option<Vec<(i64, Bytes)>> {
         let log = self.log();
         let mut offset = log.start();
         let mut batches = Vec::new();

@@ -16,7 +16,7 @@ use crate::{
         uses_claims,
     },
     restore::{
-        call::{ATTEMPTS, RestoreError, commit, if_intact, retry},
+        call::{ATTEMPTS, RestoreError, commit, if_intact, recheck_store, retry},
         catalog,
         inspect::{Inspection, list},
     },
@@ -59,6 +59,7 @@ pub(super) async fn begin(context: &Context, cluster: ClusterId) -> Result<(), R
         let last = list(context, cluster, partition).await?.into_keys().next_back();
         highest = highest.max(last.map(|(id, _)| id.epoch).unwrap_or_default());
     }
+    recheck_store(context).await?;
     let nonce = context.host.image().tiering.claim.map(|claim| claim.nonce);
     let leader_epoch = LeaderEpoch(highest.get().saturating_add(EPOCH_GAP));
     commit(context, OwnershipChange::TakeOver { nonce, leader_epoch }.into()).await?;
