@@ -158,7 +158,11 @@ impl Machine for ShardState {
         let _ = shard.write_shares(context, self.shares.delete_orphans(|topic| image.topic(topic).is_some()));
         let Some(age_ms) = context.ages() else { return };
         for group in self.groups.expired(context.options.retention, age_ms) {
-            if let Ok((records, keys)) = self.groups.delete(&group) {
+            // The tombstones would follow a commit in flight, and delete it after its acknowledgement (I30).
+            // `Groups::delete` rejects a group with transactional offsets, including those in flight.
+            if !self.commits_in_flight.contains_key(&group)
+                && let Ok((records, keys)) = self.groups.delete(&group)
+            {
                 tracing::info!(
                     group,
                     "deleting the group and its offsets: unused for longer than offsets-retention-ms"

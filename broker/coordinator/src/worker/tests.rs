@@ -137,6 +137,31 @@ fn groups_do_not_expire_while_loading() {
 }
 
 #[test]
+fn group_does_not_expire_while_its_commit_is_in_flight() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
+    let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
+    let groups = unused_group(clock.wall_ms());
+    let offsets = groups.copy_offsets("idle", None);
+    let records = groups.set_offsets("idle", &offsets).expect("the group is empty");
+    let shard = add_shard(&worker, groups);
+    finish_loading(&worker, &shard);
+    clock.advance(DAY * 8);
+
+    let _response = shard.commit(&mut shard.state.lock(), &worker.0.context, "idle", &records, offsets);
+    // The commit stays in flight until the shard receives this result.
+    let Ok(Event::Written(_, action, result)) = worker.0.events.try_recv() else {
+        panic!("expected the result of the commit")
+    };
+    worker.0.expire();
+    assert!(worker.0.events.try_recv().is_err(), "no tombstone follows the commit");
+
+    shard.state.lock().on_written(&shard, &worker.0.context, action, result);
+    worker.0.expire();
+    assert!(worker.0.events.try_recv().is_ok(), "the group expires after the commit has failed");
+}
+
+#[test]
 fn only_offsets_of_deleted_topics_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
