@@ -143,6 +143,9 @@ pub(crate) fn quarantine(
 ) -> DiskResult<String> {
     let quarantine = files.path.join(QUARANTINE_DIRECTORY);
     reserve.with_space(|| files.disk.create_dir(&quarantine))?;
+    // Before the move, or a power failure could lose the quarantine with all its files. An existing one needs the sync
+    // too, because the process that created it may have exited first.
+    files.disk.sync_dir(&files.path)?;
     let within = directory.strip_prefix(&files.path).unwrap_or(directory);
     let flat: Vec<_> = within.iter().map(|part| part.to_string_lossy().into_owned()).collect();
     let flat = format!("{}-{name}", flat.join("-"));

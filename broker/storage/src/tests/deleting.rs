@@ -2,7 +2,11 @@
 
 use super::*;
 use cairn_base::testing::ManualClock;
-use std::time::Duration;
+use cairn_disk::testing::{DiskOp, HookedDisk};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 fn files(path: &Path) -> usize {
     std::fs::read_dir(path.join("logs/7")).map_or(0, |entries| {
@@ -178,6 +182,24 @@ fn unknown_files_are_quarantined_and_kept() {
     assert_eq!(report.problems.len(), 1, "{:?}", report.problems);
     let kept = std::fs::read(path.join("quarantine/logs-99/00000000000000000000.log")).expect("kept");
     assert_eq!(kept, b"precious");
+}
+
+#[test]
+fn quarantine_is_durable_before_a_file_moves_there() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    drop(open(&path));
+    std::fs::write(path.join("logs/stray"), b"precious").expect("made");
+    let is_synced = Arc::new(AtomicBool::new(false));
+    let recorder = Arc::clone(&is_synced);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |operation, target| {
+        let is_before_move = target.join("quarantine").exists() && target.join("logs/stray").exists();
+        recorder.fetch_or(operation == DiskOp::SyncDir && is_before_move, Ordering::Relaxed);
+        Ok(())
+    });
+    let _opened = Store::open(setup_on(disk, &path, small_options())).expect("the store opens");
+    assert!(path.join("quarantine/logs-stray").exists());
+    assert!(is_synced.load(Ordering::Relaxed));
 }
 
 /// With `closes`, the store shuts down cleanly after the records are deleted.
