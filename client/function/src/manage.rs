@@ -52,11 +52,20 @@ pub async fn delete(client: &Client, pool: &str, name: &str) -> Result<(), PoolE
 /// See [`PoolError`]. If the group remains, a new function of the same name continues at its offsets, unless it has a start position.
 pub async fn delete_group(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
     wait_for_workers_to_leave(client, pool, name).await?;
-    // This also fences a deployment that has committed its start offsets but not yet its definition.
-    let (_editor, state) = retrying(|| Editor::open(client, pool)).await?;
-    if state.definitions.contains_key(name) {
-        return Ok(());
-    }
+    retrying(|| async move {
+        // This also fences a deployment that has committed its start offsets but not yet its definition.
+        let (editor, state) = Editor::open(client, pool).await?;
+        if state.definitions.contains_key(name) {
+            return Ok(());
+        }
+        // A deployment may have started during the read, and the transactional id does not fence a group's deletion.
+        // Writing the definition's tombstone again detects that deployment before its offsets are deleted.
+        Box::pin(editor.commit(name, None, Vec::new(), delete_group_if_present(client, pool, name))).await
+    })
+    .await
+}
+
+async fn delete_group_if_present(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
     match client.admin().delete_group(&cairn_pool::group(pool, name)).await {
         Err(GroupError::Unknown { .. }) => Ok(()),
         deleted => Ok(deleted?),

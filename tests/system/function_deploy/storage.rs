@@ -1,8 +1,8 @@
-//! Concurrent changes to a pool, and the chunks of modules, in a cluster of three.
+//! Concurrent changes to a pool, and the chunks of modules.
 
-use super::{Background, expect, json, run, write_module};
+use super::{Background, expect, json, run, wait_for, write_module};
 use anyhow::{Result, ensure};
-use cairn_client::Client;
+use cairn_client::{Client, OffsetAt, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
@@ -71,4 +71,47 @@ async fn concurrent_deployments_make_no_cycle_and_keep_modules_intact() -> Resul
     expect_chunks(&client, &["copy/0"]).await?;
     run(cairn, "cairn function delete copy")?;
     expect_chunks(&client, &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deployment_that_starts_before_its_group_is_deleted_cannot_commit() -> Result<()> {
+    /// The name of the pool's definitions topic, and its transactional id.
+    const POOL: &str = "cairn-functions-default";
+    let fixture = crate::fixture()?;
+    let options = ClusterOptions::of(1).argument("--offsets-topic-partitions", "1");
+    let cluster = Cluster::start(&fixture, &options.expecting_warnings())?;
+    let cairn = &fixture.cairn(cluster.broker(1)?);
+    let client = cluster.client().await?;
+    let admin = client.admin();
+    let ignored_record = || Record::to(POOL).partition(0).key("/ignored".to_owned());
+    run(cairn, "cairn topic create a b && cairn function deploy f --from a --to b --jq .")?;
+
+    // The command deletes the definition, and waits for this member to leave.
+    let member = Box::pin(client.consumer().group("cairn-function-f").topics(["a"]).build()).await?;
+    let mut deletion = Background::start(cairn, "function delete f --yes")?;
+    wait_for(cairn, "cairn function list", "no functions").await?;
+
+    // An open transaction then blocks its read of the definitions, which follows its barrier and the abort marker.
+    let mut blocker = Box::pin(client.producer().transactional("blocker").build()).await?;
+    let mut blocking = blocker.begin();
+    let delivery = blocking.send_with_delivery(ignored_record()).await?;
+    blocking.flush().await?;
+    let blocked_at = delivery.await?.offset;
+    member.close().await?;
+    let is_reading = async || {
+        let ends = admin.list_offsets(POOL, &[0], OffsetAt::Latest).await?;
+        Ok((ends[0].offset > Some(blocked_at + 2)).then_some(()))
+    };
+    eventually("the aborted barrier", is_reading).await?;
+
+    // A deployment starts meanwhile. It loses its start offsets, so it must fail and start again.
+    let mut deployer = Box::pin(client.producer().transactional(POOL).build()).await?;
+    admin.set_group_offsets("cairn-function-f", vec![("a".to_owned(), 0, 0)]).await?;
+    blocking.commit().await?;
+    ensure!(deletion.0.wait()?.success());
+    expect(cairn, "cairn group list", 0, "no groups yet")?;
+    let mut deployment = deployer.begin();
+    deployment.send(ignored_record()).await?;
+    ensure!(deployment.commit().await.is_err(), "the deployment committed without its start offsets");
+    Ok(())
 }
