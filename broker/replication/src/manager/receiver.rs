@@ -57,9 +57,7 @@ impl ReplicaReceiver {
         // A client is waiting for this deletion, and the follower may report it only once it is durable.
         let mut effects = Effects::default();
         for partition in deletes {
-            if partition.log.as_ref().is_some_and(|log| log.sync().is_ok()) {
-                partition.on_start_durable(&mut effects);
-            }
+            partition.sync_and_report_start(&mut effects);
         }
         effects.run();
     }

@@ -252,7 +252,7 @@ impl Partition {
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
             Ok(()) if is_planted!(self.shared, LogStartCopied) => {
-                self.on_start_durable(effects);
+                self.on_start_durable(start, effects);
                 false
             }
             Ok(()) => true,
@@ -398,11 +398,20 @@ impl Partition {
         }
     }
 
-    /// Called when the adopted log start is durable.
-    pub(crate) fn on_start_durable(self: &Arc<Self>, effects: &mut Effects) {
+    /// Makes the adopted log start durable, and queues its report. Blocking.
+    pub(crate) fn sync_and_report_start(self: &Arc<Self>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
+        // Read it first: the sync does not cover a start that another thread raises meanwhile (I32).
+        let start = log.start();
+        if log.sync().is_ok() {
+            self.on_start_durable(start, effects);
+        }
+    }
+
+    fn on_start_durable(self: &Arc<Self>, start: Offset, effects: &mut Effects) {
         if let Role::Follower(followed) = &mut self.state.lock().role {
-            followed.log_start = log.start();
+            // Another thread may already have synced a higher start.
+            followed.log_start = followed.log_start.max(start);
             self.queue_report(followed, effects);
         }
     }

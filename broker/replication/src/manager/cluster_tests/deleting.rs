@@ -3,6 +3,7 @@
 mod tombstones;
 
 use super::{in_sync::delete, *};
+use cairn_disk::testing::{DiskOp, HookedDisk};
 
 /// The last in-sync followers still have the records, and one of them may become the leader.
 #[test]
@@ -59,4 +60,37 @@ fn follower_joins_the_isr_only_after_applying_deletions() {
     cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
     assert_eq!(cluster.status(absent, partition).log_start, Offset(1));
+}
+
+#[test]
+fn follower_does_not_report_a_log_start_that_rose_during_its_sync() {
+    // While the follower syncs the start 1, the hook raises it to 2, as the maintenance thread may.
+    let armed = Arc::new(Mutex::new(None::<cairn_storage::Log>));
+    let hooked = Arc::clone(&armed);
+    let mut cluster = Cluster::start(0);
+    cluster.disk = HookedDisk::shared(OsDisk::shared(), move |operation, _| {
+        let due = hooked.lock().take_if(|log| operation == DiskOp::Sync && log.start() == Offset(1));
+        if let Some(log) = due {
+            log.advance_start(Offset(2), cairn_storage::DeletionCause::Retention).expect("it moves");
+        }
+        Ok(())
+    });
+    (1..=2).for_each(|broker| cluster.boot(broker));
+    let partition = cluster.create(5, 2, &[]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
+    for value in ["a", "b"] {
+        cluster.produce(partition, Acks::All, batch(&[value]));
+    }
+    cluster.run_until_idle();
+    let log = cluster.member(follower).replicas.log(partition).expect("a replica");
+    *armed.lock() = Some(log.clone());
+
+    cluster.member(leader).replicas.delete_records(partition, Some(Offset(1)), Box::new(|_| {}));
+    while log.start() == Offset::ZERO {
+        assert!(cluster.exchange() || cluster.sync(), "the follower never adopts the start");
+    }
+    assert_eq!(log.start(), Offset(2));
+    let report = cluster.member(follower).receivers[&leader].report().expect("the start has changed");
+    assert_eq!(report.positions[0].log_start, Offset(1), "a power failure could still undo the second");
 }

@@ -40,9 +40,7 @@ pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Durati
 fn report_starts(followers: &[Arc<Partition>]) {
     let mut effects = Effects::default();
     for partition in followers {
-        if partition.log.as_ref().is_some_and(|log| log.sync().is_ok()) {
-            partition.on_start_durable(&mut effects);
-        }
+        partition.sync_and_report_start(&mut effects);
     }
     effects.run();
 }
