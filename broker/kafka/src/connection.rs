@@ -263,7 +263,7 @@ impl Connection {
         }
         // Clients send these requests on any open connection, and no error code makes them choose another.
         let is_stuck = request.is_for_any_broker()
-            && broker.is_cut_off()
+            && broker.partitions().is_cut_off()
             && broker.clock().now().since(self.opened) >= CUT_OFF_GRACE;
         if is_stuck { Err(CloseReason::CutOff) } else { Ok(()) }
     }

@@ -32,7 +32,7 @@ impl<'a> LeaderHints<'a> {
         partition: TopicPartition,
         error: &(impl ToErrorCode + NotLeader),
     ) -> (ErrorCode, LeaderIdAndEpoch) {
-        let leader = error.is_not_leader().then(|| broker.leader_hint(partition)).flatten();
+        let leader = error.is_not_leader().then(|| broker.partitions().leader_hint(partition)).flatten();
         let code = match (error.code(), &leader) {
             // The partition exists, but not on this broker.
             (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(_)) => ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -15,7 +15,7 @@ impl ApiMeters {
         let original = SERVED.iter().map(|api| (api.number(), api.name()));
         let names: BTreeMap<i16, &str> =
             original.chain(SERVED_EXTENDED.iter().map(|api| (api.number(), api.name()))).collect();
-        let meter = |number| Some(broker.requests().kafka.meter(names.get(&number)?));
+        let meter = |number| Some(broker.reports().requests().kafka.meter(names.get(&number)?));
         Self((0..=names.keys().copied().max().unwrap_or(0)).map(meter).collect())
     }
 

@@ -126,7 +126,7 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, i32)> {
 pub(super) fn controller_number(broker: &Broker, view: &ClusterView<'_>) -> i32 {
     let own = broker_number(broker.id());
     let listed = || kafka_brokers(view).map(|(number, ..)| number);
-    let mut preferred = broker.controller().map(broker_number).into_iter().chain([own]);
+    let mut preferred = broker.admin().controller().map(broker_number).into_iter().chain([own]);
     preferred
         .find(|number| listed().any(|candidate| candidate == *number))
         .or_else(|| listed().next())

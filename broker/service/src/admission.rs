@@ -5,6 +5,7 @@
 use super::security::{Access, Context, Denial, Security};
 use crate::response_memory::ResponseMemory;
 use bytes::Bytes;
+use cairn_access::Operation;
 use cairn_base::clock::SharedClock;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
@@ -164,6 +165,49 @@ impl Admission {
             self.security.permissions(&context.principal).check(access)?;
         }
         Ok(context.deadline.map_or(self.limits.request_timeout, |deadline| deadline.since(self.clock.now())))
+    }
+
+    /// Fails unless the caller may perform `operation` on all of these topics.
+    #[doc(hidden)]
+    pub fn admit_topics<'a>(
+        &self,
+        context: &Context,
+        operation: Operation,
+        mut topics: impl Iterator<Item = &'a String>,
+    ) -> Result<(), AdmissionError> {
+        let permissions = self.security.permissions(&context.principal);
+        Ok(topics.try_for_each(|topic| permissions.check(Access::topic(operation, topic)))?)
+    }
+
+    /// Checks the number of topics or partitions in one request.
+    ///
+    /// # Errors
+    /// `count` exceeds `offset-queries-max`.
+    pub fn check_item_count(&self, count: usize) -> Result<(), AdmissionError> {
+        let max = self.limits.offset_queries_max;
+        if count > max {
+            let subject = "topics or partitions in one request";
+            let limit = "offset-queries-max";
+            return Err(AdmissionError::LimitExceeded { subject, actual: count, max, limit });
+        }
+        Ok(())
+    }
+
+    /// Checks the number of partitions in one consumer's request.
+    ///
+    /// # Errors
+    /// `count` exceeds `subscriptions-per-stream-max`.
+    pub fn check_subscription_count(&self, count: usize) -> Result<(), AdmissionError> {
+        let max = self.limits.subscriptions_per_stream_max;
+        if count > max {
+            return Err(AdmissionError::LimitExceeded {
+                subject: "partitions",
+                actual: count,
+                max,
+                limit: "subscriptions-per-stream-max",
+            });
+        }
+        Ok(())
     }
 
     /// Waits until `bytes` of batch memory are available, and reserves them.

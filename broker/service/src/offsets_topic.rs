@@ -1,7 +1,7 @@
 //! Creates internal topics, and defines the settings of the offsets topic. It is compacted, so it keeps only the latest state of each group and offset.
 //! An existing offsets topic without compaction is converted.
 
-use super::{Broker, NewTopic, TopicError};
+use crate::{NewTopic, TopicError, Topics};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{ClusterState, Command, ProposeError, Rejection, topic_config::CLEANUP_POLICY};
 use std::{collections::BTreeMap, time::Duration};
@@ -34,7 +34,7 @@ pub(super) fn config_correction(image: &ClusterState) -> Option<Command> {
     })
 }
 
-impl Broker {
+impl Topics {
     /// Creates an internal topic with this name, partition count and settings, unless it exists.
     pub(super) async fn ensure_internal_topic(
         &self,
@@ -43,7 +43,7 @@ impl Broker {
         configs: BTreeMap<String, String>,
         timeout: Duration,
     ) -> Result<(), TopicError> {
-        if self.image().topic_by_name(name).is_some() {
+        if self.base.image().topic_by_name(name).is_some() {
             return Ok(());
         }
         let name = name.to_owned();
@@ -62,6 +62,12 @@ impl Broker {
             Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Creates the internal offsets topic unless it exists.
+    pub(super) async fn ensure_offsets_topic(&self, timeout: Duration) -> Result<(), TopicError> {
+        let partitions = self.base.limits().offsets_topic_partitions;
+        self.ensure_internal_topic(OFFSETS_TOPIC, partitions, configs(), timeout).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! Resolves the regular expressions of subscriptions to topic names. Matching runs on a blocking thread, once per pattern
 //! and set of topics, however many members use the pattern.
 
+use crate::Host;
 use cairn_base::ids::{LogId, TopicId};
 use cairn_metadata::ClusterState;
 use parking_lot::Mutex;
@@ -29,7 +30,7 @@ struct Cached {
 
 impl TopicPatterns {
     /// Returns the topics whose whole name matches, except internal ones.
-    pub(super) async fn resolve(&self, pattern: &str, image: &Arc<ClusterState>) -> Matches {
+    pub(super) async fn resolve(&self, pattern: &str, image: &Arc<ClusterState>, host: &dyn Host) -> Matches {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
         }
@@ -37,7 +38,7 @@ impl TopicPatterns {
         let find = || async {
             let pattern = pattern.to_owned();
             let image = Arc::clone(image);
-            let found = tokio::task::spawn_blocking(move || find_matches(&pattern, &image)).await;
+            let found = host.run_blocking(move || find_matches(&pattern, &image)).await;
             found.unwrap_or_else(|error| Err(error.to_string()))
         };
         cell.get_or_init(find).await.clone()

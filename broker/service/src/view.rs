@@ -2,7 +2,7 @@
 //! so a denial does not reveal whether a topic exists.
 
 use crate::{
-    AdmissionError, Broker, Context,
+    AdmissionError, Base, Context,
     security::{Access, Denial, Permissions},
 };
 use cairn_access::Operation;
@@ -32,18 +32,16 @@ pub struct ClusterView<'a> {
     pub listener: &'a str,
 }
 
-impl Broker {
+impl Base {
     /// Returns the caller's view of the image that this broker has applied.
-    #[doc(hidden)]
-    pub fn view<'a>(&'a self, context: &'a Context) -> Result<ClusterView<'a>, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
+    pub(crate) fn view<'a>(&'a self, context: &'a Context) -> Result<ClusterView<'a>, AdmissionError> {
+        self.admission.admit(context, Access::Authenticated)?;
         let permissions = self.security().permissions(&context.principal);
         Ok(ClusterView { image: self.image(), permissions, listener: context.principal.listener_name() })
     }
 
     /// Checks an operation on a topic that the caller names by id. Only a restricted caller needs the topic to be known.
-    #[doc(hidden)]
-    pub fn authorize_topic(
+    pub(crate) fn authorize_topic(
         &self,
         context: &Context,
         operation: Operation,
@@ -53,7 +51,7 @@ impl Broker {
         if permissions.is_unrestricted() {
             return Ok(());
         }
-        ClusterView { image: self.metadata().image(), permissions, listener: "" }
+        ClusterView { image: self.newest_image(), permissions, listener: "" }
             .topic_by_id(operation, topic)
             .map(drop)
     }

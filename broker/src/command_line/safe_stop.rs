@@ -33,7 +33,7 @@ async fn wait_until_safe(broker: &Broker, limit: Duration) {
 async fn poll_until_safe(broker: &Broker) {
     let mut logged = Vec::new();
     loop {
-        let reasons = broker.reasons_not_to_stop(true).await;
+        let reasons = broker.reports().reasons_not_to_stop(true).await;
         if reasons.is_empty() {
             return;
         }

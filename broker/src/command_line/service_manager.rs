@@ -34,7 +34,7 @@ impl ServiceManager {
     /// Reports the progress of catching up, and `READY=1` once `/readyz` would succeed. Never returns.
     pub(super) async fn report_readiness(&self, broker: Broker) -> Infallible {
         while self.socket.is_some() {
-            match broker.not_ready_reason().await {
+            match broker.reports().not_ready_reason().await {
                 Some(reason) => drop(self.try_notify(&format!("STATUS={}", reason.replace('\n', " ")))),
                 // The manager waits for this message, so it is sent again if the manager's queue is full.
                 None => match self.try_notify("READY=1\nSTATUS=ready") {

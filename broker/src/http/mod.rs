@@ -97,7 +97,7 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(state): State<HttpState>, ConnectInfo(origin): ConnectInfo<Origin>) -> Response {
     let not_ready = match state.broker.get() {
-        Some(broker) => broker.not_ready_reason_on(&origin.client.listener).await,
+        Some(broker) => broker.reports().not_ready_reason_on(&origin.client.listener).await,
         None => state.readiness.not_ready_reason(),
     };
     match not_ready {
@@ -121,7 +121,7 @@ async fn safe_to_stop(
     let reasons = match (broker, checks.try_acquire()) {
         (None, _) => vec![state.readiness.not_ready_reason().unwrap_or_else(|| "starting".into())],
         (Some(_), Err(_)) => vec![format!("{STOP_CHECKS_MAX} checks are running already: retry later")],
-        (Some(broker), Ok(_permit)) => broker.reasons_not_to_stop(query.allow_downtime).await,
+        (Some(broker), Ok(_permit)) => broker.reports().reasons_not_to_stop(query.allow_downtime).await,
     };
     if reasons.is_empty() {
         return "safe to stop\n".into_response();
@@ -146,7 +146,7 @@ async fn metrics(
     };
     let accept: Vec<&str> = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
     let format = Format::negotiate(&accept.join(","));
-    match broker.scrape_as(format, query.partitions.unwrap_or(true)).await {
+    match broker.reports().scrape_as(format, query.partitions.unwrap_or(true)).await {
         Ok(text) => ([(CONTENT_TYPE, format.content_type()), (VARY, "Accept")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("metrics: {error}\n")).into_response(),
     }

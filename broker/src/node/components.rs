@@ -66,10 +66,10 @@ impl CoordinatorTasks {
         tasks.spawn(self.schemas.run(stop.clone()));
         // Transports of their own, so that these calls share no connection with the quorum.
         let peers = || GrpcTransport::new(broker.security().certificates().clone());
-        tasks.spawn(broker.clone().send_transaction_calls(self.calls, peers(), stop.clone()));
-        tasks.spawn(broker.clone().send_share_calls(peers(), stop.clone()));
+        tasks.spawn(broker.transactions().clone().send_transaction_calls(self.calls, peers(), stop.clone()));
+        tasks.spawn(broker.queues().clone().send_share_calls(peers(), stop.clone()));
         let dead_letters = Box::new(DeadLetterClient::new(broker.security().certificates().clone()));
-        tasks.spawn(broker.clone().run_queues(dead_letters, stop.clone()));
+        tasks.spawn(broker.queues().clone().run_queues(dead_letters, stop.clone()));
     }
 }
 

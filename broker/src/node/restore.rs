@@ -31,7 +31,7 @@ pub(super) async fn wait(
         std::future::pending::<std::convert::Infallible>().await
     };
     tokio::select! {
-        restored = broker.restore_at_startup(request) => restored.map_err(failed),
+        restored = broker.admin().restore_at_startup(request) => restored.map_err(failed),
         never = serve_status => match never {},
         failure = async { fatal.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone()) } => {
             Err(failed(&failure.map_or_else(|| "the metadata has closed".to_owned(), |failure| failure.to_string())))

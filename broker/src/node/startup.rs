@@ -332,7 +332,7 @@ impl Startup {
 
     /// Starts the enabled client listeners and opens the HTTP API.
     fn serve_clients(&mut self, broker: &Broker) {
-        let monitor = Monitor::new(broker.clone());
+        let monitor = Monitor::new(broker);
         let stop = &self.stop;
         let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(self.config.api != "off"));
         self.tasks.spawn(async { sampling.await.unwrap_or_default() });

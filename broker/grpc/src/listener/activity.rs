@@ -70,7 +70,7 @@ impl ActivityService {
         let view = broker.view(&context).map_err(|rejection| rejection_status(&rejection))?;
         let names = request.into_inner().groups.into_iter();
         let names = names.filter(|name| view.permissions.allows(Access::group(Operation::Describe, name)));
-        let groups = broker.measure_lag(names.collect()).await;
+        let groups = broker.reports().measure_lag(names.collect()).await;
         let mut lags = Vec::new();
         let now_ms = broker.clock().wall_ms();
         for stats in groups {

@@ -68,7 +68,7 @@ impl Services {
         request: Request<v1::DeleteTopicRequest>,
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
         let context = self.call_context(&request);
-        let outcome = self.broker.delete_topic(&context, &request.get_ref().name).await;
+        let outcome = self.broker.admin().delete_topic(&context, &request.get_ref().name).await;
         let (error, message) = outcome.map_or_else(|error| error.code_and_message(), |()| success());
         Ok(Response::new(v1::DeleteTopicResponse { error, message }))
     }
@@ -98,6 +98,7 @@ impl Services {
         let v1::ListTopicsRequest { after, limit } = request.into_inner();
         let (topics, more) = self
             .broker
+            .admin()
             .list_topics(&context, &after, limit)
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let topics = topics.iter().map(|topic| summary(topic)).collect();
@@ -109,14 +110,18 @@ impl Services {
         request: Request<v1::DescribeTopicRequest>,
     ) -> Result<Response<v1::DescribeTopicResponse>, Status> {
         let context = self.call_context(&request);
-        let response = match self.broker.describe_topic(&context, &request.get_ref().name).await {
+        let response = match self.broker.admin().describe_topic(&context, &request.get_ref().name).await {
             Ok(described) => {
                 let permissions = self.broker.security().permissions(&context.principal);
                 let may_see_configs =
                     permissions.allows(Access::topic(Operation::DescribeConfigs, &described.topic.name));
                 description(
                     &described,
-                    &if may_see_configs { self.broker.topic_configs(&described.topic) } else { Vec::new() },
+                    &if may_see_configs {
+                        self.broker.admin().topic_configs(&described.topic)
+                    } else {
+                        Vec::new()
+                    },
                 )
             }
             Err(error) => {
@@ -170,7 +175,8 @@ impl Services {
         request: Request<v1::RemoveBrokerRequest>,
     ) -> Result<Response<v1::RemoveBrokerResponse>, Status> {
         let context = self.call_context(&request);
-        let removed = self.broker.remove_broker(&context, BrokerId(request.get_ref().broker_id)).await;
+        let removed =
+            self.broker.admin().remove_broker(&context, BrokerId(request.get_ref().broker_id)).await;
         let (error, message) = removed.map_or_else(|error| error.code_and_message(), |()| success());
         Ok(Response::new(v1::RemoveBrokerResponse { error, message }))
     }
@@ -215,7 +221,7 @@ impl Services {
         request: v1::CreateTopicRequest,
     ) -> Result<CreatedTopic, CodeAndMessage> {
         let new = new_topic(request)?;
-        self.broker.create_topic(context, new).await.map_err(|error| error.code_and_message())
+        self.broker.admin().create_topic(context, new).await.map_err(|error| error.code_and_message())
     }
 
     /// The index of this broker's published image, which includes the change that it has just made.
@@ -225,7 +231,12 @@ impl Services {
 
     async fn alter(&self, context: &Context, request: v1::AlterTopicRequest) -> Result<(), CodeAndMessage> {
         let change = topic_change(request)?;
-        self.broker.alter_topic(context, change).await.map(drop).map_err(|error| error.code_and_message())
+        self.broker
+            .admin()
+            .alter_topic(context, change)
+            .await
+            .map(drop)
+            .map_err(|error| error.code_and_message())
     }
 
     async fn delete(
@@ -242,7 +253,7 @@ impl Services {
         })?;
         let partition = PartitionIndex(request.partition);
         let deletion = Deletion { topic: request.name.clone(), partition, before };
-        let outcomes = self.broker.delete_records(context, vec![deletion]).await;
+        let outcomes = self.broker.partitions().delete_records(context, vec![deletion]).await;
         let outcome = outcomes.map_err(|rejection| rejection.code_and_message())?.pop();
         let outcome =
             outcome.unwrap_or_else(|| Err(TopicError::Rejected(AdmissionError::ShuttingDown).into()));

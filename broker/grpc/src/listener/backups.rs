@@ -101,7 +101,7 @@ impl Services {
         // One slot is for progress and one for the result, so the task never waits for the client.
         let (to_client, updates) = mpsc::channel(2);
         let (report, progress) = watch::channel(Progress::default());
-        match broker.start_backup_call(&context, request.into_inner(), report) {
+        match broker.admin().start_backup_call(&context, request.into_inner(), report) {
             Err(error) => drop(to_client.try_send(Ok(failure(&error)))),
             Ok(call) => drop(self.streams.spawn(async move {
                 let last = follow(&broker, &context, call, progress, &to_client);
@@ -156,14 +156,14 @@ struct Labels<'a> {
 
 impl Labels<'_> {
     fn result(&self, result: BackupResult) -> v1::BackupUpdate {
-        let label = |topic| self.broker.topic_label(self.context, topic, None);
+        let label = |topic| self.broker.admin().topic_label(self.context, topic, None);
         let mut update = v1::BackupUpdate::default();
         match result {
             BackupResult::List(backups) => update.backups = backups.iter().map(summary).collect(),
             BackupResult::Restore(restored) => update.restore = Some(self.restored(restored)),
             BackupResult::Adopt(Adopted { applied, partitions, replaced, abandoned }) => {
                 let log = |name: Option<&str>, PartitionRange { partition, offsets }| v1::ReplacedLog {
-                    topic: self.broker.topic_label(self.context, partition.topic, name),
+                    topic: self.broker.admin().topic_label(self.context, partition.topic, name),
                     partition: partition.partition.get(),
                     end_offset: offsets.end.get(),
                 };
@@ -191,7 +191,11 @@ impl Labels<'_> {
         Restored { applied, backup, topics, partitions, damaged, expired, contents, notes }: Restored,
     ) -> v1::RestoreResult {
         let label = |topic| {
-            self.broker.topic_label(self.context, topic, topics.get(&topic).map(|(name, _)| name.as_str()))
+            self.broker.admin().topic_label(
+                self.context,
+                topic,
+                topics.get(&topic).map(|(name, _)| name.as_str()),
+            )
         };
         let partition = |PartitionRange { partition, offsets }| v1::RestoredPartition {
             topic: label(partition.topic),
@@ -213,7 +217,7 @@ impl Labels<'_> {
             partitions,
             damaged: damaged_objects(damaged, label),
             expired: expired.into_iter().map(topic).collect(),
-            notes: [notes, self.broker.restore_notes(self.context, contents)].concat(),
+            notes: [notes, self.broker.admin().restore_notes(self.context, contents)].concat(),
         }
     }
 }

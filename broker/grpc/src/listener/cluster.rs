@@ -45,7 +45,7 @@ impl Services {
         // Ignore an index that the client saw from another cluster at this address.
         let view = self.broker.view(&context).map_err(|rejection| rejection_status(&rejection))?;
         let seen = if seen_cluster == view.cluster_id() { seen_index } else { 0 };
-        let session = self.broker.watch(&context, topics, MetadataIndex(seen));
+        let session = self.broker.reports().watch(&context, topics, MetadataIndex(seen));
         let session = session.map_err(|rejection| rejection_status(&rejection))?;
         let (to_client, responses) = mpsc::channel(1);
         let services = self.clone();
@@ -65,8 +65,8 @@ impl Services {
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let context = self.call_context(&request);
         let status = match request.metadata().contains_key(CHECK_QUORUM_HEADER) {
-            true => self.broker.checked_status(&context).await,
-            false => self.broker.status(&context).await,
+            true => self.broker.reports().checked_status(&context).await,
+            false => self.broker.reports().status(&context).await,
         };
         let response = match status {
             Ok(status) => status_response(

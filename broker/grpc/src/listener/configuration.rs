@@ -50,6 +50,7 @@ impl Services {
     ) -> Result<v1::ValidateChangesResponse, CodeAndMessage> {
         let validation = self
             .broker
+            .admin()
             .validate_changes(context, changes?)
             .await
             .map_err(|error| error.code_and_message())?;
@@ -69,7 +70,7 @@ impl Services {
         request: Request<v1::DescribeThrottlesRequest>,
     ) -> Result<Response<v1::DescribeThrottlesResponse>, Status> {
         let mut response = v1::DescribeThrottlesResponse::default();
-        match self.broker.throttle_rates(&self.call_context(&request)) {
+        match self.broker.admin().throttle_rates(&self.call_context(&request)) {
             Ok(rates) => response.brokers.extend(rates.into_iter().map(|(broker, leader, follower)| {
                 v1::ThrottleRates {
                     broker_id: broker.get(),

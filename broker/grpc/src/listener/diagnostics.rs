@@ -63,7 +63,7 @@ impl DiagnosticsService {
         let _permit = self.reports.acquire().await;
         let (probes, report) = tokio::join!(self.probe_peers(&image), self.monitor.report(image.clone()));
         let metrics = match request.get_ref().include_metrics && report.disk.is_some() {
-            true => broker.scrape().await.unwrap_or_default(),
+            true => broker.reports().scrape().await.unwrap_or_default(),
             false => String::new(),
         };
         let own_id = broker.id();

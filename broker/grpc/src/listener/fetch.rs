@@ -32,7 +32,8 @@ pub(super) fn open(
     requests: Messages<v1::FetchRequest>,
     progress: Option<Arc<SendProgress>>,
 ) -> Result<FetchResponses, Status> {
-    let session = services.broker.fetch(&context).map_err(|rejection| rejection_status(&rejection))?;
+    let session =
+        services.broker.partitions().fetch(&context).map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, responses) = mpsc::channel(RESPONSES_QUEUED_MAX);
     let mut task = FetchTask {
         services: services.clone(),
@@ -158,7 +159,7 @@ impl FetchTask {
         let Push { subscription, partition, outcome, is_remote } = push;
         let metrics = self.services.broker.metrics();
         let error = outcome.as_ref().err().map(|error| error.code().as_str_name());
-        self.services.broker.requests().grpc.fetch.record_push(error);
+        self.services.broker.reports().requests().grpc.fetch.record_push(error);
         let response = match outcome {
             Ok(read) => {
                 metrics.fetch_responses.inc();

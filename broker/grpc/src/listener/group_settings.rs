@@ -28,7 +28,7 @@ impl Services {
         request: Request<v1::ListGroupSettingsRequest>,
     ) -> Result<Response<v1::ListGroupSettingsResponse>, Status> {
         let mut response = v1::ListGroupSettingsResponse::default();
-        match self.broker.list_group_configs(&self.call_context(&request)) {
+        match self.broker.admin().list_group_configs(&self.call_context(&request)) {
             Ok((groups, has_hidden)) => {
                 for (group, values) in groups {
                     response

@@ -112,7 +112,7 @@ impl Services {
     ) -> Result<Response<v1::LeaveGroupResponse>, Status> {
         let context = self.call_context(&request);
         let request = request.get_ref();
-        let left = self.broker.native_leave(&context, &request.group, &request.member_id);
+        let left = self.broker.groups().native_leave(&context, &request.group, &request.member_id);
         let ((error, message), _) = outcome(left.map_err(Failure::from));
         Ok(Response::new(v1::LeaveGroupResponse { error, message }))
     }
@@ -155,7 +155,8 @@ impl Services {
         request: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
         let context = self.call_context(&request);
-        let ((error, message), groups) = outcome(self.broker.list_groups(&context).map_err(Failure::from));
+        let ((error, message), groups) =
+            outcome(self.broker.groups().list_groups(&context).map_err(Failure::from));
         // `Queues.ListQueues` lists the queues.
         let groups = groups.into_iter().flatten().filter(|(_, group)| group.kind != GroupKind::Share);
         let groups = groups.map(|(group, description)| responses::summary(group, &description)).collect();
@@ -197,7 +198,7 @@ impl Services {
 
 impl Services {
     async fn coordinator_of(&self, context: &Context, group: &str) -> Result<(u32, String), Failure> {
-        let broker = self.broker.find_coordinator(context, group).await?;
+        let broker = self.broker.groups().find_coordinator(context, group).await?;
         Ok(self.with_address(context, broker)?)
     }
 
@@ -220,7 +221,7 @@ impl Services {
     ) -> Result<AssignmentUpdate, Failure> {
         let group = request.group.clone();
         let heartbeat = requests::heartbeat(request, origin)?;
-        Ok(self.broker.native_heartbeat(context, &group, heartbeat).await?)
+        Ok(self.broker.groups().native_heartbeat(context, &group, heartbeat).await?)
     }
 
     async fn commit(
@@ -229,9 +230,13 @@ impl Services {
         request: v1::CommitOffsetsRequest,
     ) -> Result<Vec<v1::RefusedOffset>, Failure> {
         let v1::CommitOffsetsRequest { group, member_id, member_epoch, commit_number, offsets } = request;
-        self.broker.check_item_count(offsets.len())?;
+        self.broker.admission().check_item_count(offsets.len())?;
         self.broker.admission().admit(context, Access::group(Operation::Read, &group))?;
-        self.broker.admit_topics(context, Operation::Read, offsets.iter().map(|offset| &offset.topic))?;
+        self.broker.admission().admit_topics(
+            context,
+            Operation::Read,
+            offsets.iter().map(|offset| &offset.topic),
+        )?;
         let (offsets, unknown) =
             requests::offsets(offsets, &self.broker.view(context)?, self.broker.clock().wall_ms())?;
         let no_partition = |key: PartitionKey| {
@@ -242,12 +247,12 @@ impl Services {
         if member_id.is_empty() {
             // An administrator's commit is all-or-nothing.
             if rejected.is_empty() {
-                self.broker.set_offsets(context, &group, offsets).await?;
+                self.broker.groups().set_offsets(context, &group, offsets).await?;
             }
             return Ok(rejected);
         }
         let commit = NativeCommit { member_id, epoch: member_epoch, number: commit_number, offsets };
-        let unassigned = self.broker.native_commit(context, &group, commit).await?;
+        let unassigned = self.broker.groups().native_commit(context, &group, commit).await?;
         let text = "the partition is not currently assigned to this member";
         let unassigned =
             unassigned.into_iter().map(|key| rejected_offset(key, ErrorCode::NotAssigned, text.into()));
@@ -260,11 +265,11 @@ impl Services {
         context: &Context,
         request: v1::FetchOffsetsRequest,
     ) -> Result<CommittedOffsets, Failure> {
-        self.broker.check_subscription_count(partition_count(&request.topics))?;
+        self.broker.admission().check_subscription_count(partition_count(&request.topics))?;
         let partitions = requests::partition_keys(request.topics)?;
         let partitions = Some(partitions.as_slice()).filter(|partitions| !partitions.is_empty());
-        self.broker.wait_for_group(context, &request.group).await?;
-        Ok(self.broker.committed_offsets(context, &request.group, partitions)?)
+        self.broker.groups().wait_for_group(context, &request.group).await?;
+        Ok(self.broker.groups().committed_offsets(context, &request.group, partitions)?)
     }
 
     async fn remove_offsets(
@@ -272,14 +277,14 @@ impl Services {
         context: &Context,
         request: v1::DeleteOffsetsRequest,
     ) -> Result<Vec<PartitionKey>, Failure> {
-        self.broker.check_item_count(partition_count(&request.topics))?;
+        self.broker.admission().check_item_count(partition_count(&request.topics))?;
         let partitions = requests::partition_keys(request.topics)?;
-        Ok(self.broker.delete_offsets(context, &request.group, partitions).await?.in_use)
+        Ok(self.broker.groups().delete_offsets(context, &request.group, partitions).await?.in_use)
     }
 
     async fn delete_group_named(&self, context: &Context, group: &str) -> Result<(), Failure> {
         self.require_groups(context, Access::group(Operation::Delete, group))?;
-        Ok(self.broker.delete_group(context, group).await?)
+        Ok(self.broker.groups().delete_group(context, group).await?)
     }
 
     /// Fails with "not found" if the offsets topic does not exist yet, because no group can exist before it.
@@ -294,14 +299,14 @@ impl Services {
         group: &str,
     ) -> Result<(Description, CommittedOffsets), Failure> {
         self.require_groups(context, Access::group(Operation::Describe, group))?;
-        self.broker.wait_for_group(context, group).await?;
-        let Some(description) = self.broker.describe_group(context, group)? else {
-            return Err(match self.broker.is_share_group(context, group).await? {
+        self.broker.groups().wait_for_group(context, group).await?;
+        let Some(description) = self.broker.groups().describe_group(context, group)? else {
+            return Err(match self.broker.queues().is_share_group(context, group).await? {
                 true => Failure::Call(CoordinatorError::Share(ShareError::IsShareGroup).into()),
                 false => not_found(),
             });
         };
-        Ok((description, self.broker.committed_offsets(context, group, None)?))
+        Ok((description, self.broker.groups().committed_offsets(context, group, None)?))
     }
 }
 

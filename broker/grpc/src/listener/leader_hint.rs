@@ -15,7 +15,7 @@ pub(super) fn with_leader_hint(
     partition: TopicPartition,
     error: &(impl ToErrorCode + NotLeader),
 ) -> HintedError {
-    let leader = error.is_not_leader().then(|| broker.leader_hint(partition)).flatten();
+    let leader = error.is_not_leader().then(|| broker.partitions().leader_hint(partition)).flatten();
     let code = match (error.code(), &leader) {
         // The partition exists, but not on this broker.
         (ErrorCode::UnknownTopicOrPartition, Some(_)) => ErrorCode::NotLeader,

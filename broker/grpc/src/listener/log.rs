@@ -58,7 +58,7 @@ impl Services {
         };
         let parsed: Vec<_> = queries.iter().map(admit).collect();
         let requests: Vec<_> = parsed.iter().filter_map(|query| query.clone().ok()).collect();
-        let results = match self.broker.list_offsets(&context, requests).await {
+        let results = match self.broker.partitions().list_offsets(&context, requests).await {
             Ok(results) => results,
             Err(error) => {
                 let rejected = v1::OffsetAnswer { ..offset_error(&error) };
@@ -85,18 +85,19 @@ impl Services {
     ) -> Result<Response<v1::InitProducerIdResponse>, Status> {
         let context = self.call_context(&request);
         let v1::InitProducerIdRequest { producer_id, producer_epoch } = request.into_inner();
-        let response = match self.broker.init_producer_id(&context, producer_id, producer_epoch).await {
-            Ok(identity) => v1::InitProducerIdResponse {
-                error: v1::ErrorCode::None.into(),
-                message: String::new(),
-                producer_id: identity.producer.get(),
-                producer_epoch: identity.epoch.into(),
-            },
-            Err(error) => {
-                let (code, message) = error.code_and_message();
-                v1::InitProducerIdResponse { error: code, message, producer_id: -1, producer_epoch: -1 }
-            }
-        };
+        let response =
+            match self.broker.partitions().init_producer_id(&context, producer_id, producer_epoch).await {
+                Ok(identity) => v1::InitProducerIdResponse {
+                    error: v1::ErrorCode::None.into(),
+                    message: String::new(),
+                    producer_id: identity.producer.get(),
+                    producer_epoch: identity.epoch.into(),
+                },
+                Err(error) => {
+                    let (code, message) = error.code_and_message();
+                    v1::InitProducerIdResponse { error: code, message, producer_id: -1, producer_epoch: -1 }
+                }
+            };
         Ok(Response::new(response))
     }
 }

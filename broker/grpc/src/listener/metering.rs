@@ -48,7 +48,7 @@ async fn meter_call(State(broker): State<Broker>, request: Request, next: Next) 
         Some(Code::Ok) | None => error,
         Some(code) => Some(status_name(code)),
     };
-    broker.requests().grpc.meter(method).record(broker.clock().now().since(started), error);
+    broker.reports().requests().grpc.meter(method).record(broker.clock().now().since(started), error);
     response
 }
 

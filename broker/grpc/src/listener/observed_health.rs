@@ -54,7 +54,7 @@ impl HealthService {
         let context = self.services.call_context(&request);
         // The semaphore is never closed.
         let _permit = self.requests.acquire().await;
-        let found = self.services.broker.availability(&context).await;
+        let found = self.services.broker.reports().availability(&context).await;
         Ok(Response::new(availability(found.map_err(|rejection| rejection_status(&rejection))?)))
     }
 

@@ -79,8 +79,8 @@ pub(super) fn open(
     memory: Option<MessageMemory>,
 ) -> Result<ProduceReplies, Status> {
     let session = match transactional_id(metadata)? {
-        Some(id) => services.broker.produce_in_transactions(&context, &id),
-        None => services.broker.produce(&context),
+        Some(id) => services.broker.partitions().produce_in_transactions(&context, &id),
+        None => services.broker.partitions().produce(&context),
     };
     let session = session.map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, replies) = unbounded_channel();
@@ -185,7 +185,7 @@ impl Reader {
         if let Err(error) =
             self.services.broker.authorize_topic(&self.context, Operation::Write, partition.topic)
         {
-            self.services.broker.record_rejection(&request.batch);
+            self.services.broker.partitions().record_rejection(&request.batch);
             return replier.reject(&error);
         }
         match self.session.permits(request.batch.len()).await {
@@ -238,7 +238,7 @@ impl Replier {
                 self.send(reply);
             }
             Err(error) => {
-                self.broker.record_invalid_batch(&self.context, partition.topic, &error);
+                self.broker.partitions().record_invalid_batch(&self.context, partition.topic, &error);
                 let hinted = with_leader_hint(&self.broker, &self.context, partition, &error);
                 self.send_error(error.code().as_str_name(), hinted, error.records().to_vec());
             }
@@ -269,7 +269,12 @@ impl Replier {
     }
 
     fn count(&self, error: Option<&'static str>) {
-        self.broker.requests().grpc.produce.record(self.broker.clock().now().since(self.received_at), error);
+        self.broker
+            .reports()
+            .requests()
+            .grpc
+            .produce
+            .record(self.broker.clock().now().since(self.received_at), error);
     }
 
     fn send(self, reply: v1::ProduceResponse) {

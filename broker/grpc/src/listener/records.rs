@@ -127,7 +127,7 @@ impl Call<'_> {
             found => return Ok(Arc::clone(found?)),
         }
         // This waits briefly for a topic that was just created through another broker.
-        Ok(self.broker().describe_topic(&self.context, name).await?.topic)
+        Ok(self.broker().admin().describe_topic(&self.context, name).await?.topic)
     }
 
     /// Waits until earlier calls are within the quota `key`.

@@ -30,7 +30,7 @@ macro_rules! schema_methods {
         impl Services {
             $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let context = self.call_context(&request);
-                let result = self.broker.$method(&context, request.into_inner()).await;
+                let result = self.broker.schemas().$method(&context, request.into_inner()).await;
                 Ok(Response::new(result.unwrap_or_else(|error| SchemaResponse::from_error(schema_error(&error)))))
             })*
         }

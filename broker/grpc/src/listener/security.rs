@@ -33,7 +33,7 @@ grpc_service! {
 impl Services {
     async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> Reply<v1::ListUsersResponse> {
         let mut response = v1::ListUsersResponse::default();
-        match self.broker.describe_security(&self.call_context(&request), Operation::Describe) {
+        match self.broker.admin().describe_security(&self.call_context(&request), Operation::Describe) {
             Ok(state) => response.users.extend(state.users.iter().map(|(name, user)| v1::UserSummary {
                 name: name.clone(),
                 mechanisms:
@@ -48,18 +48,19 @@ impl Services {
     async fn set_password(&self, request: Request<v1::SetPasswordRequest>) -> Reply<v1::SecurityResponse> {
         let context = self.call_context(&request);
         let v1::SetPasswordRequest { name, password, is_new } = request.into_inner();
-        Ok(outcome(self.broker.set_password(&context, name, password, is_new).await))
+        Ok(outcome(self.broker.admin().set_password(&context, name, password, is_new).await))
     }
 
     async fn delete_user(&self, request: Request<v1::DeleteUserRequest>) -> Reply<v1::SecurityResponse> {
         let context = self.call_context(&request);
         let mode = change_mode(&request);
-        Ok(outcome(self.broker.delete_user(&context, request.into_inner().name, mode).await))
+        Ok(outcome(self.broker.admin().delete_user(&context, request.into_inner().name, mode).await))
     }
 
     async fn list_acls(&self, request: Request<v1::AclFilter>) -> Reply<v1::AclsResponse> {
         let state = self
             .broker
+            .admin()
             .describe_security(&self.call_context(&request), Operation::Describe)
             .map_err(SecurityError::from);
         Ok(self.acls(state.and_then(|state| {
@@ -80,7 +81,7 @@ impl Services {
         let mode = change_mode(&request);
         let deleted = async {
             let (acls, notes) =
-                self.broker.delete_acls(&context, &[request.into_inner().try_into()?], mode).await?;
+                self.broker.admin().delete_acls(&context, &[request.into_inner().try_into()?], mode).await?;
             Ok((acls.concat(), notes))
         };
         Ok(self.acls(deleted.await))
@@ -93,7 +94,8 @@ impl Services {
 
     async fn list_quotas(&self, request: Request<v1::ListQuotasRequest>) -> Reply<v1::ListQuotasResponse> {
         let mut response = v1::ListQuotasResponse::default();
-        match self.broker.describe_security(&self.call_context(&request), Operation::DescribeConfigs) {
+        match self.broker.admin().describe_security(&self.call_context(&request), Operation::DescribeConfigs)
+        {
             Ok(state) => response.quotas.extend(state.quotas.0.iter().map(|(entity, values)| v1::Quota {
                 entity: access::entity_parts(entity),
                 values: values.iter().map(|(key, value)| (key.to_string(), value.get())).collect(),
@@ -117,7 +119,7 @@ impl Services {
         change: Result<SecurityChange, SecurityError>,
         mode: ChangeMode,
     ) -> Response<v1::SecurityResponse> {
-        outcome(async { self.broker.alter_security(context, change?, mode).await }.await)
+        outcome(async { self.broker.admin().alter_security(context, change?, mode).await }.await)
     }
 
     fn acls(&self, acls: Result<(Vec<Acl>, Notes), SecurityError>) -> Response<v1::AclsResponse> {

@@ -44,10 +44,11 @@ impl Services {
         let result = match request.change {
             Some(Change::Topic(topic)) => {
                 let change = TopicChange { consent, validate_only, ..topic_change(topic)? };
-                self.broker.alter_topic(context, change).await
+                self.broker.admin().alter_topic(context, change).await
             }
             Some(Change::Defaults(defaults)) => {
                 self.broker
+                    .admin()
                     .alter_topic_defaults(context, default_changes(defaults), consent, validate_only)
                     .await
             }

@@ -66,7 +66,8 @@ impl TieringService {
         &self,
         request: Request<v1::BackupHealthRequest>,
     ) -> Result<Response<v1::BackupCondition>, Status> {
-        let condition = self.services.broker.backup_condition(&self.services.call_context(&request));
+        let condition =
+            self.services.broker.reports().backup_condition(&self.services.call_context(&request));
         condition.map(Response::new).map_err(|rejection| rejection_status(&rejection))
     }
 
@@ -74,7 +75,7 @@ impl TieringService {
         let broker = self.services.broker.clone();
         let permit = Arc::clone(&self.reports).acquire_owned().await;
         // The thread keeps the permit, because it continues if the caller cancels.
-        let report = spawn_blocking(move || (broker.backup_report(&context), permit)).await;
+        let report = spawn_blocking(move || (broker.reports().backup_report(&context), permit)).await;
         let (report, _permit) = report.map_err(|error| Status::internal(error.to_string()))?;
         report.map_err(|rejection| rejection_status(&rejection))
     }

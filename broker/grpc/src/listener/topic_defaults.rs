@@ -23,7 +23,7 @@ impl Services {
     ) -> Result<Response<v1::DescribeTopicDefaultsResponse>, Status> {
         let context = self.call_context(&request);
         let mut response = v1::DescribeTopicDefaultsResponse::default();
-        match self.broker.describe_topic_defaults(&context) {
+        match self.broker.admin().describe_topic_defaults(&context) {
             Ok(described) => {
                 response.defaults = described.defaults.iter().map(topic_default).collect();
                 response.pending = described.pending;
@@ -39,7 +39,8 @@ impl Services {
     ) -> Result<Response<v1::AlterTopicDefaultsResponse>, Status> {
         let context = self.call_context(&request);
         let changes = default_changes(request.into_inner());
-        let altered = self.broker.alter_topic_defaults(&context, changes, Consent::SideEffects, false).await;
+        let altered =
+            self.broker.admin().alter_topic_defaults(&context, changes, Consent::SideEffects, false).await;
         let (error, message) = altered.map_or_else(|error| error.code_and_message(), |_| success());
         Ok(Response::new(v1::AlterTopicDefaultsResponse { error, message }))
     }

@@ -68,8 +68,11 @@ impl Services {
         request: Request<v1::TransactionalIdRequest>,
     ) -> Result<Response<v1::FindCoordinatorResponse>, Status> {
         let context = self.call_context(&request);
-        let found =
-            self.broker.find_transaction_coordinator(&context, &request.get_ref().transactional_id).await;
+        let found = self
+            .broker
+            .transactions()
+            .find_transaction_coordinator(&context, &request.get_ref().transactional_id)
+            .await;
         let found = found.and_then(|broker| Ok(self.with_address(&context, broker)?));
         let ((error, message), found) = outcome(found.map_err(Failure::from));
         let (broker_id, grpc_address) = found.unwrap_or_default();
@@ -86,7 +89,8 @@ impl Services {
             timeout: Duration::from_millis(request.timeout_ms.into()),
             current: None,
         };
-        let identity = self.broker.transaction_request(&context, &request.transactional_id, init).await;
+        let identity =
+            self.broker.transactions().transaction_request(&context, &request.transactional_id, init).await;
         Ok(response(identity.map(Some).map_err(Failure::from)))
     }
 
@@ -121,7 +125,8 @@ impl Services {
         request: Request<v1::ListTransactionsRequest>,
     ) -> Result<Response<v1::ListTransactionsResponse>, Status> {
         let context = self.call_context(&request);
-        let ((error, message), all) = outcome(self.broker.list_transactions(&context).map_err(Failure::from));
+        let ((error, message), all) =
+            outcome(self.broker.transactions().list_transactions(&context).map_err(Failure::from));
         let transactions =
             all.into_iter().flatten().map(|found| self.encode_description(&context, found)).collect();
         Ok(Response::new(v1::ListTransactionsResponse { error, message, transactions }))
@@ -132,7 +137,11 @@ impl Services {
         request: Request<v1::TransactionalIdRequest>,
     ) -> Result<Response<v1::DescribeTransactionResponse>, Status> {
         let context = self.call_context(&request);
-        let found = self.broker.describe_transaction(&context, &request.get_ref().transactional_id).await;
+        let found = self
+            .broker
+            .transactions()
+            .describe_transaction(&context, &request.get_ref().transactional_id)
+            .await;
         let ((error, message), found) = outcome(found.map_err(Failure::from));
         let transaction = found.flatten().map(|found| self.encode_description(&context, found));
         Ok(Response::new(v1::DescribeTransactionResponse { error, message, transaction }))
@@ -143,7 +152,8 @@ impl Services {
         request: Request<v1::TransactionalIdRequest>,
     ) -> Result<Response<v1::AbortTransactionResponse>, Status> {
         let context = self.call_context(&request);
-        let aborted = self.broker.abort_transaction(&context, &request.get_ref().transactional_id).await;
+        let aborted =
+            self.broker.transactions().abort_transaction(&context, &request.get_ref().transactional_id).await;
         let ((error, message), aborted) = outcome(aborted.map_err(Failure::from));
         let is_known = aborted.flatten().is_some();
         let aborted = aborted.flatten() == Some(true);
@@ -157,7 +167,7 @@ impl Services {
         let context = self.call_context(&request);
         let now_ms = self.broker.clock().wall_ms();
         let ((error, message), open) =
-            outcome(self.broker.open_transactions(&context).map_err(Failure::from));
+            outcome(self.broker.transactions().open_transactions(&context).map_err(Failure::from));
         let open = open.unwrap_or_default();
         let transactions = open.iter().flat_map(|(topic, open)| encode_open(topic, open, now_ms)).collect();
         Ok(Response::new(v1::ListOpenTransactionsResponse { error, message, transactions }))
@@ -168,13 +178,17 @@ impl Services {
     async fn end(&self, context: &Context, request: v1::EndTransactionRequest) -> Result<Identity, Failure> {
         let producer = decode_identity(request.producer)?;
         let end = transaction::Request::End { producer, commits: request.commit, connection: None };
-        self.broker.transaction_request(context, &request.transactional_id, end).await.map_err(|error| {
-            let must_abort = matches!(
-                error,
-                TransactionCallError::Coordinator(TransactionError::TimedOut | TransactionError::NothingOpen)
-            );
-            Failure { must_abort: must_abort && request.commit, ..error.into() }
-        })
+        self.broker.transactions().transaction_request(context, &request.transactional_id, end).await.map_err(
+            |error| {
+                let must_abort = matches!(
+                    error,
+                    TransactionCallError::Coordinator(
+                        TransactionError::TimedOut | TransactionError::NothingOpen
+                    )
+                );
+                Failure { must_abort: must_abort && request.commit, ..error.into() }
+            },
+        )
     }
 
     async fn add_offsets(
@@ -190,12 +204,16 @@ impl Services {
             member_epoch,
             offsets,
         } = request;
-        self.broker.check_item_count(offsets.len())?;
+        self.broker.admission().check_item_count(offsets.len())?;
         self.broker
             .admission()
             .admit(context, Access::transactional_id(Operation::Write, &transactional_id))?;
         self.broker.admission().admit(context, Access::group(Operation::Read, &group))?;
-        self.broker.admit_topics(context, Operation::Read, offsets.iter().map(|offset| &offset.topic))?;
+        self.broker.admission().admit_topics(
+            context,
+            Operation::Read,
+            offsets.iter().map(|offset| &offset.topic),
+        )?;
         let (offsets, unknown) =
             requests::offsets(offsets, &self.broker.view(context)?, self.broker.clock().wall_ms())?;
         if let Some((topic, partition)) = unknown.first() {
@@ -209,8 +227,11 @@ impl Services {
         let member = MemberRef { member_id, instance_id: None, generation };
         let transaction =
             TransactionRef { id: &transactional_id, producer: decode_identity(producer)?, registers: true };
-        let committed =
-            self.broker.commit_offsets_in_transaction(context, &group, &member, transaction, offsets).await;
+        let committed = self
+            .broker
+            .transactions()
+            .commit_offsets_in_transaction(context, &group, &member, transaction, offsets)
+            .await;
         committed.map_err(|error| {
             let must_abort = matches!(
                 error,
@@ -230,11 +251,11 @@ impl Services {
         context: &Context,
         request: v1::FetchOffsetsRequest,
     ) -> Result<CommittedOffsets, Failure> {
-        self.broker.check_subscription_count(partition_count(&request.topics))?;
+        self.broker.admission().check_subscription_count(partition_count(&request.topics))?;
         let partitions = requests::partition_keys(request.topics)?;
         let partitions = Some(partitions.as_slice()).filter(|partitions| !partitions.is_empty());
-        self.broker.wait_for_group(context, &request.group).await?;
-        let found = self.broker.stable_offsets(context, &request.group, partitions).await?;
+        self.broker.groups().wait_for_group(context, &request.group).await?;
+        let found = self.broker.groups().stable_offsets(context, &request.group, partitions).await?;
         let Some((topic, partition)) = found.unstable.first() else { return Ok(found.offsets) };
         let message =
             format!("an open transaction may still change the offset of {topic}/{partition}: retry");

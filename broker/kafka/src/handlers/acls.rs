@@ -25,7 +25,7 @@ const MATCH: i8 = 2;
 
 /// Returns the current state if the client may perform `operation` on the ACLs.
 fn admit(call: &Call, operation: Operation) -> Result<Arc<SecurityState>, ApiError> {
-    let state = call.shared.broker.describe_security(&call.context, operation).map_err(api_error)?;
+    let state = call.shared.broker.admin().describe_security(&call.context, operation).map_err(api_error)?;
     if state.acl_mode == AclMode::Off { Err(api_error(SecurityError::AclsOff)) } else { Ok(state) }
 }
 
@@ -69,6 +69,7 @@ pub(super) async fn create(call: &Call, request: CreateAclsRequest) -> CreateAcl
         false => call
             .shared
             .broker
+            .admin()
             .alter_security(&call.context, SecurityChange::CreateAcls(valid), ChangeMode::Guarded)
             .await
             .map_err(api_error),
@@ -95,6 +96,7 @@ pub(super) async fn delete(call: &Call, request: DeleteAclsRequest) -> DeleteAcl
         false => call
             .shared
             .broker
+            .admin()
             .delete_acls(&call.context, &valid, ChangeMode::Guarded)
             .await
             .map_err(api_error),

@@ -63,19 +63,21 @@ pub(super) async fn apply(
     let broker = &call.shared.broker;
     match ConfigResource::parse(resource_type, name, broker.id())? {
         ConfigResource::Topic(name) => {
-            let altered = broker.alter_topic_configs(&call.context, name, changes, validate_only).await;
+            let altered =
+                broker.admin().alter_topic_configs(&call.context, name, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
         }
         ConfigResource::Group(name) => {
-            let altered = broker.alter_group_configs(&call.context, name, changes, validate_only).await;
+            let altered =
+                broker.admin().alter_group_configs(&call.context, name, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
         }
         ConfigResource::OwnBroker => {
-            let altered = broker.alter_broker_configs(&call.context, changes, validate_only).await;
+            let altered = broker.admin().alter_broker_configs(&call.context, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
         }
         ConfigResource::AllBrokers => {
-            let altered = broker.alter_cluster_configs(&call.context, changes, validate_only).await;
+            let altered = broker.admin().alter_cluster_configs(&call.context, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
         }
     }
@@ -90,7 +92,7 @@ pub(super) fn check_resources<'a>(
     for resource in named.clone() {
         *counts.entry(resource).or_default() += 1;
     }
-    let too_many = call.shared.broker.check_item_count(counts.values().sum()).err();
+    let too_many = call.shared.broker.admission().check_item_count(counts.values().sum()).err();
     let check = |resource: (i8, &'a str)| match &too_many {
         Some(rejection) => Err((rejection.code(), rejection.to_string())),
         None if counts.get(&resource).is_some_and(|count| *count > 1) => {

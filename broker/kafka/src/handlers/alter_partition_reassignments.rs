@@ -59,7 +59,7 @@ async fn reassign(
     let item_count =
         request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
     let authorized = call.authorize(Access::cluster(Operation::Alter)).map_err(AdmissionError::Denied);
-    if let Err(rejection) = authorized.and_then(|()| broker.check_item_count(item_count)) {
+    if let Err(rejection) = authorized.and_then(|()| broker.admission().check_item_count(item_count)) {
         return Ok(reject_all(request, &rejection));
     }
     let mut reassignments = Vec::new();
@@ -72,7 +72,7 @@ async fn reassign(
         let partitions: Vec<_> = topic.partitions.into_iter().map(&mut parse).collect();
         topics.push((topic.name, partitions));
     }
-    let mut outcomes = broker.reassign(&context, reassignments).await?.into_iter();
+    let mut outcomes = broker.admin().reassign(&context, reassignments).await?.into_iter();
     let mut encode = |(partition_index, parsed): (i32, Result<(), ErrorCode>)| {
         let (error_code, error_message) = match parsed {
             Ok(()) => error_fields(outcomes.next()),

@@ -20,7 +20,7 @@ pub(super) async fn handle(
 ) -> Result<AlterReplicaLogDirsResponse, AdmissionError> {
     let count =
         request.dirs.iter().flat_map(|directory| &directory.topics).map(|topic| topic.partitions.len()).sum();
-    call.shared.broker.check_subscription_count(count)?;
+    call.shared.broker.admission().check_subscription_count(count)?;
     // As in Kafka, the last directory counts for a replica that is named twice.
     let mut topics: BTreeMap<Arc<str>, BTreeMap<i32, Arc<Path>>> = BTreeMap::new();
     for directory in request.dirs {
@@ -34,7 +34,8 @@ pub(super) async fn handle(
     for (name, paths) in &topics {
         wanted.extend(paths.iter().map(|(index, path)| (Arc::clone(name), *index, Arc::clone(path))));
     }
-    let (mut checked, fallback) = match call.shared.broker.check_log_dirs(&call.context, wanted).await {
+    let (mut checked, fallback) = match call.shared.broker.admin().check_log_dirs(&call.context, wanted).await
+    {
         Ok(checked) => (checked.into_iter(), ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(rejection) => (Vec::new().into_iter(), rejection.code()),
     };

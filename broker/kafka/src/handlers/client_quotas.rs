@@ -38,8 +38,12 @@ pub(super) async fn describe(
 }
 
 fn find(call: &Call, request: &DescribeClientQuotasRequest) -> Result<Vec<DescribedEntry>, ApiError> {
-    let state =
-        call.shared.broker.describe_security(&call.context, Operation::DescribeConfigs).map_err(api_error)?;
+    let state = call
+        .shared
+        .broker
+        .admin()
+        .describe_security(&call.context, Operation::DescribeConfigs)
+        .map_err(api_error)?;
     let DescribeClientQuotasRequest { components, strict } = request;
     if !components.is_empty() {
         // A filter may combine the same types as an entity.
@@ -83,8 +87,9 @@ fn find(call: &Call, request: &DescribeClientQuotasRequest) -> Result<Vec<Descri
 pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let broker = &call.shared.broker;
     let admitted = broker
+        .admin()
         .describe_security(&call.context, Operation::AlterConfigs)
-        .and_then(|_| broker.check_item_count(request.entries.len()));
+        .and_then(|_| broker.admission().check_item_count(request.entries.len()));
     let admitted = &admitted.map_err(api_error);
     let validate_only = request.validate_only;
     let alter_one = |entry: AlteredEntry| async move {
@@ -92,6 +97,7 @@ pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> Alt
             admitted.clone()?;
             let mode = if validate_only { ChangeMode::ValidateOnly } else { ChangeMode::Guarded };
             broker
+                .admin()
                 .alter_security(&call.context, parse_change(&entry)?, mode)
                 .await
                 .map(drop)

@@ -34,7 +34,7 @@ pub(super) async fn handle(
 }
 
 fn describe(call: &Call, group: &str) -> Result<DescribedConsumerGroup, ApiError> {
-    let found = call.shared.broker.describe_consumers(&call.context, group).map_err(|error| {
+    let found = call.shared.broker.groups().describe_consumers(&call.context, group).map_err(|error| {
         match api_error(error) {
             // The denial names a topic that the client may not know of.
             (code @ ErrorCode::TOPIC_AUTHORIZATION_FAILED, _) => {

@@ -49,7 +49,8 @@ async fn heartbeat(
     }
     let group = std::mem::take(&mut request.group_id);
     let member_id = request.member_id.clone();
-    let update = call.shared.broker.consumer_heartbeat(&call.context, &group, parse(call, request)?).await;
+    let update =
+        call.shared.broker.groups().consumer_heartbeat(&call.context, &group, parse(call, request)?).await;
     let ConsumerUpdate { epoch, interval, assigned } = update.map_err(api_error)?;
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(member_id),
@@ -100,7 +101,7 @@ fn parse(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Consumer
             .map(move |index| TopicPartition { topic: TopicId(topic_id), partition: PartitionIndex(index) })
     };
     let owned = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum();
-    call.shared.broker.check_subscription_count(owned).map_err(api_error)?;
+    call.shared.broker.admission().check_subscription_count(owned).map_err(api_error)?;
     Ok(ConsumerHeartbeat {
         member_id: request.member_id,
         epoch: request.member_epoch,

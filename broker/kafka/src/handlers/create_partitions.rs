@@ -19,7 +19,7 @@ pub(super) async fn handle(
     request: CreatePartitionsRequest,
 ) -> Result<CreatePartitionsResponse, AdmissionError> {
     call.shared.broker.admission().admit(&call.context, Access::Authenticated)?;
-    let checked = call.shared.broker.check_item_count(request.topics.len());
+    let checked = call.shared.broker.admission().check_item_count(request.topics.len());
     let context = call.context_with_timeout(request.timeout_ms);
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &request.topics {
@@ -62,8 +62,10 @@ async fn create(
     };
     let name = topic.name.clone();
     let total = topic.count.into();
-    let created =
-        broker.add_partitions(context, NewPartitions { name, total, assignment, validate_only }).await;
+    let created = broker
+        .admin()
+        .add_partitions(context, NewPartitions { name, total, assignment, validate_only })
+        .await;
     created.map_err(|error| (error.code(), error.to_string()))
 }
 

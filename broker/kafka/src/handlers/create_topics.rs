@@ -35,7 +35,7 @@ pub(super) async fn handle(
     request: CreateTopicsRequest,
 ) -> Result<CreateTopicsResponse, AdmissionError> {
     call.shared.broker.admission().admit(&call.context, Access::Authenticated)?;
-    let too_many = call.shared.broker.check_item_count(request.topics.len()).err();
+    let too_many = call.shared.broker.admission().check_item_count(request.topics.len()).err();
     let context = call.context_with_timeout(request.timeout_ms);
     let mut seen = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
@@ -94,7 +94,7 @@ async fn create(
     let own = configs.clone();
     let new =
         NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
-    let created = broker.create_topic(context, new).await;
+    let created = broker.admin().create_topic(context, new).await;
     let created = created.map_err(|error| (error.code(), error.to_string()))?;
     let CreatedTopic { topic: TopicId(id), partitions, replication_factor } = created;
     let topic_id = if validate_only { uuid::Uuid::nil() } else { id };
@@ -113,7 +113,8 @@ async fn create(
             ..Default::default()
         });
     }
-    let listed = broker.new_topic_configs(own, replication_factor).iter().map(encode_config).collect();
+    let listed =
+        broker.admin().new_topic_configs(own, replication_factor).iter().map(encode_config).collect();
     Ok(CreatableTopicResult {
         name,
         topic_id,

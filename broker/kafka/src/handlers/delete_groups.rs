@@ -32,7 +32,7 @@ pub(super) async fn handle_later(
     // A group that is named twice is deleted and reported once.
     let mut seen = BTreeSet::new();
     for group_id in request.groups_names.into_iter().filter(|group_id| seen.insert(group_id.clone())) {
-        let deleted = call.shared.broker.delete_group(&call.context, &group_id).await;
+        let deleted = call.shared.broker.groups().delete_group(&call.context, &group_id).await;
         let error_message = deleted.as_ref().err().map(ToString::to_string);
         let error_code = deleted.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
         results.push(kafka_message!(later_versions::DeletableGroupResult {

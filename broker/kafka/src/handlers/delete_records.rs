@@ -24,7 +24,7 @@ pub(super) async fn handle(
     let context = call.context_with_timeout(request.timeout_ms);
     let item_count =
         request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
-    let checked = broker.check_item_count(item_count).map_err(|rejection| rejection.code());
+    let checked = broker.admission().check_item_count(item_count).map_err(|rejection| rejection.code());
     let mut deletions = Vec::new();
     // Invalid partitions get an error at their position. The valid ones are processed together.
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -36,7 +36,7 @@ pub(super) async fn handle(
         let partitions: Vec<_> = topic.partitions.iter().map(parse).collect();
         topics.push((topic.name, partitions));
     }
-    let mut outcomes = broker.delete_records(&context, deletions).await?.into_iter();
+    let mut outcomes = broker.partitions().delete_records(&context, deletions).await?.into_iter();
     let mut encode = |(partition_index, parsed): (i32, Result<(), ErrorCode>)| {
         let outcome = parsed.and_then(|()| match outcomes.next() {
             Some(outcome) => outcome.map_err(|error| error.code()),

@@ -27,7 +27,7 @@ pub(super) async fn handle(
         false => request.topic_names.into_iter().map(named).collect(),
     };
     let view = call.view()?;
-    let checked = &call.shared.broker.check_item_count(requested.len());
+    let checked = &call.shared.broker.admission().check_item_count(requested.len());
     let (requested, mut responses) = split_duplicates(&view, requested);
     let view = &view;
     let context = &context;
@@ -99,11 +99,13 @@ fn split_duplicates(
 async fn delete(call: &Call, context: &Context, topic: &DeleteTopicState) -> Result<(), (ErrorCode, String)> {
     let broker = &call.shared.broker;
     match (&topic.name, topic.topic_id) {
-        (Some(name), id) if id.is_nil() => {
-            broker.delete_topic(context, name).await.map_err(|error| (error.code(), error.to_string()))
-        }
+        (Some(name), id) if id.is_nil() => broker
+            .admin()
+            .delete_topic(context, name)
+            .await
+            .map_err(|error| (error.code(), error.to_string())),
         (None, id) if !id.is_nil() => {
-            let deleted = broker.delete_topic_by_id(context, TopicId(id)).await;
+            let deleted = broker.admin().delete_topic_by_id(context, TopicId(id)).await;
             deleted.map_err(|error| match error.code() {
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => (ErrorCode::UNKNOWN_TOPIC_ID, error.to_string()),
                 code => (code, error.to_string()),

@@ -27,7 +27,7 @@ pub(super) async fn handle(
     call: &Call,
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, AdmissionError> {
-    let too_many = call.shared.broker.check_item_count(request.resources.len()).err();
+    let too_many = call.shared.broker.admission().check_item_count(request.resources.len()).err();
     let include =
         Include { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let mut seen = BTreeSet::new();
@@ -67,19 +67,19 @@ fn describe(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<Descr
     let broker = &call.shared.broker;
     match ConfigResource::parse(resource.resource_type, &resource.resource_name, broker.id())? {
         ConfigResource::Topic(name) => {
-            let configs = broker.describe_topic_configs(&call.context, name);
+            let configs = broker.admin().describe_topic_configs(&call.context, name);
             configs.map_err(|error| (error.code(), error.to_string()))
         }
         ConfigResource::Group(name) => {
-            let configs = broker.describe_group_configs(&call.context, name);
+            let configs = broker.admin().describe_group_configs(&call.context, name);
             configs.map_err(|rejection| (rejection.code(), rejection.to_string()))
         }
         ConfigResource::OwnBroker => {
-            let configs = broker.describe_broker_configs(&call.context);
+            let configs = broker.admin().describe_broker_configs(&call.context);
             configs.map_err(|rejection| (rejection.code(), rejection.to_string()))
         }
         ConfigResource::AllBrokers => {
-            let configs = broker.describe_cluster_configs(&call.context);
+            let configs = broker.admin().describe_cluster_configs(&call.context);
             configs.map_err(|rejection| (rejection.code(), rejection.to_string()))
         }
     }

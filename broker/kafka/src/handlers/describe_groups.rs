@@ -62,7 +62,7 @@ pub(super) fn authorized_operations(call: &Call, group: &str) -> i32 {
 
 fn describe_all(call: &Call, request: DescribeGroupsRequest) -> Vec<DescribedGroup> {
     let describe = |group_id: String| {
-        let mut result = match call.shared.broker.describe_group(&call.context, &group_id) {
+        let mut result = match call.shared.broker.groups().describe_group(&call.context, &group_id) {
             Ok(Some(group)) => encode_group(group),
             Ok(None) => DescribedGroup { group_state: DEAD.into(), ..Default::default() },
             Err(error) => DescribedGroup { error_code: error.code(), ..Default::default() },

@@ -35,7 +35,7 @@ pub(super) async fn handle(
             requested.get(topic).is_some_and(|partitions| partitions.contains(&partition.get()))
         }
     };
-    let directories = match call.shared.broker.directory_sizes(&call.context, is_requested).await {
+    let directories = match call.shared.broker.admin().directory_sizes(&call.context, is_requested).await {
         Err(AdmissionError::Denied(denial)) => {
             return Ok(DescribeLogDirsResponse { error_code: denial.code(), ..Default::default() });
         }

@@ -46,7 +46,7 @@ pub(super) async fn handle(
         let partitions: Vec<_> = indexes.into_iter().map(&mut resolve).collect();
         topics.push((name, partitions));
     }
-    let (results, too_many) = match broker.describe_producers(&call.context, targets).await {
+    let (results, too_many) = match broker.admin().describe_producers(&call.context, targets).await {
         Err(rejection @ AdmissionError::LimitExceeded { .. }) => {
             (Vec::new(), Some((rejection.code(), rejection.to_string())))
         }

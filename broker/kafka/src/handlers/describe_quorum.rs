@@ -24,7 +24,7 @@ pub(super) async fn handle(
     call: &Call,
     request: DescribeQuorumRequest,
 ) -> Result<DescribeQuorumResponse, AdmissionError> {
-    let quorum = match call.shared.broker.quorum(&call.context) {
+    let quorum = match call.shared.broker.admin().quorum(&call.context) {
         Err(AdmissionError::Denied(denial)) => {
             return Ok(DescribeQuorumResponse {
                 error_code: denial.code(),

@@ -40,8 +40,11 @@ pub(super) async fn describe(
     let mut seen = BTreeSet::new();
     // Skip duplicates, because a result may list many partitions.
     for transactional_id in request.transactional_ids.into_iter().filter(|id| seen.insert(id.clone())) {
-        let found =
-            broker.describe_transaction(&context, &transactional_id).await.map_err(|error| error.code());
+        let found = broker
+            .transactions()
+            .describe_transaction(&context, &transactional_id)
+            .await
+            .map_err(|error| error.code());
         transaction_states.push(
             match found.and_then(|found| found.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)) {
                 Ok(found) => encode(call, found),
@@ -83,7 +86,7 @@ pub(super) async fn list(call: &Call, request: ListTransactionsRequest) -> ListT
     let Ok(pattern) = pattern.map(|pattern| re2::compile(pattern, PATTERN_BYTES_MAX)).transpose() else {
         return failed(ErrorCode::INVALID_REGULAR_EXPRESSION);
     };
-    let all = match call.shared.broker.list_transactions(&call.context) {
+    let all = match call.shared.broker.transactions().list_transactions(&call.context) {
         Ok(all) => all,
         Err(error) => return failed(error.code()),
     };

@@ -25,7 +25,9 @@ pub(super) async fn handle(
     let context = call.context_with_timeout(request.timeout_ms);
     let wants_all = request.topic_partitions.is_none();
     let named = request.topic_partitions.iter().flatten();
-    match broker.check_item_count(named.map(|topic| item_weight(&topic.topic, topic.partitions.len())).sum())
+    match broker
+        .admission()
+        .check_item_count(named.map(|topic| item_weight(&topic.topic, topic.partitions.len())).sum())
     {
         // Version 0 has no top-level error field.
         Err(rejection) if call.version > 0 => {
@@ -48,7 +50,7 @@ pub(super) async fn handle(
     }
     let elected: Vec<(NamedPartition, Outcome)> = match request.election_type {
         PREFERRED if wants_all || !partitions.is_empty() => {
-            let outcomes = broker.elect_preferred(&context, partitions).await?;
+            let outcomes = broker.admin().elect_preferred(&context, partitions).await?;
             outcomes.into_iter().map(|(named, outcome)| (named, error_fields(outcome))).collect()
         }
         PREFERRED => Vec::new(),

@@ -78,8 +78,12 @@ async fn read(
                 *topic.get_or_insert_with(|| topic_key(entry, call.version).find(&view, Operation::Read));
             resolved.push(topic.and_then(|topic| read_request(topic, entry, call.version, isolation)).map(
                 |query| {
-                    let preferred =
-                        view.replica_in_rack(broker, query.partition, query.offset, &request.rack_id);
+                    let preferred = view.replica_in_rack(
+                        broker.partitions(),
+                        query.partition,
+                        query.offset,
+                        &request.rack_id,
+                    );
                     if preferred.is_none() {
                         requests.push(query);
                     }
@@ -88,7 +92,8 @@ async fn read(
             ));
         }
     }
-    call.reads_remote.store(requests.iter().any(|request| broker.is_remote(request)), Ordering::Relaxed);
+    call.reads_remote
+        .store(requests.iter().any(|request| broker.partitions().is_remote(request)), Ordering::Relaxed);
     let quota_bytes_max = broker.security().fetch_bytes_max(&call.context);
     let fetch = FetchOnce {
         bytes_max: size(request.max_bytes).min(quota_bytes_max),
@@ -96,7 +101,7 @@ async fn read(
         wait_max: max_wait(call, request, &resolved),
         partitions: requests,
     };
-    let mut reads = broker.fetch_once(&call.context, fetch).await?.into_iter();
+    let mut reads = broker.partitions().fetch_once(&call.context, fetch).await?.into_iter();
     let mut hints = LeaderHints::new(view.listener);
     let mut encode = |(entry, resolved): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
         let index = entry.params.partition;

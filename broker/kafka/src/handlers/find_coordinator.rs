@@ -45,14 +45,19 @@ pub(super) async fn handle(
 async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coordinator {
     let found = match key_type {
         GROUP => {
-            let found = call.shared.broker.find_coordinator(context, &key).await;
+            let found = call.shared.broker.groups().find_coordinator(context, &key).await;
             found.map_err(|error| (error.code(), error.to_string()))
         }
         // Kafka rejects an empty id only in the next request.
         TRANSACTIONAL_ID
             if !key.is_empty() && call.shared.broker.feature_level().allows(Feature::Transactions) =>
         {
-            call.shared.broker.find_transaction_coordinator(context, &key).await.map_err(api_error)
+            call.shared
+                .broker
+                .transactions()
+                .find_transaction_coordinator(context, &key)
+                .await
+                .map_err(api_error)
         }
         TRANSACTIONAL_ID => call
             .authorize(Access::transactional_id(Operation::Describe, &key))

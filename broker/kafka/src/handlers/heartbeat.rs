@@ -18,7 +18,7 @@ pub(super) async fn handle(
         instance_id: request.group_instance_id,
         generation: request.generation_id,
     };
-    let result = call.shared.broker.heartbeat(&call.context, &request.group_id, &member).await;
+    let result = call.shared.broker.groups().heartbeat(&call.context, &request.group_id, &member).await;
     let error_code = result.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
     // No member expires while the group is loading, and some clients treat this error as fatal.
     let is_loading = error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;

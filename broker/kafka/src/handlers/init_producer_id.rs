@@ -47,21 +47,28 @@ pub(super) async fn handle(
                 timeout,
                 current: (identity != NONE).then(|| identity_of(identity.0, identity.1)),
             };
-            return Ok(match call.shared.broker.transaction_request(&call.context, id, init).await {
-                Ok(new) => InitProducerIdResponse {
-                    producer_id: new.producer_id.get(),
-                    producer_epoch: new.epoch,
-                    ..Default::default()
+            return Ok(
+                match call.shared.broker.transactions().transaction_request(&call.context, id, init).await {
+                    Ok(new) => InitProducerIdResponse {
+                        producer_id: new.producer_id.get(),
+                        producer_epoch: new.epoch,
+                        ..Default::default()
+                    },
+                    Err(error) => reject(code_of(&error, call.version >= FENCED_SINCE)),
                 },
-                Err(error) => reject(code_of(&error, call.version >= FENCED_SINCE)),
-            });
+            );
         }
         Some(_) if !(1..=TRANSACTION_TIMEOUT_MS_MAX).contains(&request.transaction_timeout_ms) => {
             return Ok(reject(ErrorCode::INVALID_TRANSACTION_TIMEOUT));
         }
         Some(_) => identity,
     };
-    let result = call.shared.broker.issue_producer_id(&call.context, access, producer_id, epoch.into()).await;
+    let result = call
+        .shared
+        .broker
+        .partitions()
+        .issue_producer_id(&call.context, access, producer_id, epoch.into())
+        .await;
     Ok(match result {
         Ok(identity) => InitProducerIdResponse {
             producer_id: identity.producer.get(),

@@ -27,7 +27,7 @@ pub(super) async fn handle(
     let member_id = request.member_id.clone();
     let request = parse_request(call, request);
     let memory = call.take_memory();
-    let joined = call.shared.broker.join_group(&call.context, &group, request, memory).await;
+    let joined = call.shared.broker.groups().join_group(&call.context, &group, request, memory).await;
     Ok(match joined {
         Ok(joined) => encode_response(joined),
         Err(error) => {

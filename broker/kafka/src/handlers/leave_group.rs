@@ -29,7 +29,7 @@ pub(super) async fn handle(
             .collect(),
         false => vec![LeavingMember { member_id: request.member_id, instance_id: None }],
     };
-    let outcomes = match call.shared.broker.leave_group(&call.context, &request.group_id, &leaving) {
+    let outcomes = match call.shared.broker.groups().leave_group(&call.context, &request.group_id, &leaving) {
         Ok(outcomes) => outcomes,
         Err(error) => return Ok(LeaveGroupResponse { error_code: error.code(), ..Default::default() }),
     };

@@ -20,7 +20,7 @@ pub(super) async fn handle(
     call: &Call,
     request: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, AdmissionError> {
-    let all = match call.shared.broker.list_groups(&call.context) {
+    let all = match call.shared.broker.groups().list_groups(&call.context) {
         Ok(all) => all,
         Err(error) => return Ok(ListGroupsResponse { error_code: error.code(), ..Default::default() }),
     };

@@ -45,7 +45,7 @@ pub(super) async fn handle(
         let partitions: Vec<_> = topic.partitions.iter().map(parse).collect();
         topics.push((topic.name, partitions));
     }
-    let results = broker.list_offsets(&call.context, requests).await;
+    let results = broker.partitions().list_offsets(&call.context, requests).await;
     let (mut results, fallback_code) = match results {
         Ok(results) => (results.into_iter(), ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error) => (Vec::new().into_iter(), error.code()),

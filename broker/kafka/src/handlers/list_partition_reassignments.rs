@@ -13,7 +13,7 @@ pub(super) async fn handle(
     call: &Call,
     request: ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, AdmissionError> {
-    let moving = match call.shared.broker.reassignments(&call.context, "") {
+    let moving = match call.shared.broker.admin().reassignments(&call.context, "") {
         Ok(moving) => moving,
         Err(error) => {
             let error_code = error.code();

@@ -46,7 +46,7 @@ pub(super) async fn handle(
     request: MetadataRequest,
 ) -> Result<MetadataResponse, AdmissionError> {
     let broker = &call.shared.broker;
-    broker.await_failover().await;
+    broker.partitions().await_failover().await;
     let may_create = request.allow_auto_topic_creation && call.shared.options.auto_create_topics;
     let mut topics = match &request.topics {
         Some(requested) if call.version > 0 || !requested.is_empty() => {
@@ -64,7 +64,7 @@ pub(super) async fn handle(
             }
         }
     }
-    let lost = broker.recently_lost_leaders();
+    let lost = broker.partitions().recently_lost_leaders();
     let brokers = kafka_brokers_with(&view, &lost).map(|(node_id, record, host, port)| {
         let rack = record.rack.clone();
         MetadataResponseBroker { node_id, host, port, rack }
@@ -143,7 +143,7 @@ async fn find(
         }
         Some(_) if !requested.topic_id.is_nil() => Err(ErrorCode::INVALID_REQUEST),
         Some(name) if may_create => {
-            let found = broker.find_or_create_topic(context, name).await;
+            let found = broker.admin().find_or_create_topic(context, name).await;
             found.map_err(|error| create_error_code(&error))
         }
         Some(name) => match TopicKey::Name(name).find(&view, Operation::Describe) {

@@ -58,7 +58,7 @@ pub(super) async fn handle_by_id(
 }
 
 async fn commit(call: &Call, group: &str, member: &MemberRef, offsets: CommittedOffsets) -> ErrorCode {
-    let committed = call.shared.broker.commit_offsets(&call.context, group, member, offsets).await;
+    let committed = call.shared.broker.groups().commit_offsets(&call.context, group, member, offsets).await;
     match committed.map_err(|error| error.code()) {
         Ok(()) => ErrorCode::NONE,
         Err(ErrorCode::STALE_MEMBER_EPOCH) if call.version < MEMBER_EPOCH_SINCE => {

@@ -25,7 +25,7 @@ pub(super) async fn handle(
     let view = call.view()?;
     let item_count =
         request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
-    if let Err(rejection) = broker.check_item_count(item_count) {
+    if let Err(rejection) = broker.admission().check_item_count(item_count) {
         return Ok(OffsetDeleteResponse { error_code: rejection.code(), ..Default::default() });
     }
     let mut keys = Vec::new();
@@ -39,7 +39,7 @@ pub(super) async fn handle(
         }
     }
     let DeletedOffsets { deleted: gone, in_use } =
-        match broker.delete_offsets(&call.context, &request.group_id, keys).await {
+        match broker.groups().delete_offsets(&call.context, &request.group_id, keys).await {
             Ok(deleted) => deleted,
             Err(error) => return Ok(OffsetDeleteResponse { error_code: error.code(), ..Default::default() }),
         };

@@ -37,6 +37,7 @@ pub(super) async fn handle(
         request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
     call.shared
         .broker
+        .admission()
         .check_subscription_count(single.sum::<usize>() + batch_weight(request.groups.iter()))?;
     if call.version >= BATCHED_SINCE {
         let groups = request.groups.into_iter().map(|group| (group, None)).collect();
@@ -83,6 +84,7 @@ pub(super) async fn handle_later(
     if call
         .shared
         .broker
+        .admission()
         .check_subscription_count(batch_weight(groups.iter().map(|(group, _)| group)))
         .is_err()
     {
@@ -185,13 +187,13 @@ async fn look_up(
     member: Option<MemberRef>,
 ) -> (StableOffsets, ErrorCode) {
     let broker = &call.shared.broker;
-    let proved = broker.wait_for_group(context, group).await;
-    let check = |member| broker.check_offset_fetch(context, group, &member);
+    let proved = broker.groups().wait_for_group(context, group).await;
+    let check = |member| broker.groups().check_offset_fetch(context, group, &member);
     let found = match proved.and_then(|()| member.map_or(Ok(()), check)) {
         Err(error) => Err(error),
-        Ok(()) if is_stable => broker.stable_offsets(context, group, requested).await,
+        Ok(()) if is_stable => broker.groups().stable_offsets(context, group, requested).await,
         Ok(()) => {
-            let offsets = broker.committed_offsets(context, group, requested);
+            let offsets = broker.groups().committed_offsets(context, group, requested);
             offsets.map(|offsets| StableOffsets { offsets, ..Default::default() })
         }
     };

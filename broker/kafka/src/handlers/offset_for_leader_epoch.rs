@@ -33,7 +33,8 @@ pub(super) async fn handle(
             let mut lookups = Vec::with_capacity(chunk.len());
             for requested in chunk {
                 let query = epoch_request(&view, &topic.topic, requested);
-                let result = async move { broker.epoch_end(query?).await.map_err(|error| error.code()) };
+                let result =
+                    async move { broker.partitions().epoch_end(query?).await.map_err(|error| error.code()) };
                 lookups.push(async move { encode_result(requested.partition, result.await) });
             }
             partitions.extend(join_all(lookups).await);

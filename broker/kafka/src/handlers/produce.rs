@@ -94,7 +94,7 @@ pub(crate) fn start(
                 Ok(partition)
             });
             if outcome.is_err() {
-                broker.record_rejection(&records);
+                broker.partitions().record_rejection(&records);
             }
             (data.index, outcome)
         };
@@ -107,7 +107,7 @@ pub(crate) fn start(
         registers,
         is_internal: false,
     });
-    let batches = broker.produce_batches_as(context, batches, writer.as_ref())?;
+    let batches = broker.partitions().produce_batches_as(context, batches, writer.as_ref())?;
     Ok(PendingProduce {
         reply_header,
         no_ack: request.acks == 0,
@@ -156,7 +156,7 @@ impl PendingProduce {
                         not_appended(index, ErrorCode::TRANSACTION_ABORTABLE, &error)
                     }
                     Some(Err(error)) => {
-                        broker.record_invalid_batch(&self.context, partition.topic, &error);
+                        broker.partitions().record_invalid_batch(&self.context, partition.topic, &error);
                         let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
                         PartitionProduceResponse { current_leader, ..not_appended(index, code, &error) }
                     }
@@ -178,7 +178,7 @@ impl PendingProduce {
         let node_endpoints = hints.endpoints;
         let elapsed = broker.clock().now().since(self.received_at);
         let throttle_time_ms = throttle_time_ms(self.throttle.saturating_sub(elapsed));
-        broker.requests().kafka.produce.record(elapsed, first_error);
+        broker.reports().requests().kafka.produce.record(elapsed, first_error);
         match (self.no_ack, first_error.is_some()) {
             (true, true) => Err(DispatchError::NoAckRejected),
             (true, false) => Ok(None),

@@ -23,17 +23,22 @@ pub(super) async fn describe(
     call: &Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let state =
-        match call.shared.broker.describe_security(&call.context, Operation::Describe).map_err(api_error) {
-            Ok(state) => state,
-            Err((error_code, message)) => {
-                return DescribeUserScramCredentialsResponse {
-                    error_code,
-                    error_message: Some(message),
-                    ..Default::default()
-                };
-            }
-        };
+    let state = match call
+        .shared
+        .broker
+        .admin()
+        .describe_security(&call.context, Operation::Describe)
+        .map_err(api_error)
+    {
+        Ok(state) => state,
+        Err((error_code, message)) => {
+            return DescribeUserScramCredentialsResponse {
+                error_code,
+                error_message: Some(message),
+                ..Default::default()
+            };
+        }
+    };
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     request.users.into_iter().flatten().for_each(|user| *counts.entry(user.name).or_default() += 1);
     if counts.is_empty() {
@@ -81,13 +86,14 @@ pub(super) async fn alter(
         .upsertions
         .into_iter()
         .for_each(|new| by_user.entry(new.name.clone()).or_default().push((new.mechanism, Some(new))));
-    let state = broker.describe_security(&call.context, Operation::Alter);
-    let state =
-        &state.and_then(|state| broker.check_item_count(by_user.len()).map(|()| state)).map_err(api_error);
+    let state = broker.admin().describe_security(&call.context, Operation::Alter);
+    let state = &state
+        .and_then(|state| broker.admission().check_item_count(by_user.len()).map(|()| state))
+        .map_err(api_error);
     let alter_one = |(name, changes): (String, Changes)| async move {
         let outcome = async {
             let change = parse_change(&*state.clone()?, &name, changes)?;
-            broker.alter_security(&call.context, change, ChangeMode::Guarded).await.map_err(api_error)
+            broker.admin().alter_security(&call.context, change, ChangeMode::Guarded).await.map_err(api_error)
         };
         let (error_code, error_message) = outcome_fields(outcome.await);
         AlteredUser { name, error_code, error_message }

@@ -169,7 +169,7 @@ pub(super) fn check_request(
     call.authorize(Access::group(Operation::Read, &group)).map_err(api_error)?;
     let id = member.filter(|id| (1..=MEMBER_ID_BYTES_MAX).contains(&id.len()));
     let id = id.ok_or_else(|| invalid("a member id must be 1 to 1024 bytes long"))?;
-    call.shared.broker.check_subscription_count(partitions(topics).count()).map_err(api_error)?;
+    call.shared.broker.admission().check_subscription_count(partitions(topics).count()).map_err(api_error)?;
     Ok(Member { group, id })
 }
 

@@ -110,7 +110,7 @@ fn take_session(call: &Call, request: &mut ShareFetchRequest) -> Result<ShareSes
     if partitions(&request.topics).any(|(_, batches)| !batches.is_empty()) {
         return Err(invalid("a request that opens a share session cannot acknowledge records"));
     }
-    let queue = call.shared.broker.queue_session(&call.context, &member.group, Locks::Session);
+    let queue = call.shared.broker.queues().queue_session(&call.context, &member.group, Locks::Session);
     call.share_sessions.open(member, queue.map_err(api_error)?)
 }
 
@@ -130,7 +130,7 @@ fn update_partitions(
             queue.remove(TopicPartition { topic: TopicId(topic.topic_id), partition });
         }
     }
-    call.shared.broker.check_subscription_count(pending.len()).map_err(api_error)?;
+    call.shared.broker.admission().check_subscription_count(pending.len()).map_err(api_error)?;
     let mut failures = Vec::new();
     pending.retain(|key| {
         let add =
@@ -177,7 +177,11 @@ fn encode_records(
     delivered: Delivered,
     result: &mut FetchedPartition,
 ) {
-    if delivered.ranges.first().is_some_and(|range| call.shared.broker.is_remote_at(partition, range.first)) {
+    if delivered
+        .ranges
+        .first()
+        .is_some_and(|range| call.shared.broker.partitions().is_remote_at(partition, range.first))
+    {
         call.reads_remote.store(true, Ordering::Relaxed);
     }
     let encode = |range: AcquiredRange| {

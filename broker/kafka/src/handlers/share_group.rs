@@ -35,6 +35,7 @@ pub(super) async fn heartbeat(
     match call
         .shared
         .broker
+        .queues()
         .share_heartbeat(&call.context, &request.group_id, heartbeat)
         .await
         .map_err(api_error)
@@ -69,7 +70,8 @@ pub(super) async fn describe(call: &Call, request: ShareGroupDescribeRequest) ->
 }
 
 async fn describe_one(call: &Call, group: &str) -> Result<DescribedShareGroup, ApiError> {
-    let found = call.shared.broker.describe_share_group(&call.context, group).await.map_err(api_error)?;
+    let found =
+        call.shared.broker.queues().describe_share_group(&call.context, group).await.map_err(api_error)?;
     let group =
         found.ok_or_else(|| (ErrorCode::GROUP_ID_NOT_FOUND, "the group does not exist".to_owned()))?;
     Ok(kafka_message!(DescribedShareGroup {

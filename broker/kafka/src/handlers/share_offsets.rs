@@ -33,7 +33,8 @@ pub(super) async fn describe(
     let view = call.view()?;
     let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
     let items: usize = topics.map(|topic| item_weight(&topic.topic_name, topic.partitions.len())).sum();
-    let within_limit = call.shared.broker.check_item_count(items + request.groups.len()).map_err(api_error);
+    let within_limit =
+        call.shared.broker.admission().check_item_count(items + request.groups.len()).map_err(api_error);
     // Skip duplicates, because a result can be much larger than its request.
     let mut seen = BTreeSet::new();
     let mut groups = Vec::new();
@@ -41,7 +42,9 @@ pub(super) async fn describe(
         let group_id = group.group_id;
         let requested = group.topics;
         let offsets = match within_limit.clone() {
-            Ok(()) => call.shared.broker.share_offsets(&call.context, &group_id).await.map_err(api_error),
+            Ok(()) => {
+                call.shared.broker.reports().share_offsets(&call.context, &group_id).await.map_err(api_error)
+            }
             Err(error) => Err(error),
         };
         groups.push(match offsets.map(Option::unwrap_or_default) {
@@ -114,7 +117,7 @@ async fn reset(
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<AlterShareGroupOffsetsResponse, ApiError> {
     let items = request.topics.iter().map(|topic| item_weight(&topic.topic_name, topic.partitions.len()));
-    call.shared.broker.check_item_count(items.sum()).map_err(api_error)?;
+    call.shared.broker.admission().check_item_count(items.sum()).map_err(api_error)?;
     let mut offsets = BTreeMap::new();
     let mut responses = Vec::new();
     for requested in request.topics {
@@ -144,6 +147,7 @@ async fn reset(
     }
     call.shared
         .broker
+        .queues()
         .reset_share_offsets(&call.context, &request.group_id, offsets)
         .await
         .map_err(api_error)?;
@@ -165,13 +169,16 @@ async fn delete_topics(
     request: DeleteShareGroupOffsetsRequest,
 ) -> Result<DeleteShareGroupOffsetsResponse, ApiError> {
     let broker = &call.shared.broker;
-    broker.check_item_count(request.topics.len()).map_err(api_error)?;
+    broker.admission().check_item_count(request.topics.len()).map_err(api_error)?;
     let find =
         |name: String| (view.topic(Operation::Read, &name).map(|topic| topic.id).map_err(api_error), name);
     let topics: Vec<_> = request.topics.into_iter().map(|topic| find(topic.topic_name)).collect();
     let ids = topics.iter().filter_map(|(id, _)| id.as_ref().ok().copied()).collect();
-    let deleted =
-        broker.delete_share_offsets(&call.context, &request.group_id, ids).await.map_err(api_error)?;
+    let deleted = broker
+        .queues()
+        .delete_share_offsets(&call.context, &request.group_id, ids)
+        .await
+        .map_err(api_error)?;
     let responses = topics.into_iter().map(|(id, topic_name)| {
         let unread =
             || (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "the group has no offsets in this topic".to_owned());

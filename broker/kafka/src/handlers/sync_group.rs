@@ -38,7 +38,12 @@ pub(super) async fn handle(
         assignments: assignments.collect(),
     };
     Ok(
-        match call.shared.broker.sync_group(&call.context, &request.group_id, sync, call.take_memory()).await
+        match call
+            .shared
+            .broker
+            .groups()
+            .sync_group(&call.context, &request.group_id, sync, call.take_memory())
+            .await
         {
             Ok(synced) => SyncGroupResponse {
                 protocol_type: Some(synced.protocol_type),

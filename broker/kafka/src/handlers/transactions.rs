@@ -57,7 +57,7 @@ async fn register(
     partitions: BTreeSet<TopicPartition>,
 ) -> ErrorCode {
     let request = Request::Register { producer, partitions, connection: call.connection };
-    let registered = call.shared.broker.transaction_request(&call.context, id, request).await;
+    let registered = call.shared.broker.transactions().transaction_request(&call.context, id, request).await;
     registered.map_or_else(|error| code_of(&error, call.version >= FENCED_SINCE), |_| ErrorCode::NONE)
 }
 
@@ -108,10 +108,13 @@ pub(super) async fn add_offsets(call: &Call, request: AddOffsetsToTxnRequest) ->
     let producer = identity(request.producer_id, request.producer_epoch);
     let error_code = match call.authorize(Access::transactional_id(Operation::Write, id)) {
         Err(denial) => denial.code(),
-        Ok(()) => match call.shared.broker.offsets_partition(&call.context, &request.group_id).await {
-            Ok(partition) => register(call, id, producer, [partition].into()).await,
-            Err(error) => error.code(),
-        },
+        Ok(()) => {
+            match call.shared.broker.transactions().offsets_partition(&call.context, &request.group_id).await
+            {
+                Ok(partition) => register(call, id, producer, [partition].into()).await,
+                Err(error) => error.code(),
+            }
+        }
     };
     AddOffsetsToTxnResponse { error_code, ..Default::default() }
 }
@@ -170,7 +173,11 @@ async fn commit(
     offsets: CommittedOffsets,
 ) -> ErrorCode {
     let broker = &call.shared.broker;
-    match broker.commit_offsets_in_transaction(&call.context, group, member, transaction, offsets).await {
+    match broker
+        .transactions()
+        .commit_offsets_in_transaction(&call.context, group, member, transaction, offsets)
+        .await
+    {
         Ok(()) => ErrorCode::NONE,
         Err(GroupCallError::Coordinator(CoordinatorError::Transaction(rejection))) => match rejection {
             TransactionRejection::NotRegistered if call.version >= ABORTABLE_SINCE => {
@@ -187,7 +194,13 @@ pub(super) async fn end(call: &Call, request: EndTxnRequest) -> EndTxnResponse {
     let producer = identity(request.producer_id, request.producer_epoch);
     let connection = (call.version < PROTOCOL_2_SINCE).then_some(call.connection);
     let end = Request::End { producer, commits: request.committed, connection };
-    match call.shared.broker.transaction_request(&call.context, &request.transactional_id, end).await {
+    match call
+        .shared
+        .broker
+        .transactions()
+        .transaction_request(&call.context, &request.transactional_id, end)
+        .await
+    {
         Ok(next) => EndTxnResponse {
             producer_id: next.producer_id.get(),
             producer_epoch: next.epoch,

@@ -1,8 +1,8 @@
 //! The operator's requests to the balancer, and the last step of decommissioning a broker.
 
-use super::audit::Audit;
+use crate::audit::Audit;
 use crate::{
-    Access, AdmissionError, BalancerProgress, Broker, Context, TopicError,
+    Access, Admin, AdmissionError, BalancerProgress, Context, TopicError,
     balancer::{cluster_view, partitions_by_log},
     with_timeout,
 };
@@ -35,20 +35,20 @@ pub struct NamedPlan {
     pub names: Vec<(String, PartitionIndex)>,
 }
 
-impl Broker {
+impl Admin {
     #[doc(hidden)]
     pub async fn describe_balancer(&self, context: &Context) -> Result<BalancerStatus, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         // The image comes first, so that a finished rebalance is reported with its final counts.
-        let image = self.metadata().image();
-        let mut progress = self.balancer().controller_progress().await;
+        let image = self.metadata.image();
+        let mut progress = self.balancer.controller_progress().await;
         if image.balancer.rebalance.is_some_and(|rebalance| rebalance.since.get() != progress.moves.rebalance)
         {
             progress.moves = Progress::default();
         }
         let viewed = Arc::clone(&image);
         let unmeasured = progress.unmeasured_broker.map(Pause::Unmeasured);
-        let balancer = Arc::clone(self.balancer());
+        let balancer = Arc::clone(&self.balancer);
         let pause = tokio::task::spawn_blocking(move || balancer.pause(&viewed)).await.ok().flatten();
         let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
         Ok(BalancerStatus { image, progress, paused })
@@ -60,12 +60,12 @@ impl Broker {
         &self,
         context: &Context,
     ) -> Result<Result<NamedPlan, String>, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
-        if let Some(problem) = level_problem(&self.metadata().image()) {
+        self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
+        if let Some(problem) = level_problem(&self.metadata.image()) {
             return Ok(Err(problem));
         }
-        let reports = self.balancer().collect_loads().await;
-        let image = self.metadata().image();
+        let reports = self.balancer.collect_loads().await;
+        let image = self.metadata.image();
         let planned = tokio::task::spawn_blocking(move || {
             let plan = cairn_balancer::plan(&cluster_view(&image, Some(&reports)))
                 .map_err(|pause| pause.to_string())?;
@@ -87,7 +87,7 @@ impl Broker {
         continuous: Option<bool>,
         broker_bytes_per_second: Option<u64>,
     ) -> Result<MetadataIndex, TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         let command = Command::AlterBalancer { continuous, broker_bytes_per_second };
         self.propose_audited(command, Audit::begin("alter_balancer"), timeout).await
     }
@@ -95,7 +95,7 @@ impl Broker {
     /// Starts a rebalance, or cancels the one in progress.
     #[doc(hidden)]
     pub async fn rebalance(&self, context: &Context, cancel: bool) -> Result<MetadataIndex, TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         let (command, operation) = match cancel {
             true => (Command::CancelRebalance, "cancel_rebalance"),
             false => (Command::StartRebalance { automatic: false }, "rebalance"),
@@ -110,9 +110,9 @@ impl Broker {
         context: &Context,
         broker: BrokerId,
     ) -> Result<MetadataIndex, TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         self.check_not_voter(broker)?;
-        let command = match self.metadata().image().feature_level.allows(Feature::Balancer) {
+        let command = match self.metadata.image().feature_level.allows(Feature::Balancer) {
             true => Command::DecommissionBroker { broker },
             false => Command::RemoveBroker { broker },
         };
@@ -132,7 +132,7 @@ impl Broker {
         audit: Audit,
         timeout: Duration,
     ) -> Result<MetadataIndex, TopicError> {
-        let committed = with_timeout(timeout, audit.run(self.metadata().propose(command))).await;
+        let committed = with_timeout(timeout, audit.run(self.metadata.propose(command))).await;
         Ok(committed.ok_or(TopicError::TimedOut)??.index)
     }
 }

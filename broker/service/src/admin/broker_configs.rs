@@ -7,7 +7,7 @@ use super::{
     throttles,
     topic_defaults::describe_defaults,
 };
-use crate::{Access, AdmissionError, Broker, ConfigChanges, Context, TopicError, with_timeout};
+use crate::{Access, Admin, AdmissionError, ConfigChanges, Context, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{ClusterState, ProposeError, topic_config};
@@ -149,13 +149,13 @@ fn is_topic_default(name: &str) -> bool {
     topic_config::default_setting(name).is_ok()
 }
 
-impl Broker {
+impl Admin {
     /// All settings of this broker.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub fn describe_broker_configs(&self, context: &Context) -> Result<Vec<DescribedConfig>, AdmissionError> {
-        let image = self.image_for(context, Operation::DescribeConfigs)?;
+        let image = self.base.image_for(context, Operation::DescribeConfigs)?;
         Ok(self.broker_configs(&image))
     }
 
@@ -171,7 +171,7 @@ impl Broker {
         Ok(defaults
             .map(|(_, config)| config)
             .filter(|config| config.source() == ConfigSource::Cluster)
-            .chain(throttles::describe(&self.image(), None))
+            .chain(throttles::describe(&self.base.image(), None))
             .collect())
     }
 
@@ -180,8 +180,8 @@ impl Broker {
         let mut computed = self.kafka_broker_configs(image);
         computed.extend(in_larger_units(&defaults));
         computed.extend(defaults.into_iter().map(|(_, config)| config));
-        computed.extend(throttles::describe(image, Some(self.id())));
-        describe_all(self.settings(), &computed)
+        computed.extend(throttles::describe(image, Some(self.base.id)));
+        describe_all(&self.settings, &computed)
     }
 
     /// Changes the settings of the whole cluster. Only topic defaults and throttles can change at run time.
@@ -208,7 +208,7 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), BrokerConfigError> {
-        self.alter_configs_of(Some(self.id()), context, changes, validate_only).await
+        self.alter_configs_of(Some(self.base.id), context, changes, validate_only).await
     }
 
     /// Topic defaults and throttles are separate commands. Both are validated before either is committed.
@@ -219,8 +219,8 @@ impl Broker {
         mut changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), BrokerConfigError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
-        let image = self.image();
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::AlterConfigs))?;
+        let image = self.base.image();
         let throttle = throttles::extract(&mut changes, &image, broker).map_err(TopicError::from)?;
         if let Some(command) = &throttle {
             image.check(command).map_err(|rejection| TopicError::from(ProposeError::Rejected(rejection)))?;
@@ -235,7 +235,7 @@ impl Broker {
             return Err(BrokerConfigError::ClusterWide { name: (*name).to_owned() });
         }
         if let Some(command) = throttle.filter(|_| !validate_only) {
-            with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??;
+            with_timeout(timeout, self.topics.commit(command)).await.ok_or(TopicError::TimedOut)??;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! an exclusive lock and no update is lost.
 
 use super::configs::{ConfigType, config_type};
-use crate::{Access, Broker, ConfigChangeError, Consent, Context, TopicChange, TopicError, with_timeout};
+use crate::{Access, Admin, ConfigChangeError, Consent, Context, TopicChange, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_metadata::{
     throttles::only_selects_replicas,
@@ -130,7 +130,7 @@ fn list_items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-impl Broker {
+impl Admin {
     /// Changes a topic's settings atomically, for Kafka's APIs.
     /// With `validate_only`, only checks the changes. An empty change succeeds.
     ///
@@ -143,14 +143,14 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let timeout = self.admission().admit(context, Access::topic(Operation::AlterConfigs, name))?;
+        let timeout = self.base.admission.admit(context, Access::topic(Operation::AlterConfigs, name))?;
         let alter = async {
             // Another broker may have created the topic a moment ago.
-            self.await_topic(name).await?;
-            let _exclusive = self.config_changes().write().await;
+            self.topics.await_topic(name).await?;
+            let _exclusive = self.config_changes.write().await;
             let topic = match only_selects_replicas(changes.names()) {
-                true => self.topic_named(name)?,
-                false => self.user_topic(name)?,
+                true => self.topics.topic_named(name)?,
+                false => self.topics.user_topic(name)?,
             };
             let changes = changes.without_unknown_resets(|name| topic_config::find(name).is_some());
             let (set, reset) = changes.resolve(&topic.configs, &topic.defaults)?;

@@ -1,8 +1,8 @@
 //! Describes settings for all listeners: each setting's value, source and default. The `topic_config` module of
 //! `cairn-metadata` defines the valid values.
 
-use super::topics::normalized;
-use crate::{Access, Broker, Context, TopicError};
+use crate::topics::normalized;
+use crate::{Access, Admin, Context, TopicError};
 use cairn_access::Operation;
 use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{
@@ -160,7 +160,7 @@ pub(crate) fn config_type(setting: &Setting) -> ConfigType {
     }
 }
 
-impl Broker {
+impl Admin {
     /// All settings of a topic.
     ///
     /// # Errors
@@ -170,8 +170,8 @@ impl Broker {
         context: &Context,
         name: &str,
     ) -> Result<Vec<DescribedConfig>, TopicError> {
-        self.admission().admit(context, Access::topic(Operation::DescribeConfigs, name))?;
-        let topic = self.topic_named(name)?;
+        self.base.admission.admit(context, Access::topic(Operation::DescribeConfigs, name))?;
+        let topic = self.topics.topic_named(name)?;
         Ok(self.topic_configs(&topic))
     }
 
@@ -179,13 +179,14 @@ impl Broker {
     pub fn topic_configs(&self, topic: &Topic) -> Vec<DescribedConfig> {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
-        let described = describe_all(&topic.configs, &topic.defaults, replicas, self.image().feature_level);
+        let described =
+            describe_all(&topic.configs, &topic.defaults, replicas, self.base.image().feature_level);
         described.into_iter().map(|config| DescribedConfig { read_only: topic.internal, ..config }).collect()
     }
 
     /// All settings of a topic that is created now with the settings `own` and this many `replicas`.
     pub fn new_topic_configs(&self, own: Values, replicas: u32) -> Vec<DescribedConfig> {
-        let image = self.image();
+        let image = self.base.image();
         describe_all(&normalized(own), &image.topic_defaults, replicas, image.feature_level)
     }
 }

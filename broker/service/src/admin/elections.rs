@@ -1,7 +1,7 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
-use super::audit::Audit;
-use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::audit::Audit;
+use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command, PartitionRecord, ProposeError, Rejection};
@@ -47,7 +47,7 @@ pub struct UncleanElection {
 /// A topic name and partition index.
 pub type NamedPartition = (String, PartitionIndex);
 
-impl Broker {
+impl Admin {
     /// Runs preferred leader election for `partitions` or, if it is empty, for all partitions that need it. Returns one
     /// result per partition.
     ///
@@ -58,10 +58,10 @@ impl Broker {
         context: &Context,
         partitions: Vec<NamedPartition>,
     ) -> Result<Vec<(NamedPartition, Result<BrokerId, ElectionError>)>, AdmissionError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        self.check_item_count(partitions.len())?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        self.base.admission.check_item_count(partitions.len())?;
         let partitions =
-            if partitions.is_empty() { led_by_non_preferred(&self.metadata().image()) } else { partitions };
+            if partitions.is_empty() { led_by_non_preferred(&self.metadata.image()) } else { partitions };
         let audit = Audit::begin("elect_preferred_leaders")
             .items(partitions.iter().map(|(topic, index)| format!("{topic}/{index}")));
         let elect = |named: NamedPartition| async move {
@@ -75,7 +75,7 @@ impl Broker {
 
     async fn elect_preferred_one(&self, named: &NamedPartition) -> Result<BrokerId, ElectionError> {
         let (topic, index) = named;
-        let topic = self.await_topic(topic).await?.id;
+        let topic = self.topics.await_topic(topic).await?.id;
         let partition = TopicPartition { topic, partition: *index };
         let mut decision = None;
         let changed = self.change_partition(partition, |image, record| {
@@ -102,11 +102,14 @@ impl Broker {
         election: &UncleanElection,
     ) -> Result<BrokerId, ElectionError> {
         let timeout = self
-            .admission()
+            .base
+            .admission
             .admit(context, Access::cluster(Operation::Alter))
             .map_err(TopicError::Rejected)?;
-        let partition =
-            TopicPartition { topic: self.topic_named(&election.topic)?.id, partition: election.partition };
+        let partition = TopicPartition {
+            topic: self.topics.topic_named(&election.topic)?.id,
+            partition: election.partition,
+        };
         let command = Command::ElectUnclean {
             partition,
             partition_epoch: election.partition_epoch,
@@ -115,7 +118,7 @@ impl Broker {
         };
         let audit = Audit::begin("elect_unclean_leader").topic(&election.topic).broker(election.replica);
         let audit = audit.detail(format_args!("partition {}", election.partition));
-        let proposed = with_timeout(timeout, audit.run(self.metadata().propose(command))).await;
+        let proposed = with_timeout(timeout, audit.run(self.metadata.propose(command))).await;
         proposed.ok_or(TopicError::TimedOut)?.map_err(TopicError::Propose)?;
         Ok(election.replica)
     }

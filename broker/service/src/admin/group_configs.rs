@@ -2,7 +2,7 @@
 
 use super::config_changes::check_unique;
 use crate::{
-    Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource,
+    Access, Admin, AdmissionError, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource,
     ConfigSynonym, ConfigType, Context, DescribedConfig, TopicError, with_timeout,
 };
 use cairn_access::Operation;
@@ -13,7 +13,7 @@ use cairn_metadata::{
     topic_config::{DEAD_LETTERS_ENABLE, Values},
 };
 
-impl Broker {
+impl Admin {
     /// Returns all settings that a group can have at the cluster's feature level. The group need not exist.
     ///
     /// # Errors
@@ -23,8 +23,8 @@ impl Broker {
         context: &Context,
         group: &str,
     ) -> Result<Vec<DescribedConfig>, AdmissionError> {
-        self.admission().admit(context, Access::group(Operation::DescribeConfigs, group))?;
-        let image = self.image();
+        self.base.admission.admit(context, Access::group(Operation::DescribeConfigs, group))?;
+        let image = self.base.image();
         let describe = |setting: &GroupSetting| {
             let own = image.group_configs.get(group).and_then(|values| values.get(setting.name));
             let sources = [
@@ -63,16 +63,18 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let timeout = self.admission().admit(context, Access::group(Operation::AlterConfigs, group))?;
-        let image = self.image();
-        let authorize = |access: Access<'_>| self.admission().admit(context, access).map(drop);
+        let timeout = self.base.admission.admit(context, Access::group(Operation::AlterConfigs, group))?;
+        let image = self.base.image();
+        let authorize = |access: Access<'_>| self.base.admission.admit(context, access).map(drop);
         let command = group_command(&image, group, changes, authorize)?;
         if matches!(&command, Command::AlterGroup { set, reset, .. } if set.is_empty() && reset.is_empty()) {
             return Ok(());
         }
         match validate_only {
             true => image.check(&command).map_err(ProposeError::Rejected)?,
-            false => with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??,
+            false => {
+                with_timeout(timeout, self.topics.commit(command)).await.ok_or(TopicError::TimedOut)??
+            }
         };
         Ok(())
     }
@@ -83,9 +85,9 @@ impl Broker {
         &self,
         context: &Context,
     ) -> Result<(Vec<(String, Values)>, bool), AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
-        let image = self.image();
-        let permissions = self.security().permissions(&context.principal);
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let image = self.base.image();
+        let permissions = self.base.security().permissions(&context.principal);
         let visible: Vec<_> = (image.group_configs.iter())
             .filter(|(group, _)| permissions.allows(Access::group(Operation::DescribeConfigs, group)))
             .map(|(group, values)| (group.clone(), values.clone()))

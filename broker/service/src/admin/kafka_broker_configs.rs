@@ -2,7 +2,7 @@
 //! is computed from what the broker does.
 
 use super::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
-use crate::{Broker, DirectoryInfo, ListenerKind, ListenerPolicy};
+use crate::{Admin, DirectoryInfo, ListenerKind, ListenerPolicy};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{ClusterState, topic_config::LARGER_UNITS};
 
@@ -59,10 +59,10 @@ fn listener(policy: &ListenerPolicy, advertised: &str) -> (String, String) {
     (own, format!("{name}://{advertised}"))
 }
 
-impl Broker {
+impl Admin {
     /// The replication factor of a topic that is created through this broker without one.
     pub(super) fn default_replication_factor(&self, image: &ClusterState) -> u32 {
-        match self.limits().default_replication_factor {
+        match self.base.limits().default_replication_factor {
             0 => image.effective_default_factor(),
             configured => configured,
         }
@@ -77,7 +77,7 @@ impl Broker {
             "remote-store",
             "remote.log.storage.system.enable",
             ConfigType::Boolean,
-            Some(self.tier().is_some().to_string()),
+            Some(self.tier.get().is_some().to_string()),
             "Whether this broker has a store for tiered storage.",
         );
         let constants = CONSTANTS.iter().map(constant);
@@ -89,7 +89,7 @@ impl Broker {
     }
 
     fn key(&self, name: &str) -> Option<&BrokerSetting> {
-        self.settings().iter().find(|setting| setting.name == name)
+        self.settings.iter().find(|setting| setting.name == name)
     }
 
     /// Describes a setting that is computed from the configuration key `key`, and has that key's source.
@@ -117,7 +117,7 @@ impl Broker {
         let offsets_factor =
             offsets.and_then(|partitions| partitions.front()).map(|first| first.replicas.len());
         let offsets_factor = offsets_factor.map_or_else(|| factor.to_string(), |count| count.to_string());
-        let configured_partitions = || self.limits().offsets_topic_partitions.to_string();
+        let configured_partitions = || self.base.limits().offsets_topic_partitions.to_string();
         let offsets_partitions =
             offsets.map_or_else(configured_partitions, |partitions| partitions.len().to_string());
         let retention_ms = self.key("offsets-retention-ms").and_then(|key| key.value.parse::<u64>().ok());
@@ -163,22 +163,23 @@ impl Broker {
     }
 
     fn deployment_configs(&self, image: &ClusterState) -> [DescribedConfig; 7] {
-        let own = image.broker(self.id());
-        let policies = self.security().listeners().iter().filter(|policy| policy.kind == ListenerKind::Kafka);
+        let own = image.broker(self.base.id);
+        let policies =
+            self.base.security().listeners().iter().filter(|policy| policy.kind == ListenerKind::Kafka);
         let (listeners, advertised): (Vec<_>, Vec<_>) = policies
             .filter_map(|policy| Some(listener(policy, own?.endpoints.kafka_at(&policy.name)?)))
             .unzip();
         let [listeners, advertised] =
             [listeners, advertised].map(|list| (!list.is_empty()).then(|| list.join(",")));
-        let voters = self.metadata().voter_ids();
-        let roles = if voters.contains(&self.id()) { "broker,controller" } else { "broker" };
+        let voters = self.metadata.voter_ids();
+        let roles = if voters.contains(&self.base.id) { "broker,controller" } else { "broker" };
         let voter = |id| Some(format!("{id}@{}", image.broker(id)?.endpoints.internal.as_ref()?));
         let voters: Vec<String> = voters.into_iter().filter_map(voter).collect();
         // The same paths as in `DescribeLogDirs`.
         let absolute = |DirectoryInfo { path, .. }: &DirectoryInfo| {
             std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string()
         };
-        let paths: Vec<String> = self.directories().all().map(absolute).collect();
+        let paths: Vec<String> = self.directories.all().map(absolute).collect();
         [
             self.computed_from(
                 "listen-kafka",

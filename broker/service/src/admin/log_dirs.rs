@@ -1,6 +1,6 @@
 //! Checks requests to keep a replica in a given data directory. Nothing here moves a replica (decision 056).
 
-use crate::{Access, AdmissionError, Broker, Context};
+use crate::{Access, Admin, AdmissionError, Context};
 use cairn_access::Operation;
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use std::{path::Path, sync::Arc};
@@ -21,7 +21,7 @@ pub enum LogDirError {
     NeedsMove,
 }
 
-impl Broker {
+impl Admin {
     /// Checks that each replica, given by topic and partition, is in the directory at its path. Returns the results in
     /// request order.
     #[doc(hidden)]
@@ -30,16 +30,16 @@ impl Broker {
         context: &Context,
         wanted: Vec<(Arc<str>, i32, Arc<Path>)>,
     ) -> Result<Vec<Result<(), LogDirError>>, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        self.check_item_count(wanted.len())?;
-        let broker = self.clone();
-        let checked = tokio::task::spawn_blocking(move || broker.check_log_dirs_blocking(&wanted)).await;
+        self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        self.base.admission.check_item_count(wanted.len())?;
+        let admin = self.clone();
+        let checked = tokio::task::spawn_blocking(move || admin.check_log_dirs_blocking(&wanted)).await;
         checked.map_err(|_cancelled| AdmissionError::ShuttingDown)
     }
 
     fn check_log_dirs_blocking(&self, wanted: &[(Arc<str>, i32, Arc<Path>)]) -> Vec<Result<(), LogDirError>> {
         let directories = self.directory_sizes_blocking(|_, _| false);
-        let image = self.image();
+        let image = self.base.image();
         let check = |name: &str, index: i32, path: &Path| {
             let found = directories.iter().enumerate().find(|(_, directory)| directory.path == path);
             let (position, directory) = found.ok_or(LogDirError::UnknownDirectory)?;
@@ -50,7 +50,7 @@ impl Broker {
             let id = named
                 .map(|(topic, index)| TopicPartition { topic: topic.id, partition: PartitionIndex(index) });
             let id = id.filter(|id| image.partition(*id).is_some()).ok_or(LogDirError::UnknownPartition)?;
-            match self.replicas().directory_of(id) {
+            match self.replicas.directory_of(id) {
                 None => Err(LogDirError::NoReplica),
                 Some(current) if current == position => Ok(()),
                 Some(_) => Err(LogDirError::NeedsMove),

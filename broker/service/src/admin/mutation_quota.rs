@@ -1,7 +1,7 @@
 //! Enforces `controller_mutation_rate` for all protocols. A valid change costs one token for each partition that it creates or
 //! deletes. A client without debt may make a change of any size.
 
-use crate::{AdmissionError, Broker, Context, ListenerKind, TopicError};
+use crate::{Admin, AdmissionError, Context, ListenerKind, TopicError};
 use cairn_access::QuotaKey;
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ pub async fn without_rejections<F: Future>(request: F) -> F::Output {
     NEVER_REJECTS.scope((), request).await
 }
 
-impl Broker {
+impl Admin {
     pub(super) fn has_mutation_quota(&self, context: &Context) -> bool {
-        self.security().quota(context, KEY).is_some()
+        self.base.security().quota(context, KEY).is_some()
     }
 
     /// Charges a change of this many partitions, and returns what is left of `timeout`. A Kafka client in debt is rejected,
@@ -30,25 +30,26 @@ impl Broker {
         partitions: impl TryInto<u32>,
         timeout: Duration,
     ) -> Result<Duration, TopicError> {
-        let security = self.security();
+        let security = self.base.security();
         let amount = f64::from(partitions.try_into().unwrap_or(u32::MAX));
         if NEVER_REJECTS.try_with(|()| ()).is_ok() {
             security.charge(context, KEY, amount);
             return Ok(timeout);
         }
-        let started = self.clock().now();
+        let started = self.base.clock.now();
         let mut waited = Duration::ZERO;
         while let Err(debt) = security.try_charge(context, KEY, amount) {
             if context.listener == ListenerKind::Kafka || waited + debt > timeout / 2 {
                 return Err(TopicError::Throttled { retry_after: debt });
             }
             let pause = security.pause(context, security.pause_for(debt));
-            self.admission()
+            self.base
+                .admission
                 .draining()
                 .run_until_cancelled(pause)
                 .await
                 .ok_or(AdmissionError::ShuttingDown)?;
-            waited = self.clock().now().since(started);
+            waited = self.base.clock.now().since(started);
         }
         Ok(timeout.saturating_sub(waited))
     }

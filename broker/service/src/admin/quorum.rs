@@ -1,7 +1,7 @@
 //! Describes and changes the voters of the metadata quorum.
 
-use super::audit::Audit;
-use crate::{Access, AdmissionError, Broker, Context, status::quorum::quorum_view, with_timeout};
+use crate::audit::Audit;
+use crate::{Access, Admin, AdmissionError, Context, status::quorum::quorum_view, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_quorum::{MembershipError, QuorumView, Voter};
@@ -49,27 +49,23 @@ pub enum VoterError {
     Unknown(String),
 }
 
-impl Broker {
+impl Admin {
     /// The quorum as this broker sees it.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub fn quorum(&self, context: &Context) -> Result<QuorumDescription, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
-        let view = self.quorum_view();
-        let image = self.metadata().image();
+        self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
+        let view = quorum_view(&self.metadata);
+        let image = self.metadata.image();
         let is_voter = |broker: BrokerId| view.voters.iter().any(|voter| voter.broker == broker);
         let observers = image.brokers.keys().copied().filter(|broker| !is_voter(*broker)).collect();
         Ok(QuorumDescription { observers, index: image.index, view })
     }
 
-    pub(crate) fn quorum_view(&self) -> QuorumView {
-        quorum_view(self.metadata())
-    }
-
     /// The controller, as far as this broker knows.
     pub fn controller(&self) -> Option<BrokerId> {
-        self.metadata().quorum().borrow().leader
+        self.metadata.quorum().borrow().leader
     }
 
     /// Adds or removes a voter. Only the controller can do this.
@@ -82,8 +78,8 @@ impl Broker {
         broker: BrokerId,
         add: bool,
     ) -> Result<QuorumView, VoterError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        let metadata = self.metadata();
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        let metadata = &self.metadata;
         let change = async {
             if !add {
                 return metadata.remove_voter(broker).await.map_err(|error| self.voter_error(error));
@@ -96,7 +92,7 @@ impl Broker {
         let unknown = || VoterError::Unknown("the request timed out".into());
         let audit = Audit::begin(if add { "add_voter" } else { "remove_voter" }).broker(broker);
         with_timeout(timeout, audit.run(change)).await.ok_or_else(unknown)??;
-        Ok(self.quorum_view())
+        Ok(quorum_view(&self.metadata))
     }
 
     fn voter_error(&self, error: MembershipError) -> VoterError {

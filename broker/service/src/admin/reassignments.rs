@@ -4,8 +4,9 @@
 //! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
 //! since, the change is computed again instead of overwriting the newer state.
 
-use super::audit::Audit;
-use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::audit::Audit;
+use crate::status::quorum::quorum_view;
+use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
 use cairn_metadata::{
@@ -80,7 +81,7 @@ pub struct DrainProgress {
 /// Maximum number of stuck partitions that are listed by name.
 const REASONS_MAX: usize = 100;
 
-impl Broker {
+impl Admin {
     /// Starts or cancels reassignments. Returns each partition's target replicas or error, in request order.
     ///
     /// # Errors
@@ -90,8 +91,8 @@ impl Broker {
         context: &Context,
         reassignments: Vec<Reassignment>,
     ) -> Result<Vec<Result<BrokerSet, TopicError>>, AdmissionError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        self.check_item_count(reassignments.len())?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        self.base.admission.check_item_count(reassignments.len())?;
         let audit =
             Audit::begin("reassign_partitions").items(reassignments.iter().map(Reassignment::summary));
         let run = |request: Reassignment| async move {
@@ -104,7 +105,7 @@ impl Broker {
     }
 
     async fn reassign_one(&self, request: &Reassignment) -> Result<BrokerSet, TopicError> {
-        let topic = self.await_topic(&request.topic).await?.id;
+        let topic = self.topics.await_topic(&request.topic).await?.id;
         let partition = TopicPartition { topic, partition: request.partition };
         let mut target = Ok(BrokerSet::default());
         self.change_partition(partition, |image, record| {
@@ -133,10 +134,10 @@ impl Broker {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let image = self.metadata().image();
+            let image = self.metadata.image();
             let record = image.partition(partition).ok_or(Rejection::UnknownPartition { partition })?;
             let Some(command) = command(&image, record)? else { return Ok(None) };
-            match self.metadata().propose(command).await {
+            match self.metadata.propose(command).await {
                 Err(ProposeError::Rejected(Rejection::StalePartitionEpoch { .. })) if attempts < ATTEMPTS => {
                     // The conflicting change is about to reach this broker's image.
                     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -156,11 +157,11 @@ impl Broker {
         context: &Context,
         topic: &str,
     ) -> Result<Vec<(String, PartitionIndex, PartitionRecord)>, TopicError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         if !topic.is_empty() {
-            self.topic_named(topic)?;
+            self.topics.topic_named(topic)?;
         }
-        let image = self.metadata().image();
+        let image = self.metadata.image();
         let topics = image.names.iter().filter(|(name, _)| topic.is_empty() || *name == topic);
         let mut moving = Vec::new();
         for topic in topics.filter_map(|(_, id)| image.topic(*id)) {
@@ -181,24 +182,24 @@ impl Broker {
         broker: BrokerId,
         draining: bool,
     ) -> Result<DrainProgress, TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         let is_applied =
             |image: &ClusterState| image.broker(broker).is_some_and(|state| state.retiring == draining);
-        if !is_applied(&self.metadata().image()) {
+        if !is_applied(&self.metadata.image()) {
             let command = Command::RetireBroker { broker, retiring: draining };
             let audit = Audit::begin(if draining { "drain_broker" } else { "cancel_drain" }).broker(broker);
             let mut rejected = None;
             let change = async {
-                if draining && !matches!(check_drain(&self.metadata().image(), broker), Ok(None)) {
+                if draining && !matches!(check_drain(&self.metadata.image(), broker), Ok(None)) {
                     // The image may be stale. It has caught up once this no-op is applied.
-                    self.metadata().propose(Command::AllocateProducerIds { count: 0 }).await?;
-                    rejected = check_drain(&self.metadata().image(), broker)?;
+                    self.metadata.propose(Command::AllocateProducerIds { count: 0 }).await?;
+                    rejected = check_drain(&self.metadata.image(), broker)?;
                 }
                 if rejected.is_some() {
                     // Only the audit event gets this error. The caller gets the partitions.
                     return Err(drain_rejection(broker, "some of its replicas cannot move").into());
                 }
-                self.metadata().propose(command).await
+                self.metadata.propose(command).await
             };
             let result = with_timeout(timeout, audit.run(change)).await;
             if let Some(progress) = rejected {
@@ -206,19 +207,19 @@ impl Broker {
             }
             result.ok_or(TopicError::TimedOut)??;
         }
-        Ok(drain_progress(&self.metadata().image(), broker))
+        Ok(drain_progress(&self.metadata.image(), broker))
     }
 }
 
-impl Broker {
+impl Admin {
     /// Removes a permanently stopped broker from the cluster. Topic deletions no longer wait for it.
     ///
     /// # Errors
     /// The broker is running, is a voter or holds replicas, or the proposal failed.
     pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         self.check_not_voter(broker)?;
-        let propose = self.metadata().propose(Command::RemoveBroker { broker });
+        let propose = self.metadata.propose(Command::RemoveBroker { broker });
         let audit = Audit::begin("remove_broker").broker(broker);
         with_timeout(timeout, audit.run(propose)).await.ok_or(TopicError::TimedOut)??;
         Ok(())
@@ -226,7 +227,7 @@ impl Broker {
 
     /// Rejects the removal of a voter. The metadata state does not know the voters.
     pub(super) fn check_not_voter(&self, broker: BrokerId) -> Result<(), TopicError> {
-        if self.quorum_view().voters.iter().any(|voter| voter.broker == broker) {
+        if quorum_view(&self.metadata).voters.iter().any(|voter| voter.broker == broker) {
             let message = format!(
                 "broker {broker} is a voter: remove it from the quorum first (cairn cluster remove-voter {broker})"
             );

@@ -1,7 +1,7 @@
 //! Lists and changes users, ACLs and quotas. A change waits for the other brokers, and names those that have not confirmed it.
 
 use super::{acl_review, audit::Audit};
-use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
 use cairn_access::{Acl, AclFilter, AclMode, Mechanism, Operation, ResourceType};
 use cairn_base::ids::MetadataIndex;
 use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, SecurityState};
@@ -49,7 +49,7 @@ impl From<cairn_access::UnknownName> for SecurityError {
     }
 }
 
-impl Broker {
+impl Admin {
     /// Returns the users and ACLs with `Describe`, and the quotas with `DescribeConfigs`.
     #[doc(hidden)]
     pub fn describe_security(
@@ -57,8 +57,8 @@ impl Broker {
         context: &Context,
         operation: Operation,
     ) -> Result<Arc<SecurityState>, AdmissionError> {
-        self.admission().admit(context, Access::cluster(operation))?;
-        Ok(self.security().state())
+        self.base.admission.admit(context, Access::cluster(operation))?;
+        Ok(self.base.security().state())
     }
 
     /// Creates a user, or replaces the password of an existing one.
@@ -70,9 +70,9 @@ impl Broker {
         password: String,
         is_new: bool,
     ) -> Result<Notes, SecurityError> {
-        self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         check_login(&name, &password, is_new)?;
-        expect_user(&self.security().state(), &name, !is_new)?;
+        expect_user(&self.base.security().state(), &name, !is_new)?;
         let derived =
             tokio::task::spawn_blocking(move || cairn_security::scram::credentials(&password)).await;
         let set = derived.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
@@ -92,8 +92,8 @@ impl Broker {
         name: String,
         mode: ChangeMode,
     ) -> Result<Notes, SecurityError> {
-        self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        expect_user(&self.security().state(), &name, true)?;
+        self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        expect_user(&self.base.security().state(), &name, true)?;
         let change = SecurityChange::AlterUser { name, set: Vec::new(), remove: Mechanism::ALL.to_vec() };
         self.alter_security(context, change, mode).await
     }
@@ -106,9 +106,9 @@ impl Broker {
         filters: &[AclFilter],
         mode: ChangeMode,
     ) -> Result<(Vec<Vec<Acl>>, Notes), SecurityError> {
-        self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        self.check_item_count(filters.len())?;
-        let state = self.security().state();
+        self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        self.base.admission.check_item_count(filters.len())?;
+        let state = self.base.security().state();
         let filters = filters.to_vec();
         // Each ACL counts for the first filter that selects it, which bounds the response.
         let select = move || {
@@ -136,21 +136,21 @@ impl Broker {
         change: SecurityChange,
         mode: ChangeMode,
     ) -> Result<Notes, SecurityError> {
-        let change = change.at_level(self.metadata().image().feature_level);
+        let change = change.at_level(self.metadata.image().feature_level);
         let timeout = self.admit_security_change(context, &change)?;
-        let started = self.clock().now();
+        let started = self.base.clock.now();
         if mode == ChangeMode::ValidateOnly {
-            let checked = self.metadata().image().check(&Command::AlterSecurity(change));
+            let checked = self.metadata.image().check(&Command::AlterSecurity(change));
             checked.map_err(|rejection| TopicError::Propose(ProposeError::Rejected(rejection)))?;
             return Ok(Notes::new());
         }
         let mut notes = match &change {
-            SecurityChange::CreateAcls(acls) => acl_review::notes(acls, &self.security().state()),
+            SecurityChange::CreateAcls(acls) => acl_review::notes(acls, &self.base.security().state()),
             _ => Notes::new(),
         };
         let commit = audit_of(&change).run(self.commit_security_change(context, change, mode));
         let index = with_timeout(timeout, commit).await.ok_or(TopicError::TimedOut)??;
-        let time_left = timeout.saturating_sub(self.clock().now().since(started));
+        let time_left = timeout.saturating_sub(self.base.clock.now().since(started));
         notes.extend(self.await_confirmations(index, CONFIRMATION_TIMEOUT.min(time_left / 2)).await);
         Ok(notes)
     }
@@ -162,12 +162,12 @@ impl Broker {
         mode: ChangeMode,
     ) -> Result<MetadataIndex, SecurityError> {
         let may_revoke = may_revoke_administration(&change);
-        let _permit = if may_revoke { self.inner.revocations.acquire().await.ok() } else { None };
+        let _permit = if may_revoke { self.revocations.acquire().await.ok() } else { None };
         let command = Command::AlterSecurity(change);
         if may_revoke && mode != ChangeMode::Forced {
-            self.keep_an_administrator(context, &self.metadata().image(), &command)?;
+            self.keep_an_administrator(context, &self.metadata.image(), &command)?;
         }
-        Ok(self.metadata().propose(command).await.map_err(TopicError::from)?.index)
+        Ok(self.metadata.propose(command).await.map_err(TopicError::from)?.index)
     }
 
     pub(super) fn keep_an_administrator(
@@ -179,7 +179,7 @@ impl Broker {
         let mut after = before.clone();
         // The proposal reports why a command is invalid.
         if after.apply(before.index.next(), command).is_ok()
-            && self.security().removes_last_administrator(
+            && self.base.security().removes_last_administrator(
                 &context.principal,
                 &before.security,
                 &after.security,
@@ -199,14 +199,14 @@ impl Broker {
         change: &SecurityChange,
     ) -> Result<Duration, SecurityError> {
         let access = required_access(change);
-        let timeout = self.admission().admit(context, access)?;
-        let state = self.security().state();
+        let timeout = self.base.admission.admit(context, access)?;
+        let state = self.base.security().state();
         check_acls(&state, change)?;
         match change {
             SecurityChange::SetAclMode(AclMode::Enforce) => {
                 let enforced =
                     Arc::new(SecurityState { acl_mode: AclMode::Enforce, ..SecurityState::clone(&state) });
-                match self.security().permissions_in(enforced, &context.principal).allows(access) {
+                match self.base.security().permissions_in(enforced, &context.principal).allows(access) {
                     true => Ok(timeout),
                     false => Err(SecurityError::Invalid(format!(
                         "enforcing ACLs would lock out {}: log in as a superuser, or first allow it to alter the cluster",
@@ -221,14 +221,15 @@ impl Broker {
     /// Waits until the live brokers have applied `index`. Returns a note if any registered broker has not.
     async fn await_confirmations(&self, index: MetadataIndex, timeout: Duration) -> Option<String> {
         // A single broker sends no heartbeats.
-        if self.metadata().image().brokers.len() < 2 {
+        if self.metadata.image().brokers.len() < 2 {
             return None;
         }
-        let heartbeats = &self.inner.parts.heartbeats;
+        let heartbeats = &self.heartbeats;
         let mut applied = heartbeats.applied_everywhere();
         drop(with_timeout(timeout, applied.wait_for(|applied| *applied >= index)).await);
-        let lagging = heartbeats.brokers_before(index, &self.metadata().image());
-        let others: Vec<_> = lagging.iter().filter(|id| **id != self.id()).map(ToString::to_string).collect();
+        let lagging = heartbeats.brokers_before(index, &self.metadata.image());
+        let others: Vec<_> =
+            lagging.iter().filter(|id| **id != self.base.id).map(ToString::to_string).collect();
         if others.is_empty() {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use super::config_changes::check_unique;
 use crate::{
-    AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource, ConfigSynonym,
+    Admin, AdmissionError, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource, ConfigSynonym,
     ConfigType, Context, DescribedConfig,
 };
 use cairn_access::Operation;
@@ -16,11 +16,11 @@ use cairn_metadata::{
 /// A broker with its leader rate and its follower rate, in bytes per second.
 type BrokerRates = (BrokerId, Option<u64>, Option<u64>);
 
-impl Broker {
+impl Admin {
     /// Returns the rates in force on each broker.
     #[doc(hidden)]
     pub fn throttle_rates(&self, context: &Context) -> Result<Vec<BrokerRates>, AdmissionError> {
-        let image = self.image_for(context, Operation::DescribeConfigs)?;
+        let image = self.base.image_for(context, Operation::DescribeConfigs)?;
         let rates = |&id: &BrokerId| {
             (id, image.throttles.rate(id, LEADER_RATE), image.throttles.rate(id, FOLLOWER_RATE))
         };

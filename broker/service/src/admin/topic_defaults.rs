@@ -3,7 +3,7 @@
 
 use super::configs::{DescribedConfig, describe_setting};
 use crate::{
-    Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, Consent, Context,
+    Access, Admin, AdmissionError, ConfigChange, ConfigChangeError, ConfigChanges, Consent, Context,
     RecordDeletion, TopicError, with_timeout,
 };
 use cairn_access::Operation;
@@ -55,15 +55,15 @@ fn with_topic_names(changes: ConfigChanges) -> Result<ConfigChanges, ConfigError
     }
 }
 
-impl Broker {
+impl Admin {
     /// Returns the defaults that are in force.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub fn describe_topic_defaults(&self, context: &Context) -> Result<DescribedDefaults, AdmissionError> {
-        let image = self.image_for(context, Operation::DescribeConfigs)?;
+        let image = self.base.image_for(context, Operation::DescribeConfigs)?;
         let defaults = describe_defaults(&image, self.default_replication_factor(&image));
-        let permissions = self.security().permissions(&context.principal);
+        let permissions = self.base.security().permissions(&context.principal);
         let pending = image.pending_defaults_for(|topic| permissions.may_describe_topic(topic));
         Ok(DescribedDefaults { defaults, pending })
     }
@@ -80,11 +80,11 @@ impl Broker {
         consent: Consent,
         validate_only: bool,
     ) -> Result<Vec<RecordDeletion>, TopicError> {
-        let timeout = self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
+        let timeout = self.base.admission.admit(context, Access::cluster(Operation::AlterConfigs))?;
         let changes = with_topic_names(changes).map_err(ConfigChangeError::Config)?;
         let alter = async {
-            let _exclusive = self.config_changes().write().await;
-            let image = self.image();
+            let _exclusive = self.config_changes.write().await;
+            let image = self.base.image();
             let (set, mut reset) = changes.resolve(&image.topic_defaults.cluster, &image.topic_defaults)?;
             // Below the feature level there is no default to reset.
             reset.retain(|name| {
@@ -95,10 +95,10 @@ impl Broker {
             }
             let command = Command::AlterTopicDefaults { set, reset };
             let is_visible =
-                |topic: &str| self.security().permissions(&context.principal).may_describe_topic(topic);
+                |topic: &str| self.base.security().permissions(&context.principal).may_describe_topic(topic);
             self.commit_settings(command, consent, validate_only, &is_visible).await
         };
         let altered = with_timeout(timeout, alter).await.unwrap_or(Err(TopicError::TimedOut));
-        altered.map_err(|error| error.redacted(&self.security().permissions(&context.principal)))
+        altered.map_err(|error| error.redacted(&self.base.security().permissions(&context.principal)))
     }
 }

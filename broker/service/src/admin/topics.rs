@@ -1,50 +1,27 @@
 //! Creates, alters, deletes and describes topics. A change returns once it is durable and applied on this broker, so
 //! the next request sees it.
 
-mod commands;
 pub(crate) mod consent;
-mod error;
 
-pub use error::{ConfigChangeError, TopicError};
-
-use super::audit::Audit;
 use crate::{
-    Access, AdmissionError, Broker, Consent, Context, RecordDeletion, TopicAccessError, with_timeout,
+    Access, Admin, AdmissionError, Consent, Context, RecordDeletion, TopicAccessError, with_timeout,
 };
+use crate::{CreatedTopic, NewTopic, TopicError, topics::normalized};
 use cairn_access::Operation;
-use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
+use cairn_base::ids::{TopicId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::{
-    BrokerSet, ClusterState, Command, Outcome, ProposeError, Reason, Rejection, Topic, explain,
+    BrokerSet, ClusterState, Command, ProposeError, Reason, Rejection, Topic, explain,
     throttles::only_selects_replicas,
-    topic_config::{self, Values},
+    topic_config::{self},
 };
 use cairn_replication::PartitionStatus;
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 /// The default number of topics per response.
 const LIST_LIMIT: usize = 1000;
-/// The time in which an image published on one broker reaches all others in a healthy cluster.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(200);
 /// The maximum number of topics per response.
 const LIST_LIMIT_MAX: usize = 10_000;
-
-/// A topic to create. `None` selects the broker's default.
-#[derive(Clone, Debug)]
-pub struct NewTopic {
-    /// The topic's name.
-    pub name: String,
-    /// The number of partitions.
-    pub partitions: Option<u32>,
-    /// The number of replicas per partition.
-    pub replication_factor: Option<u32>,
-    /// The replicas of each partition, preferred leader first. If empty, the cluster chooses them.
-    pub assignment: Vec<BrokerSet>,
-    /// The topic's settings, under Kafka's names.
-    pub configs: BTreeMap<String, String>,
-    /// Validates the request without creating the topic.
-    pub validate_only: bool,
-}
 
 /// An atomic change to a topic.
 #[derive(Clone, Debug)]
@@ -65,17 +42,6 @@ pub struct TopicChange {
     pub validate_only: bool,
 }
 
-/// A topic that was created or validated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CreatedTopic {
-    /// The topic id. After a validation, no topic has this id.
-    pub topic: TopicId,
-    /// The number of partitions.
-    pub partitions: u32,
-    /// The number of replicas per partition.
-    pub replication_factor: u32,
-}
-
 /// A topic's metadata and the state of its replicas on this broker.
 #[derive(Clone, Debug)]
 pub struct DescribedTopic {
@@ -87,55 +53,27 @@ pub struct DescribedTopic {
     pub reasons: Vec<Vec<Reason>>,
 }
 
-/// Converts the values to the form that the metadata stores.
-pub(super) fn normalized(mut values: Values) -> Values {
-    for (name, value) in &mut values {
-        *value = topic_config::normalize(name, value);
-    }
-    values
-}
-
-impl Broker {
+impl Admin {
     /// Creates a topic.
     ///
     /// # Errors
     /// See [`TopicError`].
     pub async fn create_topic(&self, context: &Context, new: NewTopic) -> Result<CreatedTopic, TopicError> {
-        let mut timeout = self.admission().admit(context, Access::CreateTopic(&new.name))?;
+        let mut timeout = self.base.admission.admit(context, Access::CreateTopic(&new.name))?;
         if [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&new.name.as_str()) {
             return Err(TopicError::Internal { name: new.name });
         }
-        let redact = |error: TopicError| error.redacted(&self.security().permissions(&context.principal));
+        let redact =
+            |error: TopicError| error.redacted(&self.base.security().permissions(&context.principal));
         if !new.validate_only && self.has_mutation_quota(context) {
             let valid = self
+                .topics
                 .propose_topic(timeout, NewTopic { validate_only: true, ..new.clone() }, false)
                 .await
                 .map_err(redact)?;
             timeout = self.charge_mutations(context, valid.partitions, timeout).await?;
         }
-        self.propose_topic(timeout, new, false).await.map_err(redact)
-    }
-
-    /// Creates a client topic or an internal topic.
-    pub(crate) async fn propose_topic(
-        &self,
-        timeout: Duration,
-        new: NewTopic,
-        internal: bool,
-    ) -> Result<CreatedTopic, TopicError> {
-        let validate_only = new.validate_only;
-        let command = self.creation_command(&self.image(), new, internal)?;
-        let outcome = if validate_only {
-            self.image().check(&command).map_err(ProposeError::Rejected)?
-        } else {
-            with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??
-        };
-        match outcome {
-            Outcome::TopicCreated { topic, partitions, replication_factor } => {
-                Ok(CreatedTopic { topic, partitions, replication_factor })
-            }
-            other => unreachable!("unexpected outcome of CreateTopic: {other:?}"),
-        }
+        self.topics.propose_topic(timeout, new, false).await.map_err(redact)
     }
 
     /// Deletes a topic. Its records are unreadable once this returns, and its disk space is freed later.
@@ -143,8 +81,8 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, context: &Context, name: &str) -> Result<(), TopicError> {
-        let timeout = self.admission().admit(context, Access::DeleteTopic(name))?;
-        let topic = self.await_user_topic(name).await?.id;
+        let timeout = self.base.admission.admit(context, Access::DeleteTopic(name))?;
+        let topic = self.topics.await_user_topic(name).await?.id;
         self.delete(context, topic, timeout).await
     }
 
@@ -153,24 +91,24 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic_by_id(&self, context: &Context, topic: TopicId) -> Result<(), TopicError> {
-        let timeout = self.admission().admit(context, Access::Authenticated)?;
-        if !self.security().permissions(&context.principal).has(Access::cluster(Operation::Delete)) {
-            self.authorize_topic(context, Operation::Delete, topic).map_err(|error| match error {
+        let timeout = self.base.admission.admit(context, Access::Authenticated)?;
+        if !self.base.security().permissions(&context.principal).has(Access::cluster(Operation::Delete)) {
+            self.base.authorize_topic(context, Operation::Delete, topic).map_err(|error| match error {
                 TopicAccessError::Unknown => TopicError::Unknown { name: topic.to_string() },
                 TopicAccessError::Denied(denial) => TopicError::Rejected(denial.into()),
             })?;
         }
-        if let Some(topic) = self.image().topic(topic).filter(|topic| topic.internal) {
+        if let Some(topic) = self.base.image().topic(topic).filter(|topic| topic.internal) {
             return Err(TopicError::Internal { name: topic.name.clone() });
         }
         let deleted = self.delete(context, topic, timeout).await;
-        deleted.map_err(|error| error.redacted(&self.security().permissions(&context.principal)))
+        deleted.map_err(|error| error.redacted(&self.base.security().permissions(&context.principal)))
     }
 
     async fn delete(&self, context: &Context, topic: TopicId, timeout: Duration) -> Result<(), TopicError> {
-        let partitions = self.image().topic(topic).map_or(0, |topic| topic.partitions.len());
+        let partitions = self.base.image().topic(topic).map_or(0, |topic| topic.partitions.len());
         let timeout = self.charge_mutations(context, partitions, timeout).await?;
-        with_timeout(timeout, self.commit(Command::DeleteTopic { topic }))
+        with_timeout(timeout, self.topics.commit(Command::DeleteTopic { topic }))
             .await
             .ok_or(TopicError::TimedOut)??;
         Ok(())
@@ -185,7 +123,7 @@ impl Broker {
         context: &Context,
         change: TopicChange,
     ) -> Result<Vec<RecordDeletion>, TopicError> {
-        let admit = |operation| self.admission().admit(context, Access::topic(operation, &change.name));
+        let admit = |operation| self.base.admission.admit(context, Access::topic(operation, &change.name));
         if change.partitions.is_some() && !(change.set.is_empty() && change.reset.is_empty()) {
             admit(Operation::AlterConfigs)?;
         }
@@ -195,11 +133,12 @@ impl Broker {
             change.partitions.filter(|_| !change.validate_only && self.has_mutation_quota(context))
         {
             self.alter(TopicChange { validate_only: true, ..change.clone() }).await?;
-            let current = u32::try_from(self.topic_named(&change.name)?.partitions.len()).unwrap_or(total);
+            let current =
+                u32::try_from(self.topics.topic_named(&change.name)?.partitions.len()).unwrap_or(total);
             timeout = self.charge_mutations(context, total.saturating_sub(current), timeout).await?;
         }
         let alter = async {
-            let _shared = self.config_changes().read().await;
+            let _shared = self.config_changes.read().await;
             self.alter(change).await
         };
         with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
@@ -212,11 +151,11 @@ impl Broker {
             return Err(TopicError::NothingToChange);
         }
         let topic = match partitions.is_none() && only_selects_replicas(set.keys().chain(reset)) {
-            true => self.await_topic(name).await?,
-            false => self.await_user_topic(name).await?,
+            true => self.topics.await_topic(name).await?,
+            false => self.topics.await_user_topic(name).await?,
         };
         let TopicChange { consent, validate_only, .. } = change;
-        let command = self.alteration_command(&self.image(), &topic, change)?;
+        let command = self.alteration_command(&self.base.image(), &topic, change)?;
         self.commit_settings(command, consent, validate_only, &|_| true).await
     }
 
@@ -229,14 +168,14 @@ impl Broker {
         context: &Context,
         name: &str,
     ) -> Result<Arc<Topic>, TopicError> {
-        self.admission().admit(context, Access::topic(Operation::Describe, name))?;
-        if let Ok(topic) = self.topic_named(name) {
+        self.base.admission.admit(context, Access::topic(Operation::Describe, name))?;
+        if let Ok(topic) = self.topics.topic_named(name) {
             return Ok(topic);
         }
         if name == OFFSETS_TOPIC {
-            let timeout = self.admission().admit(context, Access::CreateTopic(name))?;
-            self.ensure_offsets_topic(timeout).await?;
-            return self.topic_named(name);
+            let timeout = self.base.admission.admit(context, Access::CreateTopic(name))?;
+            self.topics.ensure_offsets_topic(timeout).await?;
+            return self.topics.topic_named(name);
         }
         let name = name.to_owned();
         let configs = BTreeMap::new();
@@ -252,7 +191,7 @@ impl Broker {
         match self.create_topic(context, new).await {
             // Another request created it first.
             Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => {
-                self.topic_named(&name)
+                self.topics.topic_named(&name)
             }
             Err(error) => Err(error),
         }
@@ -264,17 +203,7 @@ impl Broker {
     /// # Errors
     /// The broker is shutting down, or the caller may not alter the cluster.
     pub fn cluster(&self, context: &Context) -> Result<Arc<ClusterState>, AdmissionError> {
-        self.image_for(context, Operation::Alter)
-    }
-
-    /// Returns the applied image if the caller may perform `operation` on the cluster.
-    pub(crate) fn image_for(
-        &self,
-        context: &Context,
-        operation: Operation,
-    ) -> Result<Arc<ClusterState>, AdmissionError> {
-        self.admission().admit(context, Access::cluster(operation))?;
-        Ok(self.image())
+        self.base.image_for(context, Operation::Alter)
     }
 
     /// Lists up to `limit` topics (0 selects the default) whose names sort after `after`, and whether there are more.
@@ -287,7 +216,7 @@ impl Broker {
         after: &str,
         limit: u32,
     ) -> Result<(Vec<Arc<Topic>>, bool), TopicError> {
-        let view = self.view(context)?;
+        let view = self.base.view(context)?;
         let limit = match usize::try_from(limit).unwrap_or(usize::MAX) {
             0 => LIST_LIMIT,
             limit => limit.min(LIST_LIMIT_MAX),
@@ -302,9 +231,9 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn describe_topic(&self, context: &Context, name: &str) -> Result<DescribedTopic, TopicError> {
-        self.admission().admit(context, Access::topic(Operation::Describe, name))?;
-        let topic = self.await_topic(name).await?;
-        let replicas = self.replicas().clone();
+        self.base.admission.admit(context, Access::topic(Operation::Describe, name))?;
+        let topic = self.topics.await_topic(name).await?;
+        let replicas = self.replicas.clone();
         let target = Arc::clone(&topic);
         let described = tokio::task::spawn_blocking(move || {
             let describe = |(partition, _)| {
@@ -320,76 +249,31 @@ impl Broker {
         });
         // The task is cancelled only when the process exits.
         let partitions = described.await.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
-        let image = self.image();
+        let image = self.base.image();
         let explain_partition =
             |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
         let reasons = topic.numbered().map(explain_partition).collect();
         Ok(DescribedTopic { topic, partitions, reasons })
     }
 
-    /// Proposes a command and waits until this broker has applied it.
-    pub(crate) async fn commit(&self, command: Command) -> Result<Outcome, TopicError> {
-        let audit = Audit::of_command(&command, &self.image());
-        let committed = self.metadata().propose(command).await;
-        if let Some(audit) = audit {
-            audit.finish(&committed);
+    pub(crate) fn alteration_command(
+        &self,
+        image: &ClusterState,
+        topic: &Topic,
+        change: TopicChange,
+    ) -> Result<Command, TopicError> {
+        let TopicChange { partitions, assignment, set, mut reset, .. } = change;
+        if let Some(total) = partitions {
+            self.topics.check_partitions(
+                image,
+                u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+                total,
+            )?;
         }
-        let committed = committed?;
-        self.wait_applied(committed.index).await?;
-        Ok(committed.outcome)
-    }
-
-    /// Waits until this broker has published the image at `index` and its partitions are usable.
-    async fn wait_applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
-        let mut images = self.images();
-        let mut reconciled = self.replicas().applied();
-        // The senders live as long as the broker; without them there is nothing left to wait for.
-        let _ = images.wait_for(|image| image.index >= index).await;
-        if *reconciled.borrow() < index {
-            let replicas = self.replicas().clone();
-            let failure = tokio::task::spawn_blocking(move || replicas.failure()).await;
-            if let Ok(Some(failure)) = failure {
-                return Err(TopicError::DirectoryFailed(failure));
-            }
-        }
-        let _ = reconciled.wait_for(|reconciled| *reconciled >= index).await;
-        self.maintenance().wake();
-        Ok(())
-    }
-
-    /// Looks up a topic, waiting briefly in case it was just created through another broker.
-    pub(crate) async fn await_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
-        let found = self.topic_named(name);
-        if found.is_ok() || self.image().brokers.len() <= 1 {
-            return found;
-        }
-        let mut images = self.images();
-        // The sender lives as long as the broker. A topic that is still missing after the wait is unknown.
-        let _ =
-            with_timeout(PROPAGATION_TIMEOUT, images.wait_for(|image| image.topic_by_name(name).is_some()))
-                .await;
-        self.topic_named(name)
-    }
-
-    /// Like `await_topic`, but rejects internal topics.
-    pub(crate) async fn await_user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
-        self.await_topic(name).await?;
-        self.user_topic(name)
-    }
-
-    pub(crate) fn topic_named(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
-        let unknown = || TopicError::Unknown { name: name.chars().take(260).collect() };
-        self.image().topic_by_name(name).cloned().ok_or_else(unknown)
-    }
-
-    /// Like `topic_named`, but rejects internal topics.
-    pub(crate) fn user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
-        let topic = self.topic_named(name)?;
-        if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
-    }
-
-    /// The image that this broker has applied.
-    pub(crate) fn image(&self) -> Arc<ClusterState> {
-        self.images().borrow().clone()
+        // Tools reset every setting that they know. One that the feature level lacks cannot be set, so skip it.
+        let level = image.feature_level;
+        reset.retain(|name| topic_config::find(name).is_none_or(|setting| setting.exists_at(level)));
+        let set = self.topics.supported_settings(image, normalized(set))?;
+        Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset })
     }
 }

@@ -8,7 +8,7 @@ use super::{
     },
 };
 use crate::{
-    Access, AdmissionError, Broker, ConfigChanges, Context, NewTopic, TopicChange, TopicError, with_timeout,
+    Access, Admin, AdmissionError, ConfigChanges, Context, NewTopic, TopicChange, TopicError, with_timeout,
 };
 use cairn_access::{Credential, Mechanism, Operation};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
@@ -58,7 +58,7 @@ impl ProposedChange {
     }
 }
 
-impl Broker {
+impl Admin {
     /// Validates the changes. Fails without a quorum, because this broker's metadata may then be stale.
     #[doc(hidden)]
     pub async fn validate_changes(
@@ -66,23 +66,23 @@ impl Broker {
         context: &Context,
         changes: Vec<ProposedChange>,
     ) -> Result<Validation, SecurityError> {
-        let timeout = self.admission().admit(context, Access::Authenticated)?;
-        self.check_item_count(changes.len())?;
+        let timeout = self.base.admission.admit(context, Access::Authenticated)?;
+        self.base.admission.check_item_count(changes.len())?;
         // With each topic named once, the cluster's partition limit bounds the work.
         let mut topics = BTreeSet::new();
         if !changes.iter().filter_map(ProposedChange::topic).all(|name| topics.insert(name)) {
             return Err(SecurityError::Invalid("the request names a topic twice".into()));
         }
         let quorum = async {
-            while self.is_metadata_stale() || !self.metadata().quorum_health().await.has_quorum() {
+            while self.base.is_metadata_stale() || !self.metadata.quorum_health().await.has_quorum() {
                 tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
             }
         };
         with_timeout(QUORUM_TIMEOUT.min(timeout / 2), quorum)
             .await
             .ok_or(TopicError::Propose(ProposeError::NoLeader))?;
-        let image = ClusterState::clone(&self.metadata().image());
-        let mut trial = Trial { broker: self.clone(), context: context.clone(), image };
+        let image = ClusterState::clone(&self.metadata.image());
+        let mut trial = Trial { admin: self.clone(), context: context.clone(), image };
         let validate = move || {
             let has_hidden_topics = trial.has_hidden_topics();
             let rejection = |(index, change)| Some((index, trial.apply(change).err()?));
@@ -95,7 +95,7 @@ impl Broker {
 }
 
 struct Trial {
-    broker: Broker,
+    admin: Admin,
     context: Context,
     /// The metadata after the changes that were valid so far.
     image: ClusterState,
@@ -103,7 +103,7 @@ struct Trial {
 
 impl Trial {
     fn has_hidden_topics(&self) -> bool {
-        let permissions = self.broker.security().permissions(&self.context.principal);
+        let permissions = self.admin.base.security().permissions(&self.context.principal);
         self.image
             .topics
             .values()
@@ -113,7 +113,7 @@ impl Trial {
     fn apply(&mut self, change: ProposedChange) -> Result<(), SecurityError> {
         let command = self.command(change)?;
         let applied = self.image.apply(self.image.index.next(), &command);
-        let permissions = self.broker.security().permissions(&self.context.principal);
+        let permissions = self.admin.base.security().permissions(&self.context.principal);
         applied.map_err(|rejection| {
             TopicError::Propose(ProposeError::Rejected(rejection)).redacted(&permissions)
         })?;
@@ -125,7 +125,7 @@ impl Trial {
             ProposedChange::CreateTopic(new) => {
                 self.authorize(Access::CreateTopic(&new.name))?;
                 reject_internal(&new.name)?;
-                Ok(self.broker.creation_command(&self.image, new, false)?)
+                Ok(self.admin.topics.creation_command(&self.image, new, false)?)
             }
             ProposedChange::AlterTopic(change) => {
                 let changes_settings = !(change.set.is_empty() && change.reset.is_empty());
@@ -138,7 +138,7 @@ impl Trial {
                     return Err(TopicError::NothingToChange.into());
                 }
                 let topic = self.topic(&change.name)?;
-                Ok(self.broker.alteration_command(&self.image, topic, change)?)
+                Ok(self.admin.alteration_command(&self.image, topic, change)?)
             }
             ProposedChange::DeleteTopic(name) => {
                 self.authorize(Access::DeleteTopic(&name))?;
@@ -179,14 +179,14 @@ impl Trial {
         let may_revoke = may_revoke_administration(&change);
         let command = Command::AlterSecurity(change);
         if may_revoke {
-            self.broker.keep_an_administrator(&self.context, &self.image, &command)?;
+            self.admin.keep_an_administrator(&self.context, &self.image, &command)?;
         }
         Ok(command)
     }
 
     fn authorize(&self, access: Access<'_>) -> Result<(), AdmissionError> {
         let state = Arc::clone(&self.image.security);
-        Ok(self.broker.security().permissions_in(state, &self.context.principal).check(access)?)
+        Ok(self.admin.base.security().permissions_in(state, &self.context.principal).check(access)?)
     }
 
     fn topic(&self, name: &str) -> Result<&Arc<Topic>, TopicError> {

@@ -18,12 +18,13 @@ pub use placement::{Shortage, TopicPlacement, shortages};
 pub use topics::TopicShare;
 pub use traffic::Produced;
 
-use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
+use super::{AdmissionError, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
 use crate::{
     Access, Availability,
     security::{ClientProblem, Occurrences},
     status::{availability::REJECTION_WINDOW, tiering::local_retention},
 };
+use crate::{Broker, Schemas, Status};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -57,7 +58,9 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Samples one broker and builds its reports. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Monitor {
-    broker: Broker,
+    status: Status,
+    schemas: Schemas,
+    settings: Arc<[BrokerSetting]>,
     state: Arc<Mutex<State>>,
 }
 
@@ -121,8 +124,13 @@ pub struct HealthReport {
 
 impl Monitor {
     /// Creates a monitor with an empty history.
-    pub fn new(broker: Broker) -> Self {
-        Self { broker, state: Arc::default() }
+    pub fn new(broker: &Broker) -> Self {
+        Self {
+            status: broker.reports().clone(),
+            schemas: broker.schemas().clone(),
+            settings: Arc::clone(&broker.admin().settings),
+            state: Arc::default(),
+        }
     }
 
     /// Samples the broker until the future is dropped. Only the HTTP API shows the lag, so measuring it is optional.
@@ -133,12 +141,12 @@ impl Monitor {
             if skips > 0 {
                 skips -= 1;
             } else if measures_lag {
-                let groups = self.broker.group_stats().await;
+                let groups = self.status.group_stats().await;
                 let partitions = || groups.iter().flat_map(|group| &group.partitions);
                 lag = partitions().map(PartitionLag::records).fold(0, u64::saturating_add);
                 skips = partitions().count() / OFFSETS_PER_SAMPLE;
                 let state = Arc::clone(&self.state);
-                let now = self.broker.clock().now();
+                let now = self.status.base.clock.now();
                 let _ = spawn_blocking(move || state.lock().lags.record(now, groups)).await;
             }
             let monitor = self.clone();
@@ -150,7 +158,7 @@ impl Monitor {
 
     /// Returns the samples of the last hour, oldest first.
     pub fn last_hour(&self, context: &Context) -> Result<Vec<Sample>, AdmissionError> {
-        self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
+        self.status.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         Ok(self.state.lock().history.last_hour())
     }
 
@@ -160,8 +168,8 @@ impl Monitor {
         context: &Context,
         group: &str,
     ) -> Result<Vec<(Monotonic, Option<u64>)>, AdmissionError> {
-        self.broker.admission().admit(context, Access::group(Operation::Describe, group))?;
-        let view = self.broker.view(context)?;
+        self.status.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        let view = self.status.base.view(context)?;
         Ok(self.state.lock().lags.of(group, |topic| view.visible_topic_by_id(topic).is_some()))
     }
 
@@ -170,19 +178,19 @@ impl Monitor {
     /// # Errors
     /// The broker is shutting down.
     pub fn image(&self, context: &Context) -> Result<Arc<ClusterState>, AdmissionError> {
-        self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
-        Ok(self.broker.image())
+        self.status.base.admission.admit(context, Access::cluster(Operation::Describe))?;
+        Ok(self.status.base.image())
     }
 
     /// Builds a report. The caller has passed admission control in [`Self::image`].
     pub async fn report(&self, image: Arc<ClusterState>) -> SelfReport {
-        let broker = &self.broker;
+        let status = &self.status;
         let monitor = self.clone();
         let disk = with_timeout(DISK_TIMEOUT, spawn_blocking(move || monitor.disk_state()));
-        let (disk, groups) = tokio::join!(disk, broker.group_stats());
+        let (disk, groups) = tokio::join!(disk, status.group_stats());
         let produced = self.produced();
-        let topic_traffic = broker.replicas().topic_traffic();
-        let now = broker.clock().now();
+        let topic_traffic = status.replicas.topic_traffic();
+        let now = status.base.clock.now();
         let state = self.state.lock();
         let (window_start, partition_traffic) = state.traffic.since_oldest(produced, now);
         let with_activity = |stats: GroupStats| {
@@ -191,12 +199,12 @@ impl Monitor {
         };
         SelfReport {
             now,
-            wall_ms: broker.clock().wall_ms(),
-            uptime: now.since(broker.inner.started),
+            wall_ms: status.base.clock.wall_ms(),
+            uptime: now.since(status.started),
             image,
-            settings: broker.settings().to_vec(),
+            settings: self.settings.to_vec(),
             disk: disk.and_then(Result::ok),
-            sync_in_flight: broker.totals().sync_in_flight,
+            sync_in_flight: status.totals().sync_in_flight,
             recent_history: state.history.recent(),
             long_history: state.history.long(),
             topic_traffic,
@@ -209,13 +217,13 @@ impl Monitor {
     /// Contacts the other brokers, and reports what clients experience.
     pub async fn health(&self, context: &Context) -> Result<HealthReport, AdmissionError> {
         let image = self.image(context)?;
-        let broker = self.broker.clone();
-        let security = self.broker.security();
-        let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || broker.directories().missing()));
+        let status = self.status.clone();
+        let security = self.status.base.security();
+        let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || status.directories.missing()));
         let (missing, availability, schema_registry, queues) = tokio::join!(
             missing,
-            self.broker.check_availability(),
-            self.broker.registry_problem(),
+            self.status.check_availability(),
+            self.schemas.registry_problem(),
             self.queue_reports()
         );
         let mut clients = security.client_problems();
@@ -223,7 +231,7 @@ impl Monitor {
             clients.retain(|(_, problem, _)| !matches!(problem, ClientProblem::Throttled { .. }));
         }
         Ok(HealthReport {
-            store: self.broker.store_report(context, &image),
+            store: self.status.store_report(context, &image),
             local_retention: local_retention(&image),
             schema_registry,
             image,
@@ -241,11 +249,11 @@ impl Monitor {
         if names.is_empty() {
             return Vec::new();
         }
-        let stats = self.broker.measure_lag(names).await;
+        let stats = self.status.measure_lag(names).await;
         let monitor = self.clone();
         let convert = move || -> Vec<QueueReport> {
-            let image = monitor.broker.image();
-            let clock = monitor.broker.clock();
+            let image = monitor.status.base.image();
+            let clock = &monitor.status.base.clock;
             let state = monitor.state.lock();
             let now = clock.now();
             let wall_ms = clock.wall_ms();
@@ -256,7 +264,7 @@ impl Monitor {
 
     /// Returns the voters in `--quorum` that have not registered their listed address in this cluster.
     pub fn unregistered_voters(&self, image: &ClusterState) -> Vec<PeerAddress> {
-        let flag = self.broker.settings().iter().filter(|setting| setting.name == "quorum");
+        let flag = self.settings.iter().filter(|setting| setting.name == "quorum");
         let listed = flag.flat_map(|setting| cairn_values::quorum::entries(&setting.value));
         listed
             .map(|(id, address)| PeerAddress {
@@ -272,12 +280,12 @@ impl Monitor {
 
     /// Takes one sample, and fences the directories that have disappeared. Queries the file system.
     fn sample(&self, lag: u64) {
-        let broker = &self.broker;
-        broker.directories().fail_missing(broker.replicas());
-        let totals = broker.totals();
-        let free_bytes = broker.directories().fullest().1;
+        let status = &self.status;
+        status.directories.fail_missing(&status.replicas);
+        let totals = status.totals();
+        let free_bytes = status.directories.fullest().1;
         let groups = self.observe_groups();
-        let now = broker.clock().now();
+        let now = status.base.clock.now();
         self.record_corruption();
         let is_mark_due = self.state.lock().traffic.is_mark_due(now);
         let produced = is_mark_due.then(|| self.produced());
@@ -295,17 +303,23 @@ impl Monitor {
 
     /// The consumer groups that this broker coordinates, or `None` while it loads some of them.
     fn observe_groups(&self) -> Option<Vec<GroupObservation>> {
-        let coordinator = self.broker.coordinator();
-        let image = self.broker.image();
+        let coordinator = &self.status.coordinator;
+        let image = self.status.base.image();
         let observe = |(name, description): (String, _)| {
             let offsets = coordinator.offsets(&name, None).ok()?;
-            Some(GroupObservation::new(name, &description, &offsets, &image, self.broker.clock().wall_ms()))
+            Some(GroupObservation::new(
+                name,
+                &description,
+                &offsets,
+                &image,
+                self.status.base.clock.wall_ms(),
+            ))
         };
         Some(coordinator.list_consumer_groups().ok()?.into_iter().filter_map(observe).collect())
     }
 
     fn observe_queues(&self) -> Vec<QueueObservation> {
-        let summaries = self.broker.coordinator().summaries().into_iter();
+        let summaries = self.status.coordinator.summaries().into_iter();
         summaries
             .filter_map(|summary| {
                 let states = summary.queue?;
@@ -317,8 +331,8 @@ impl Monitor {
     /// What clients have produced to each partition since startup, without the partitions that received nothing.
     fn produced(&self) -> Vec<(TopicPartition, Produced)> {
         let active = self
-            .broker
-            .replicas()
+            .status
+            .replicas
             .partition_traffic()
             .into_iter()
             .filter(|(_, total)| total.produced_records > 0);
@@ -330,19 +344,19 @@ impl Monitor {
     /// Returns the number of corrupt ranges found since startup, and when that number last changed. A repair is often
     /// complete before the next report, so the ranges themselves are gone by then.
     fn record_corruption(&self) -> (u64, Monotonic) {
-        let found = *self.broker.replicas().damage_events().borrow();
+        let found = *self.status.replicas.damage_events().borrow();
         let mut state = self.state.lock();
         if found > state.corruption.0 {
-            state.corruption = (found, self.broker.clock().now());
+            state.corruption = (found, self.status.base.clock.now());
         }
         state.corruption
     }
 
     /// Queries the file system.
     fn disk_state(&self) -> DiskState {
-        let replicas = self.broker.replicas();
+        let replicas = &self.status.replicas;
         let (corruptions_found, last_corruption) = self.record_corruption();
-        let (fullest, free_bytes) = self.broker.directories().fullest();
+        let (fullest, free_bytes) = self.status.directories.fullest();
         DiskState {
             path: fullest.path.clone(),
             free_bytes,

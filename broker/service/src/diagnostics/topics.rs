@@ -32,9 +32,9 @@ impl Monitor {
         broker: BrokerId,
         names: &[String],
     ) -> Result<(Vec<TopicShare>, Duration), AdmissionError> {
-        let view = self.broker.view(context)?;
+        let view = self.status.base.view(context)?;
         let totals = self.produced();
-        let now = self.broker.clock().now();
+        let now = self.status.base.clock.now();
         let (start, traffic) = self.state.lock().traffic.since_oldest(totals, now);
         let traffic = HashMap::from_iter(traffic);
         let topics: Vec<_> = match names {
@@ -59,7 +59,7 @@ impl Monitor {
     ) -> TopicShare {
         let mut share = TopicShare {
             name: topic.name.clone(),
-            is_measured: broker == self.broker.id(),
+            is_measured: broker == self.status.base.id,
             ..TopicShare::default()
         };
         for (partition, record) in topic.numbered().filter(|(_, record)| record.replicas.contains(broker)) {
@@ -68,8 +68,7 @@ impl Monitor {
             share.replicas += 1;
             share.leaders += u32::from(is_leader);
             share.out_of_sync += u32::from(!record.isr.contains(broker));
-            let Some(status) = share.is_measured.then(|| self.broker.replicas().describe(id)).flatten()
-            else {
+            let Some(status) = share.is_measured.then(|| self.status.replicas.describe(id)).flatten() else {
                 share.is_measured = false;
                 continue;
             };
@@ -84,10 +83,10 @@ impl Monitor {
 
     /// Returns this broker's groups that have an offset in a topic and that the caller may describe. May block.
     pub fn topic_groups(&self, context: &Context, topic: &str) -> Result<Vec<String>, AdmissionError> {
-        self.broker.admission().admit(context, Access::topic(Operation::Describe, topic))?;
-        let view = self.broker.view(context)?;
+        self.status.base.admission.admit(context, Access::topic(Operation::Describe, topic))?;
+        let view = self.status.base.view(context)?;
         let id = view.visible_topic(topic).map(|topic| topic.id);
-        let mut groups = self.broker.coordinator().summaries();
+        let mut groups = self.status.coordinator.summaries();
         groups.retain(|summary| {
             summary.offsets.iter().any(|(partition, _)| Some(partition.topic) == id)
                 && view.permissions.allows(Access::group(Operation::Describe, &summary.group))

@@ -2,7 +2,8 @@
 //! attempt is repeated, so a dead letter may be written twice.
 
 use super::{own_context, queue::Queue, read::leader_read};
-use crate::{Broker, with_timeout};
+use crate::Queues;
+use crate::ServiceBug;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch};
@@ -13,12 +14,9 @@ use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// The most dead letters in one batch.
-pub(super) const LETTERS_MAX: usize = 500;
 /// How many batches a broker builds and sends at once, which bounds their memory.
 const BATCHES_MAX: usize = 32;
 const READ_BYTES_MAX: usize = 1 << 20;
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after the first failure. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(3);
@@ -48,20 +46,23 @@ pub(super) struct Attempt {
 }
 
 pub(super) struct DeadLetterSender {
-    broker: Broker,
+    queues: Queues,
     peers: Box<dyn DeadLetterPeers>,
     batches: Semaphore,
 }
 
 impl DeadLetterSender {
-    pub(super) fn new(broker: Broker, peers: Box<dyn DeadLetterPeers>) -> Self {
-        Self { broker, peers, batches: Semaphore::new(BATCHES_MAX) }
+    pub(super) fn new(queues: Queues, peers: Box<dyn DeadLetterPeers>) -> Self {
+        Self { queues, peers, batches: Semaphore::new(BATCHES_MAX) }
     }
 
     /// Sends some of the letters and archives their records, or pauses after a failure.
     pub(super) async fn run(&self, attempt: Attempt) {
         let permit = self.batches.acquire().await;
-        let sent = with_timeout(ATTEMPT_TIMEOUT, self.send(&attempt))
+        let sent = self
+            .queues
+            .base
+            .with_timeout(self.queues.options.letters_timeout, self.send(&attempt))
             .await
             .unwrap_or_else(|| Err("timed out".into()));
         drop(permit);
@@ -75,7 +76,10 @@ impl DeadLetterSender {
                     "{partition}: cannot write a queue's dead letters, so their records stay unfinished: {problem}"
                 );
             }
-            tokio::time::sleep(RETRY_MIN.saturating_mul(2u32.saturating_pow(failures)).min(RETRY_MAX)).await;
+            self.queues
+                .base
+                .sleep(RETRY_MIN.saturating_mul(2u32.saturating_pow(failures)).min(RETRY_MAX))
+                .await;
         }
         queue.complete(generation, |open| {
             open.is_sending_letters = false;
@@ -86,9 +90,9 @@ impl DeadLetterSender {
 
     /// Returns how many of the letters are durable.
     async fn send(&self, attempt: &Attempt) -> Result<usize, String> {
-        let broker = &self.broker;
+        let queues = &self.queues;
         let queue = &attempt.queue;
-        let image = self.broker.image();
+        let image = self.queues.base.image();
         let settings = image.share_settings(&queue.group);
         let name = settings.dead_letter_topic.ok_or("the group has no dead-letter topic")?;
         let topic = image.topic_by_name(&name).ok_or_else(|| format!("topic {name:?} does not exist"))?;
@@ -111,8 +115,8 @@ impl DeadLetterSender {
         let source = if settings.copies_dead_letters { Some(self.read_source(attempt).await?) } else { None };
         let queue = Arc::clone(queue);
         let letters = attempt.letters.clone();
-        let now_ms = broker.clock().wall_ms();
-        let built = tokio::task::spawn_blocking(move || {
+        let now_ms = queues.base.clock.wall_ms();
+        let built = queues.base.host.run_blocking(move || {
             let origin =
                 Origin { group: &queue.group, topic: &origin_topic, partition: queue.partition.partition };
             dead_letter_batch(origin, &letters, source.as_ref(), bytes_max, now_ms)
@@ -120,10 +124,12 @@ impl DeadLetterSender {
         let (batch, count) =
             built.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         let produced = match PeerAddress::of(&image, leader) {
-            _ if leader == broker.id() => self.produce_locally(target, batch).await,
+            _ if leader == queues.base.id => self.produce_locally(target, batch).await,
             Some(peer) => self.peers.produce(peer, target, batch).await,
             None => Err(format!("broker {leader} has no internal address")),
         };
+        let counts_all = queues.base.planted.is(ServiceBug::AllLettersCounted);
+        let count = if counts_all { attempt.letters.len() } else { count };
         produced.map(|()| count).map_err(|problem| format!("topic {name:?}: {problem}"))
     }
 
@@ -138,7 +144,7 @@ impl DeadLetterSender {
             Isolation::ReadUncommitted,
             READ_BYTES_MAX,
         );
-        let next_offset = match self.broker.read_slowly(request).await {
+        let next_offset = match self.queues.read_slowly(request).await {
             Ok(read) => return Ok(read),
             Err(FetchError::OutOfRange { start, .. }) if first < start => start,
             Err(FetchError::Damaged { to, .. }) => to,
@@ -157,7 +163,7 @@ impl DeadLetterSender {
 
     async fn produce_locally(&self, partition: TopicPartition, batch: Bytes) -> Result<(), String> {
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
-        let pending = self.broker.produce_batches(&own_context(), vec![request]);
+        let pending = self.queues.partitions.produce_batches(&own_context(), vec![request]);
         let mut pending = pending.map_err(|error| error.to_string())?;
         pending.completed().await;
         pending

@@ -2,11 +2,11 @@
 //! the jobs that it needs. An idle queue has no job, and only one entry in the schedule.
 
 use super::{
-    dead_letters::{Attempt, DeadLetterPeers, DeadLetterSender, LETTERS_MAX},
+    dead_letters::{Attempt, DeadLetterPeers, DeadLetterSender},
     error::QueueError,
-    queue::{Open, Phase, Queue, REVIEW_AFTER, SlowRead, State},
+    queue::{Open, Phase, Queue, SlowRead, State},
 };
-use crate::{Broker, NotLeader as _};
+use crate::{NotLeader as _, Queues};
 use cairn_base::clock::Monotonic;
 use cairn_coordinator::share::{StateError, Token, delivery::Write};
 use cairn_replication::{FetchError, ReadRequest};
@@ -15,8 +15,6 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long writes may fail before the queue closes. Locks therefore survive a failover of the coordinator.
-const WRITES_FAIL_FOR: Duration = Duration::from_secs(10);
 const WRITE_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long a failed read is withheld. Clients repeat the fetch at once.
 const READ_FAILURE_WAIT: Duration = Duration::from_millis(500);
@@ -24,22 +22,22 @@ const READ_FAILURE_WAIT: Duration = Duration::from_millis(500);
 const READ_KEPT_FOR: Duration = Duration::from_secs(5);
 
 struct Driver<'a> {
-    broker: &'a Broker,
+    queues: &'a Queues,
     dead_letters: &'a DeadLetterSender,
     jobs: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
-impl Broker {
+impl Queues {
     /// Runs the timers, writes and slow reads of this broker's queues, until `stop` is cancelled.
     pub async fn run_queues(self, peers: Box<dyn DeadLetterPeers>, stop: CancellationToken) {
         let dead_letters = DeadLetterSender::new(self.clone(), peers);
-        let mut driver = Driver { broker: &self, dead_letters: &dead_letters, jobs: FuturesUnordered::new() };
+        let mut driver = Driver { queues: &self, dead_letters: &dead_letters, jobs: FuturesUnordered::new() };
         let run = async {
             loop {
                 tokio::select! {
                     biased;
                     Some(()) = driver.jobs.next() => {}
-                    queue = self.inner.queues.schedule.next(self.clock()) => driver.step(&queue),
+                    queue = self.table.schedule.next(&self.base) => driver.step(&queue),
                 }
                 tokio::task::coop::consume_budget().await;
             }
@@ -62,17 +60,17 @@ impl Broker {
                 queue.complete(generation, |open| {
                     open.delivery.on_written(now);
                     open.failing_since = None;
-                    open.review_at = Monotonic(now.monotonic.0 + REVIEW_AFTER);
+                    open.review_at = Monotonic(now.monotonic.0 + self.options.review_after);
                 });
                 durable.send_replace(sequence);
                 return queue.prepared.notify_waiters();
             }
             Err(StateError::Unavailable(problem)) => {
-                tokio::time::sleep(WRITE_RETRY_AFTER).await;
-                let now = self.clock().now();
+                self.base.sleep(WRITE_RETRY_AFTER).await;
+                let now = self.base.clock.now();
                 let is_final = queue.complete(generation, |open| {
                     open.delivery.on_write_failed();
-                    now.since(*open.failing_since.get_or_insert(now)) >= WRITES_FAIL_FOR
+                    now.since(*open.failing_since.get_or_insert(now)) >= self.options.writes_fail_for
                 });
                 if is_final != Some(true) {
                     return;
@@ -95,10 +93,10 @@ impl Broker {
             .as_ref()
             .is_err_and(|error| !error.is_not_leader() && !matches!(error, FetchError::OutOfRange { .. }))
         {
-            tokio::time::sleep(READ_FAILURE_WAIT).await;
+            self.base.sleep(READ_FAILURE_WAIT).await;
         }
         let outcome = Box::new(outcome);
-        let until = Monotonic(self.clock().now().0 + READ_KEPT_FOR);
+        let until = Monotonic(self.base.clock.now().0 + READ_KEPT_FOR);
         queue.complete(generation, |open| open.slow_read = SlowRead::Done { request, outcome, until });
         queue.prepared.notify_waiters();
         queue.records.0.notify_one();
@@ -107,13 +105,13 @@ impl Broker {
 
 impl Driver<'_> {
     fn step(&mut self, queue: &Arc<Queue>) {
-        let broker = self.broker;
+        let queues = self.queues;
         let mut state = queue.state.lock();
         if matches!(state.phase, Phase::Wanted) {
             state.phase = Phase::Opening;
-            self.jobs.push(Box::pin(broker.open_queue(Arc::clone(queue))));
+            self.jobs.push(Box::pin(queues.open_queue(Arc::clone(queue))));
         }
-        queue.refresh(broker, &mut state);
+        queue.refresh(queues, &mut state);
         self.expire(queue, &mut state);
         let generation = state.generation;
         let deadline = state.open().map(|open| self.start_jobs(queue, generation, open));
@@ -121,12 +119,12 @@ impl Driver<'_> {
         let is_closed = matches!(state.phase, Phase::Closed);
         drop(state);
         if is_closed {
-            broker.inner.queues.remove_unused(queue);
+            queues.table.remove_unused(queue);
         }
     }
 
     fn expire(&self, queue: &Arc<Queue>, state: &mut State) {
-        let now = self.broker.queue_time();
+        let now = self.queues.queue_time();
         let has_sessions = state.sessions > 0;
         let Some(open) = state.open() else { return };
         if matches!(open.slow_read, SlowRead::Done { until, .. } if until <= now.monotonic) {
@@ -134,10 +132,10 @@ impl Driver<'_> {
         }
         if open.review_at <= now.monotonic {
             if !has_sessions && open.delivery.is_idle() {
-                return queue.close(self.broker, state, None);
+                return queue.close(self.queues, state, None);
             }
             open.delivery.request_check();
-            open.review_at = Monotonic(now.monotonic.0 + REVIEW_AFTER);
+            open.review_at = Monotonic(now.monotonic.0 + self.queues.options.review_after);
         }
         if open.delivery.next_deadline().is_some_and(|deadline| deadline <= now.monotonic) {
             queue.change(state, |open| open.delivery.expire(now));
@@ -146,17 +144,18 @@ impl Driver<'_> {
 
     /// Returns the queue's next deadline.
     fn start_jobs(&mut self, queue: &Arc<Queue>, generation: u64, open: &mut Open) -> Monotonic {
-        let broker = self.broker;
+        let queues = self.queues;
         if let Some(write) = open.delivery.take_write() {
             let job =
-                broker.write_queue(Arc::clone(queue), generation, open.token, write, open.durable.clone());
+                queues.write_queue(Arc::clone(queue), generation, open.token, write, open.durable.clone());
             self.jobs.push(Box::pin(job));
         }
         if let SlowRead::Wanted(request) = open.slow_read {
             open.slow_read = SlowRead::Running;
-            self.jobs.push(Box::pin(broker.read_queue(Arc::clone(queue), generation, request)));
+            self.jobs.push(Box::pin(queues.read_queue(Arc::clone(queue), generation, request)));
         }
-        let letters = open.delivery.dead_letters(if open.is_sending_letters { 0 } else { LETTERS_MAX });
+        let letters =
+            open.delivery.dead_letters(if open.is_sending_letters { 0 } else { queues.options.letters_max });
         if !letters.is_empty() {
             open.is_sending_letters = true;
             let leader_epoch = open.delivery.leader_epoch();

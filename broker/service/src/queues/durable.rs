@@ -1,7 +1,7 @@
 //! What a response waits for: the write of its acknowledgements, or a proof of leadership.
 
 use super::error::QueueError;
-use crate::Broker;
+use crate::Queues;
 use cairn_base::ids::{LeaderEpoch, TopicPartition};
 use cairn_replication::FetchError;
 use tokio::sync::{oneshot, watch};
@@ -35,11 +35,11 @@ impl Durable {
     }
 }
 
-impl Broker {
+impl Queues {
     /// Starts a proof. The caller holds no lock of a queue.
     pub(super) fn start_proof(&self, partition: TopicPartition, epoch: LeaderEpoch) -> Proof {
         let (sender, proof) = oneshot::channel();
-        self.replicas().after_proof(partition, epoch, Box::new(move || sender.send(()).unwrap_or(())));
+        self.replicas.after_proof(partition, epoch, Box::new(move || sender.send(()).unwrap_or(())));
         proof
     }
 }

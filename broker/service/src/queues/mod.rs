@@ -7,11 +7,15 @@
 //!
 //! Lock order: the table of queues, a queue, then the schedule or a replica.
 
+mod calls;
 mod dead_letters;
 mod driver;
 mod durable;
 mod error;
+mod groups;
+mod observation;
 mod open;
+mod options;
 mod queue;
 mod read;
 mod schedule;
@@ -21,16 +25,57 @@ mod table;
 mod waiter;
 
 pub use cairn_coordinator::share::delivery::{Ack, AckKind, AcquiredRange, DELAY_MAX};
+pub use calls::{SharePeers, ShareResults};
 pub use dead_letters::DeadLetterPeers;
 pub use durable::Durable;
 pub use error::QueueError;
+pub use observation::{Observation, QueueEvent};
+pub use options::QueueOptions;
 pub use session::{Locks, QueueSession};
-pub(crate) use table::Queues;
 
-use crate::{Context, ListenerKind, Principal};
+use crate::{Base, Context, Groups, ListenerKind, Partitions, Principal, Topics, part::part};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, TopicPartition};
+use cairn_coordinator::Coordinator;
+use cairn_replication::Replicas;
+use calls::ShareCalls;
 use std::time::Duration;
+use table::Table;
+
+part! {
+    /// Share groups: their members, and the delivery of their records.
+    pub struct Queues(Fields);
+}
+
+#[doc(hidden)]
+pub struct Fields {
+    base: Base,
+    topics: Topics,
+    partitions: Partitions,
+    groups: Groups,
+    coordinator: Coordinator,
+    replicas: Replicas,
+    options: QueueOptions,
+    table: Table,
+    share_calls: ShareCalls,
+}
+
+impl Queues {
+    #[doc(hidden)]
+    pub fn new(topics: Topics, partitions: Partitions, groups: Groups, options: QueueOptions) -> Self {
+        Self::from(Fields {
+            base: topics.base.clone(),
+            replicas: topics.replicas.clone(),
+            coordinator: groups.coordinator.clone(),
+            topics,
+            partitions,
+            groups,
+            options,
+            table: Table::default(),
+            share_calls: ShareCalls::default(),
+        })
+    }
+}
 
 /// The limits of one fetch, over all its partitions.
 #[derive(Clone, Copy, Debug)]

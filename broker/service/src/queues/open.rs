@@ -1,43 +1,42 @@
 //! Opens a queue: gets its state and a token from the coordinator, and fits that state to this leader's log.
 
+use super::observation::QueueEvent;
 use super::{
     error::QueueError,
     own_context,
-    queue::{Open, Phase, Queue, REVIEW_AFTER, SlowRead},
+    queue::{Open, Phase, Queue, SlowRead},
     schedule::AT_ONCE,
 };
-use crate::{Broker, EpochRequest, ListOffsetsError, OffsetRequest};
+use crate::ServiceBug;
+use crate::{EpochRequest, ListOffsetsError, OffsetRequest, Queues};
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset, TopicPartition},
 };
-use cairn_coordinator::{
-    Planted,
-    share::{
-        Opened,
-        delivery::{Delivery, Snapshot},
-    },
+use cairn_coordinator::share::{
+    Opened,
+    delivery::{Delivery, Snapshot},
 };
 use cairn_metadata::group_config::OffsetReset;
 use cairn_replication::{FetchError, Isolation, OffsetQuery};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
-use uuid::Uuid;
 
-/// How long an Open is retried before the sessions get its error. It covers a failover of the coordinator.
-const RETRY_FOR: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The estimate for a queue's first read.
 const BYTES_PER_RECORD: usize = 1 << 10;
 
-impl Broker {
+impl Queues {
     /// Takes a queue from [`Phase::Opening`] to open, or back to closed.
     pub(super) async fn open_queue(&self, queue: Arc<Queue>) {
-        let began = self.clock().now();
+        let began = self.base.clock.now();
         let opened = loop {
             match self.try_open(&queue).await {
-                Err(error) if is_transient(&error) && self.clock().now().since(began) < RETRY_FOR => {
-                    tokio::time::sleep(RETRY_AFTER).await;
+                Err(error)
+                    if is_transient(&error)
+                        && self.base.clock.now().since(began) < self.options.opens_fail_for =>
+                {
+                    self.base.sleep(RETRY_AFTER).await;
                 }
                 opened => break opened,
             }
@@ -56,7 +55,7 @@ impl Broker {
 
     async fn try_open(&self, queue: &Queue) -> Result<Open, QueueError> {
         let partition = queue.partition;
-        let image = self.image();
+        let image = self.base.image();
         let (epoch, _) = self.leadership(partition, None)?;
         let settings = queue.settings(&image)?;
         let reset = image.share_settings(&queue.group).offset_reset;
@@ -64,31 +63,34 @@ impl Broker {
         let Opened { token, snapshot } = self.open_share_state(&queue.group, partition, epoch, start).await?;
         let valid_end = self.valid_end(partition, epoch, &snapshot).await?;
         // Only a loss of records may lower the stored end. A deposed leader's log is merely behind.
-        if valid_end < snapshot.end && self.start_proof(partition, epoch).await.is_err() {
+        let needs_proof = valid_end < snapshot.end && !self.base.planted.is(ServiceBug::ClampWithoutProof);
+        if needs_proof && self.start_proof(partition, epoch).await.is_err() {
             return Err(FetchError::NotLeader.into());
         }
         let (_, log_start) = self.leadership(partition, Some(epoch))?;
         let now = self.queue_time();
-        Ok(Open {
+        let open = Open {
             delivery: Delivery::open(
                 &snapshot,
                 epoch,
                 log_start..valid_end,
                 settings,
-                Planted::default(),
+                self.options.planted,
                 now,
             ),
             token,
-            lock_set: Uuid::new_v4().as_u64_pair().1,
+            lock_set: self.base.host.random_id().as_u64_pair().1,
             configured: image.index,
             durable: watch::Sender::new(0),
             failing_since: None,
-            review_at: Monotonic(now.monotonic.0 + REVIEW_AFTER),
+            review_at: Monotonic(now.monotonic.0 + self.options.review_after),
             slow_read: SlowRead::None,
             bytes_per_record: BYTES_PER_RECORD,
             is_sending_letters: false,
             letter_failures: 0,
-        })
+        };
+        self.observe(queue, &open, now, || QueueEvent::Opened(snapshot));
+        Ok(open)
     }
 
     /// Where the group starts if it has no state.
@@ -104,19 +106,20 @@ impl Broker {
             OffsetReset::Earliest => OffsetQuery::Earliest,
             OffsetReset::ByDuration(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                OffsetQuery::Timestamp(self.clock().wall_ms().saturating_sub(age_ms).max(0))
+                OffsetQuery::Timestamp(self.base.clock.wall_ms().saturating_sub(age_ms).max(0))
             }
         };
         // The end is read first, so that a record which arrives during a fruitless search is not skipped.
-        let end = self.replicas().list_offset_in(partition, OffsetQuery::Latest, isolation, Some(epoch))?;
+        let end = self.replicas.list_offset_in(partition, OffsetQuery::Latest, isolation, Some(epoch))?;
         let request = OffsetRequest { partition, leader_epoch: Some(epoch), query, isolation };
-        let mut found =
-            self.list_offsets(&own_context(), vec![request]).await.map_err(|error| match error {
+        let mut found = self.partitions.list_offsets(&own_context(), vec![request]).await.map_err(
+            |error| match error {
                 ListOffsetsError::Rejected(rejection) => QueueError::Rejected(rejection),
                 ListOffsetsError::TimedOut => {
                     QueueError::Unavailable("the search for its first offset timed out".into())
                 }
-            })?;
+            },
+        )?;
         let found = found.pop().transpose()?.and_then(|found| found.offset);
         Ok(found.or(end.offset).ok_or(FetchError::NotAvailable)?)
     }
@@ -128,13 +131,15 @@ impl Broker {
         epoch: LeaderEpoch,
         snapshot: &Snapshot,
     ) -> Result<Offset, FetchError> {
-        let latest = self.replicas().list_offset(partition, OffsetQuery::Latest, Some(epoch))?;
+        let latest = self.replicas.list_offset(partition, OffsetQuery::Latest, Some(epoch))?;
         let high_watermark = latest.offset.ok_or(FetchError::NotAvailable)?;
         let Some(stored) = snapshot.leader_epoch.filter(|stored| *stored < epoch) else {
             return Ok(high_watermark);
         };
-        let end =
-            self.epoch_end(EpochRequest { partition, leader_epoch: Some(epoch), epoch: stored }).await?;
+        let end = self
+            .partitions
+            .epoch_end(EpochRequest { partition, leader_epoch: Some(epoch), epoch: stored })
+            .await?;
         Ok(end.map_or(high_watermark, |(_, end)| end.min(high_watermark)))
     }
 }

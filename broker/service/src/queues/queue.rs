@@ -7,9 +7,10 @@
 
 use super::{
     error::QueueError,
+    observation::{Observation, QueueEvent},
     schedule::{AT_ONCE, Schedule},
 };
-use crate::Broker;
+use crate::Queues;
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, MetadataIndex, Offset, TopicPartition},
@@ -21,11 +22,8 @@ use cairn_coordinator::share::{
 use cairn_metadata::ClusterState;
 use cairn_replication::{FetchError, FetchWaker, Isolation, OffsetQuery, Read, ReadRequest};
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::sync::{Notify, watch};
-
-/// This long after its last call to the coordinator, an unused queue is dropped, and a used one checks its token.
-pub(super) const REVIEW_AFTER: Duration = Duration::from_secs(60);
 
 /// A group's state in a partition.
 pub(super) struct Queue {
@@ -172,8 +170,8 @@ impl Queue {
     }
 
     /// Drops the machine with its locks. Each session reports `failure` once, and its next fetch opens the queue again.
-    pub(super) fn close(self: &Arc<Self>, broker: &Broker, state: &mut State, failure: Option<QueueError>) {
-        broker.replicas().cancel_wait(self.partition, &self.waker(), 0);
+    pub(super) fn close(self: &Arc<Self>, queues: &Queues, state: &mut State, failure: Option<QueueError>) {
+        queues.replicas.cancel_wait(self.partition, &self.waker(), 0);
         state.phase = Phase::Closed;
         state.failure = failure;
         state.generation += 1;
@@ -183,18 +181,18 @@ impl Queue {
     }
 
     /// Closes the queue if its leader epoch has ended, and otherwise applies any new settings.
-    pub(super) fn refresh(self: &Arc<Self>, broker: &Broker, state: &mut State) {
+    pub(super) fn refresh(self: &Arc<Self>, queues: &Queues, state: &mut State) {
         let Some(open) = state.open() else { return };
-        match broker.leadership(self.partition, Some(open.delivery.leader_epoch())) {
+        match queues.leadership(self.partition, Some(open.delivery.leader_epoch())) {
             Ok(_) => {}
             // This broker leads in a later epoch.
-            Err(FetchError::FencedLeaderEpoch { .. }) => return self.close(broker, state, None),
-            Err(error) => return self.close(broker, state, Some(error.into())),
+            Err(FetchError::FencedLeaderEpoch { .. }) => return self.close(queues, state, None),
+            Err(error) => return self.close(queues, state, Some(error.into())),
         }
-        if open.configured == broker.inner.parts.images.borrow().index {
+        if open.configured == queues.base.images.borrow().index {
             return;
         }
-        let image = broker.image();
+        let image = queues.base.image();
         open.configured = image.index;
         match self.settings(&image) {
             Ok(settings) if settings == *open.delivery.settings() => {}
@@ -202,7 +200,7 @@ impl Queue {
                 self.change(state, |open| open.delivery.configure(settings));
                 self.records.0.notify_one();
             }
-            Err(error) => self.close(broker, state, Some(error)),
+            Err(error) => self.close(queues, state, Some(error)),
         }
     }
 
@@ -231,10 +229,10 @@ impl Queue {
 
     /// Waits on the replica for the next record, and for the end of its leadership. Returns `false`, and does not wait, if
     /// there is something to read.
-    pub(super) fn park(&self, broker: &Broker, delivery: &Delivery) -> bool {
+    pub(super) fn park(&self, queues: &Queues, delivery: &Delivery) -> bool {
         let offset = delivery.next_read().unwrap_or(Offset(i64::MAX));
         let isolation = delivery.settings().isolation;
-        broker.replicas().wait_readable(self.partition, offset, isolation, &self.waker(), 0)
+        queues.replicas.wait_readable(self.partition, offset, isolation, &self.waker(), 0)
     }
 
     fn waker(&self) -> Arc<dyn FetchWaker> {
@@ -242,9 +240,23 @@ impl Queue {
     }
 }
 
-impl Broker {
+impl Queues {
     pub(super) fn queue_time(&self) -> Now {
-        Now { monotonic: self.clock().now(), wall_ms: self.clock().wall_ms() }
+        Now { monotonic: self.base.clock.now(), wall_ms: self.base.clock.wall_ms() }
+    }
+
+    /// Creates the event only if there is an observer.
+    pub(super) fn observe(&self, queue: &Queue, open: &Open, now: Now, event: impl FnOnce() -> QueueEvent) {
+        if let Some(observer) = &self.options.observer {
+            let Open { token, lock_set, .. } = *open;
+            let _ = observer.send(Observation {
+                partition: queue.partition,
+                token,
+                lock_set,
+                now,
+                event: event(),
+            });
+        }
     }
 
     /// The leader epoch and the log start of a partition that this broker believes it leads, in `epoch` if one is given.
@@ -253,12 +265,12 @@ impl Broker {
         partition: TopicPartition,
         epoch: Option<LeaderEpoch>,
     ) -> Result<(LeaderEpoch, Offset), FetchError> {
-        let found = self.replicas().list_offset(partition, OffsetQuery::Earliest, epoch);
-        let found = found.map_err(|error| self.map_not_leader(partition, error))?;
+        let found = self.replicas.list_offset(partition, OffsetQuery::Earliest, epoch);
+        let found = found.map_err(|error| self.partitions.map_not_leader(partition, error))?;
         found
             .leader_epoch
             .zip(found.offset)
-            .filter(|_| !self.replicas().is_cut_off(partition))
+            .filter(|_| !self.replicas.is_cut_off(partition))
             .ok_or(FetchError::NotLeader)
     }
 }

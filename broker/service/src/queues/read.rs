@@ -1,6 +1,6 @@
 //! Reads a queue's records, wherever they are: in memory, on disk or in the remote store.
 
-use crate::{Broker, fetch::BLOCKED_RETRY};
+use crate::{Queues, partitions::fetch::BLOCKED_RETRY};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, Isolation, Read, ReadRequest};
 use tokio::sync::Semaphore;
@@ -25,15 +25,17 @@ pub(super) fn leader_read(
     }
 }
 
-impl Broker {
+impl Queues {
     /// Reads from memory or from the remote cache. Returns [`FetchError::WouldBlock`] if it takes [`Self::read_slowly`].
     pub(super) fn read_quickly(
         &self,
         request: &ReadRequest,
         meter: &mut FetchMeter,
     ) -> Result<Read, FetchError> {
-        match self.replicas().read_metered(request, meter) {
-            Err(FetchError::Tiered) => self.read_remote(request, None).or(Err(FetchError::WouldBlock)),
+        match self.replicas.read_metered(request, meter) {
+            Err(FetchError::Tiered) => {
+                self.partitions.read_remote(request, None).or(Err(FetchError::WouldBlock))
+            }
             outcome => outcome,
         }
     }
@@ -42,17 +44,18 @@ impl Broker {
     pub(super) async fn read_slowly(&self, request: ReadRequest) -> Result<Read, FetchError> {
         loop {
             // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
-            while self.replicas().is_blocked(request.partition) {
-                tokio::time::sleep(BLOCKED_RETRY).await;
+            while self.replicas.is_blocked(request.partition) {
+                self.base.sleep(BLOCKED_RETRY).await;
             }
-            match self.read_blocking(request).await {
-                Err(FetchError::WouldBlock) => tokio::time::sleep(BLOCKED_RETRY).await,
+            match self.partitions.read_blocking(request).await {
+                Err(FetchError::WouldBlock) => self.base.sleep(BLOCKED_RETRY).await,
                 Err(FetchError::Tiered) => break,
                 outcome => return outcome,
             }
         }
-        let reader = self.remote_reader()?;
-        let downloads = self.inner.queues.downloads.get_or_init(|| Semaphore::new(self.remote_loads_max()));
+        let reader = self.partitions.remote_reader()?;
+        let downloads =
+            self.table.downloads.get_or_init(|| Semaphore::new(self.partitions.remote_loads_max()));
         let _permit = downloads.acquire().await;
         reader.read(&request).await
     }

@@ -1,6 +1,7 @@
 //! The one timer of all queues on a broker: an ordered set of deadlines, with at most one for each queue.
 
-use cairn_base::clock::{Monotonic, SharedClock};
+use crate::Base;
+use cairn_base::clock::Monotonic;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
@@ -36,15 +37,15 @@ impl<T> Schedule<T> {
     }
 
     /// Waits for the first item that is due, and removes it. Cancel-safe. Only one task may call this.
-    pub(super) async fn next(&self, clock: &SharedClock) -> T {
+    pub(super) async fn next(&self, base: &Base) -> T {
         loop {
-            let now = clock.now();
+            let now = base.clock.now();
             let first = match self.entries.lock().first_entry() {
                 Some(entry) if entry.key().0 <= now => return entry.remove(),
                 entry => entry.map(|entry| entry.key().0),
             };
             match first {
-                Some(at) => drop(tokio::time::timeout(at.since(now), self.has_new_first.notified()).await),
+                Some(at) => _ = base.with_timeout(at.since(now), self.has_new_first.notified()).await,
                 None => self.has_new_first.notified().await,
             }
         }

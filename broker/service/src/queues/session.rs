@@ -3,6 +3,7 @@
 //! Invariant: records leave a fetch only after this broker has shown that it led their partition when the fetch arrived.
 //! A deposed leader would otherwise deliver records whose accept its successor has confirmed (Q2).
 
+use super::observation::QueueEvent;
 use super::{
     Delivered, FetchLimits, Fetched,
     durable::{Durable, Proof},
@@ -11,7 +12,7 @@ use super::{
     subscription::{Status, Subscription, Taken, UNKNOWN_END},
     waiter::Waiter,
 };
-use crate::{Access, Broker, Context, TopicAccessError};
+use crate::{Access, Context, Queues, TopicAccessError};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -39,7 +40,7 @@ pub enum Locks {
 
 /// A worker's session. It is the owner of its locks.
 pub struct QueueSession {
-    broker: Broker,
+    queues: Queues,
     group: Arc<str>,
     owner: Owner,
     subscriptions: BTreeMap<TopicPartition, Subscription>,
@@ -57,7 +58,7 @@ struct Pending {
     proof: Option<Proof>,
 }
 
-impl Broker {
+impl Queues {
     /// Opens a session without partitions.
     ///
     /// # Errors
@@ -68,22 +69,18 @@ impl Broker {
         group: &str,
         locks: Locks,
     ) -> Result<QueueSession, QueueError> {
-        self.admission().admit(context, Access::group(Operation::Read, group))?;
-        if !self.feature_level().allows(Feature::ShareGroups) {
+        self.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        if !self.base.feature_level().allows(Feature::ShareGroups) {
             return Err(QueueError::Unsupported(ShareError::NeedsLevel.to_string()));
         }
         if group.is_empty() {
             return Err(QueueError::Invalid("the group id is empty".into()));
         }
-        self.coordinator().partition_of(group).map_err(|error| QueueError::Invalid(error.to_string()))?;
+        self.coordinator.partition_of(group).map_err(|error| QueueError::Invalid(error.to_string()))?;
         Ok(QueueSession {
-            broker: self.clone(),
+            queues: self.clone(),
             group: group.into(),
-            owner: if locks == Locks::Detached {
-                Owner::DETACHED
-            } else {
-                Owner(self.inner.queues.next_id())
-            },
+            owner: if locks == Locks::Detached { Owner::DETACHED } else { Owner(self.table.next_id()) },
             subscriptions: BTreeMap::new(),
             removed: BTreeMap::new(),
             cursor: Bound::Unbounded,
@@ -98,12 +95,12 @@ impl QueueSession {
     /// # Errors
     /// The partition is unknown, the caller may not read its topic, or the session has too many partitions.
     pub fn add(&mut self, context: &Context, partition: TopicPartition) -> Result<(), QueueError> {
-        self.broker.authorize_topic(context, Operation::Read, partition.topic)?;
+        self.queues.base.authorize_topic(context, Operation::Read, partition.topic)?;
         if self.subscriptions.contains_key(&partition) {
             return Ok(());
         }
-        self.broker.check_subscription_count(self.subscriptions.len() + 1)?;
-        let image = self.broker.metadata().image();
+        self.queues.base.admission.check_subscription_count(self.subscriptions.len() + 1)?;
+        let image = self.queues.base.newest_image();
         let topic = image.topic(partition.topic).ok_or(TopicAccessError::Unknown)?;
         if topic.internal {
             return Err(QueueError::Invalid(format!(
@@ -114,7 +111,7 @@ impl QueueSession {
         image.partition(partition).ok_or(FetchError::UnknownPartition)?;
         self.removed.remove(&partition);
         self.subscriptions
-            .insert(partition, Subscription::new(self.broker.inner.queues.attach(&self.group, partition)));
+            .insert(partition, Subscription::new(self.queues.table.attach(&self.group, partition)));
         Ok(())
     }
 
@@ -132,8 +129,8 @@ impl QueueSession {
     /// modulo their number. A session that fetches only once would otherwise always favor the same partition.
     pub async fn begin_at(&mut self, index: usize) {
         let prepared =
-            self.subscriptions.values_mut().map(|subscription| subscription.wait(&self.broker, true));
-        crate::with_timeout(BEGIN_WAIT, futures_util::future::join_all(prepared)).await;
+            self.subscriptions.values_mut().map(|subscription| subscription.wait(&self.queues, true));
+        self.queues.base.with_timeout(BEGIN_WAIT, futures_util::future::join_all(prepared)).await;
         let first =
             index.checked_rem(self.subscriptions.len()).and_then(|index| self.partitions().nth(index));
         self.cursor = first.map_or(Bound::Unbounded, Bound::Included);
@@ -146,7 +143,7 @@ impl QueueSession {
 
     /// The group's current lock duration.
     pub fn lock_duration(&self) -> Duration {
-        self.broker.image().share_settings(&self.group).lock_duration
+        self.queues.base.image().share_settings(&self.group).lock_duration
     }
 
     /// Locks and returns records. If there are none, waits up to `wait` for some. A partition without records or an error has
@@ -162,18 +159,19 @@ impl QueueSession {
         limits: FetchLimits,
         wait: Duration,
     ) -> Result<Vec<Fetched>, QueueError> {
-        let broker = self.broker.clone();
-        let mut waiter = Waiter::admit(&broker, context, &self.group, wait)?;
+        let queues = self.queues.clone();
+        let mut waiter = Waiter::admit(&queues, context, &self.group, wait)?;
         self.return_stale(limits);
         if limits.records_max == 0 {
             waiter.within(wait, std::future::pending::<()>()).await;
             return Ok(Vec::new());
         }
         let bytes_max = self
-            .broker
+            .queues
+            .base
             .limits()
             .fetch_response_bytes_max
-            .min(self.broker.security().fetch_bytes_max(context));
+            .min(self.queues.base.security().fetch_bytes_max(context));
         let limits = FetchLimits { bytes_max: limits.bytes_max.min(bytes_max), ..limits };
         if self.pending.is_empty() {
             self.subscriptions.values_mut().for_each(|subscription| subscription.log_end = UNKNOWN_END);
@@ -181,7 +179,7 @@ impl QueueSession {
         }
         if self.pending.is_empty() {
             for (partition, subscription) in &mut self.subscriptions {
-                subscription.log_end = self.broker.replicas().log_end(*partition).unwrap_or(UNKNOWN_END);
+                subscription.log_end = self.queues.replicas.log_end(*partition).unwrap_or(UNKNOWN_END);
             }
         }
         while self.pending.is_empty() {
@@ -201,7 +199,7 @@ impl QueueSession {
     /// # Errors
     /// The same as for [`Self::fetch`].
     pub async fn ready(&mut self, context: &Context, wait: Duration) -> Result<bool, QueueError> {
-        let mut waiter = Waiter::admit(&self.broker, context, &self.group, wait)?;
+        let mut waiter = Waiter::admit(&self.queues, context, &self.group, wait)?;
         let ready = waiter
             .next_ready(&mut self.subscriptions)
             .await
@@ -221,8 +219,8 @@ impl QueueSession {
         lock_set: Option<u64>,
         acks: &[Ack],
     ) -> Result<Durable, QueueError> {
-        self.broker.admission().admit(context, Access::group(Operation::Read, &self.group))?;
-        self.broker.authorize_topic(context, Operation::Read, partition.topic)?;
+        self.queues.base.admission.admit(context, Access::group(Operation::Read, &self.group))?;
+        self.queues.base.authorize_topic(context, Operation::Read, partition.topic)?;
         self.apply(partition, lock_set, acks)
     }
 
@@ -232,22 +230,22 @@ impl QueueSession {
         lock_set: Option<u64>,
         acks: &[Ack],
     ) -> Result<Durable, QueueError> {
-        let broker = &self.broker;
-        let applied = broker.inner.queues.get(&self.group, partition).and_then(|queue| {
+        let queues = &self.queues;
+        let applied = queues.table.get(&self.group, partition).and_then(|queue| {
             let mut state = queue.state.lock();
-            queue.refresh(broker, &mut state);
+            queue.refresh(queues, &mut state);
             let open = state.open().filter(|open| lock_set.is_none_or(|sent| sent == open.lock_set))?;
             let epoch = open.delivery.leader_epoch();
             queue.change(&mut state, |open| {
-                (
-                    open.delivery.acknowledge(self.owner, acks, broker.queue_time()),
-                    open.durable.subscribe(),
-                    epoch,
-                )
+                let now = queues.queue_time();
+                let result = open.delivery.acknowledge(self.owner, acks, now);
+                let event = || QueueEvent::Acknowledged(self.owner, acks.to_vec(), result.err());
+                queues.observe(&queue, open, now, event);
+                (result, open.durable.subscribe(), epoch)
             })
         });
         let Some((sequence, durable, epoch)) = applied else {
-            broker.leadership(partition, None)?;
+            queues.leadership(partition, None)?;
             return Err(QueueError::NotLocked(acks.first().map_or(Offset::ZERO, |ack| ack.first)));
         };
         // A renewal is not written, so only a proof shows that the locks still count.
@@ -256,13 +254,13 @@ impl QueueSession {
         Ok(Durable {
             sequence,
             durable,
-            proof: (has_renewal && sequence == 0).then(|| broker.start_proof(partition, epoch)),
+            proof: (has_renewal && sequence == 0).then(|| queues.start_proof(partition, epoch)),
         })
     }
 
     /// Visits each partition once, from the cursor on, until the limits are used up.
     fn acquire(&mut self, context: &Context, mut limits: FetchLimits) {
-        let broker = &self.broker;
+        let queues = &self.queues;
         let mut is_first = true;
         for _ in 0..self.subscriptions.len() {
             if self.subscriptions.range((self.cursor, Bound::Unbounded)).next().is_none() {
@@ -273,10 +271,10 @@ impl QueueSession {
             else {
                 return;
             };
-            let taken = match broker.authorize_topic(context, Operation::Read, partition.topic) {
-                Ok(()) => subscription.acquire(broker, self.owner, limits, is_first),
+            let taken = match queues.base.authorize_topic(context, Operation::Read, partition.topic) {
+                Ok(()) => subscription.acquire(queues, self.owner, limits, is_first),
                 Err(denial) => {
-                    if subscription.status(broker) == Status::Ready {
+                    if subscription.status(queues) == Status::Ready {
                         subscription.pass_on();
                     }
                     Err(denial.into())
@@ -292,7 +290,7 @@ impl QueueSession {
                     limits.records_max = limits.records_max.saturating_sub(records);
                     limits.bytes_max = limits.bytes_max.saturating_sub(delivered.batches.len());
                     is_first = false;
-                    let proof = needs_proof.then(|| broker.start_proof(partition, delivered.leader_epoch));
+                    let proof = needs_proof.then(|| queues.start_proof(partition, delivered.leader_epoch));
                     (Ok(delivered), proof)
                 }
                 Err(error) => (Err(error), None),
@@ -300,7 +298,7 @@ impl QueueSession {
             self.cursor = Bound::Excluded(partition);
             self.pending.push(Pending {
                 fetched: Fetched { partition, outcome },
-                acquired_at: broker.clock().now(),
+                acquired_at: queues.base.clock.now(),
                 proof,
             });
             if limits.records_max == 0 || (limits.bytes_max == 0 && !is_first) {
@@ -327,7 +325,7 @@ impl QueueSession {
 
     /// Gives up the records of a cancelled fetch if they exceed the new limit, or if half their lock time has passed.
     fn return_stale(&mut self, limits: FetchLimits) {
-        let now = self.broker.clock().now();
+        let now = self.queues.base.clock.now();
         let mut records = 0;
         self.return_pending(|pending| {
             pending.fetched.outcome.as_ref().is_ok_and(|delivered| {
@@ -365,11 +363,14 @@ impl Drop for QueueSession {
         if self.owner == Owner::DETACHED {
             return;
         }
-        let now = self.broker.queue_time();
+        let now = self.queues.queue_time();
         for queue in
             self.subscriptions.values().map(|subscription| &subscription.queue).chain(self.removed.values())
         {
-            queue.change(&mut queue.state.lock(), |open| open.delivery.release_all(self.owner, now));
+            queue.change(&mut queue.state.lock(), |open| {
+                open.delivery.release_all(self.owner, now);
+                self.queues.observe(queue, open, now, || QueueEvent::Released(self.owner));
+            });
         }
     }
 }

@@ -1,5 +1,6 @@
 //! One session's use of one queue: waiting until it has something, and acquiring from it.
 
+use super::observation::QueueEvent;
 use super::{
     Delivered, FetchLimits,
     error::QueueError,
@@ -7,7 +8,7 @@ use super::{
     read::leader_read,
     schedule::AT_ONCE,
 };
-use crate::Broker;
+use crate::Queues;
 use cairn_base::ids::Offset;
 use cairn_coordinator::share::delivery::Owner;
 use cairn_replication::{FetchError, FetchMeter, Read};
@@ -71,16 +72,16 @@ impl Subscription {
     }
 
     /// Also starts whatever the queue needs to become ready.
-    pub(super) fn status(&mut self, broker: &Broker) -> Status {
+    pub(super) fn status(&mut self, queues: &Queues) -> Status {
         let queue = Arc::clone(&self.queue);
-        self.status_in(broker, &mut queue.state.lock())
+        self.status_in(queues, &mut queue.state.lock())
     }
 
-    fn status_in(&mut self, broker: &Broker, state: &mut State) -> Status {
+    fn status_in(&mut self, queues: &Queues, state: &mut State) -> Status {
         let queue = &self.queue;
         // Parking comes first, so that a change of leadership is either seen by the refresh or wakes a session.
-        let is_parked = state.open().is_some_and(|open| queue.park(broker, &open.delivery));
-        queue.refresh(broker, state);
+        let is_parked = state.open().is_some_and(|open| queue.park(queues, &open.delivery));
+        queue.refresh(queues, state);
         if self.generation != state.generation {
             self.generation = state.generation;
             self.check = Check::Passed;
@@ -109,12 +110,12 @@ impl Subscription {
 
     /// Waits until the queue is ready, and returns `true`. With `ends_if_empty`, it returns `false` instead of waiting for
     /// records. Cancel-safe: a wake-up that this session has not used goes to the next.
-    pub(super) async fn wait(&mut self, broker: &Broker, ends_if_empty: bool) -> bool {
+    pub(super) async fn wait(&mut self, queues: &Queues, ends_if_empty: bool) -> bool {
         let queue = Arc::clone(&self.queue);
         loop {
             let prepared = queue.prepared.notified();
             let records = queue.records.0.notified();
-            match self.status(broker) {
+            match self.status(queues) {
                 Status::Ready => return true,
                 Status::Empty if ends_if_empty => return false,
                 Status::Empty => records.await,
@@ -126,22 +127,22 @@ impl Subscription {
     /// Reads once, without waiting, and locks what is available. Only if `is_first` may the batches exceed the byte limit.
     pub(super) fn acquire(
         &mut self,
-        broker: &Broker,
+        queues: &Queues,
         owner: Owner,
         limits: FetchLimits,
         is_first: bool,
     ) -> Result<Taken, QueueError> {
         let queue = Arc::clone(&self.queue);
         let mut state = queue.state.lock();
-        if self.status_in(broker, &mut state) != Status::Ready {
+        if self.status_in(queues, &mut state) != Status::Ready {
             return Ok(Taken::Nothing);
         }
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let taken = self.read_and_lock(broker, &mut state, owner, limits, is_first);
+        let taken = self.read_and_lock(queues, &mut state, owner, limits, is_first);
         let Some(open) = state.open() else { return taken };
-        if !queue.park(broker, &open.delivery) {
+        if !queue.park(queues, &open.delivery) {
             queue.records.0.notify_one();
         }
         // A plain acquisition gives the driver nothing to do before the lock expires.
@@ -154,7 +155,7 @@ impl Subscription {
 
     fn read_and_lock(
         &self,
-        broker: &Broker,
+        queues: &Queues,
         state: &mut State,
         owner: Owner,
         limits: FetchLimits,
@@ -167,7 +168,7 @@ impl Subscription {
         let bytes_max = open.bytes_per_record.saturating_mul(limits.records_max).min(limits.bytes_max).max(1);
         let request = leader_read(self.queue.partition, leader_epoch, from, settings.isolation, bytes_max);
         let mut meter = FetchMeter::default();
-        let quick = broker.read_quickly(&request, &mut meter);
+        let quick = queues.read_quickly(&request, &mut meter);
         let outcome = match (quick, std::mem::replace(&mut open.slow_read, SlowRead::None)) {
             (Err(FetchError::WouldBlock), SlowRead::Done { request: done, outcome, .. })
                 if (done.offset, done.isolation) == (from, settings.isolation)
@@ -190,24 +191,19 @@ impl Subscription {
             }
             // The next refresh closes the queue, which then opens in the new epoch.
             Err(FetchError::FencedLeaderEpoch { .. }) => return Ok(Taken::Nothing),
-            Err(error) => return Err(broker.map_not_leader(self.queue.partition, error).into()),
+            Err(error) => return Err(queues.partitions.map_not_leader(self.queue.partition, error).into()),
         };
         if let Ok(offsets @ 1..) = usize::try_from(read.next_offset.get() - from.get()) {
             open.bytes_per_record = read.batches.len() / offsets + 1;
         }
-        let acquired = open.delivery.acquire(
-            owner,
-            from,
-            &read,
-            limits.records_max,
-            limits.is_strict,
-            broker.queue_time(),
-        );
+        let now = queues.queue_time();
+        let acquired = open.delivery.acquire(owner, from, &read, limits.records_max, limits.is_strict, now);
         let records = acquired.records();
         let needs_proof = acquired.needs_proof(self.log_end);
         if records == 0 {
             return Ok(Taken::Nothing);
         }
+        queues.observe(&self.queue, open, now, || QueueEvent::Acquired(owner, acquired.ranges.clone()));
         let next_offset = from.advance(i64::try_from(records).unwrap_or(0));
         let sent = Read { batches: acquired.batches, next_offset, ..read };
         meter.count(from, &sent);

@@ -20,7 +20,7 @@ type Key = (TopicPartition, Arc<str>);
 
 /// The table and the schedule of a broker's queues.
 #[derive(Default)]
-pub(crate) struct Queues {
+pub(super) struct Table {
     queues: Mutex<BTreeMap<Key, Arc<Queue>>>,
     pub(super) schedule: Arc<Schedule<Arc<Queue>>>,
     /// Limits the downloads of all queues to one consumer's share of the remote cache.
@@ -28,7 +28,7 @@ pub(crate) struct Queues {
     last_id: AtomicU64,
 }
 
-impl Queues {
+impl Table {
     /// A number above 0 that this broker has not used yet.
     pub(super) fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1

@@ -1,19 +1,16 @@
 //! Waits until one of a session's partitions is ready, within the time that one call has.
 
 use super::{error::QueueError, subscription::Subscription};
-use crate::{Access, Broker, Context};
+use crate::{Access, Context, Queues};
 use cairn_access::Operation;
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::watch;
 
-/// How long a call waits for an Open, a check or a slow read, even if it does not wait for records.
-const PREPARE_WAIT: Duration = Duration::from_secs(3);
-
 /// The deadlines of one call.
 pub(super) struct Waiter<'a> {
-    broker: &'a Broker,
+    queues: &'a Queues,
     access_changes: watch::Receiver<()>,
     began: Monotonic,
     wait: Duration,
@@ -25,16 +22,16 @@ pub(super) struct Waiter<'a> {
 impl<'a> Waiter<'a> {
     /// Admits a call that waits up to `wait` for records.
     pub(super) fn admit(
-        broker: &'a Broker,
+        queues: &'a Queues,
         context: &Context,
         group: &str,
         wait: Duration,
     ) -> Result<Self, QueueError> {
-        let access_changes = broker.security().changes();
-        let timeout = broker.admission().admit(context, Access::group(Operation::Read, group))?;
-        let began = broker.clock().now();
-        let prepare_wait = PREPARE_WAIT.min(timeout - timeout / 10);
-        Ok(Self { broker, access_changes, began, wait, prepare_wait, is_interrupted: false })
+        let access_changes = queues.base.security().changes();
+        let timeout = queues.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        let began = queues.base.clock.now();
+        let prepare_wait = queues.options.prepare_wait.min(timeout - timeout / 10);
+        Ok(Self { queues, access_changes, began, wait, prepare_wait, is_interrupted: false })
     }
 
     /// Returns a partition that is ready, or `None` if the call must end without one.
@@ -42,13 +39,13 @@ impl<'a> Waiter<'a> {
         &mut self,
         subscriptions: &mut BTreeMap<TopicPartition, Subscription>,
     ) -> Option<TopicPartition> {
-        let broker = self.broker;
+        let queues = self.queues;
         for (limit, ends_if_empty) in [(self.wait, false), (self.prepare_wait, true)] {
             let first_ready = async {
                 let mut waits = FuturesUnordered::new();
                 for (&partition, subscription) in subscriptions.iter_mut() {
                     waits.push(
-                        async move { subscription.wait(broker, ends_if_empty).await.then_some(partition) },
+                        async move { subscription.wait(queues, ends_if_empty).await.then_some(partition) },
                     );
                 }
                 loop {
@@ -68,7 +65,7 @@ impl<'a> Waiter<'a> {
 
     /// Returns the future's output, or `None` once the call has lasted for `limit` or was interrupted.
     pub(super) async fn within<T>(&mut self, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
-        let left = limit.saturating_sub(self.broker.clock().now().since(self.began));
+        let left = limit.saturating_sub(self.queues.base.clock.now().since(self.began));
         if left.is_zero() || self.is_interrupted {
             return None;
         }
@@ -76,8 +73,8 @@ impl<'a> Waiter<'a> {
             biased;
             _ = self.access_changes.changed() => self.is_interrupted = true,
             output = future => return Some(output),
-            () = self.broker.admission().draining().cancelled() => self.is_interrupted = true,
-            () = tokio::time::sleep(left) => {}
+            () = self.queues.base.admission.draining().cancelled() => self.is_interrupted = true,
+            () = self.queues.base.sleep(left) => {}
         }
         None
     }

@@ -1,7 +1,7 @@
 //! The part of each call that runs on the broker that received it. `schemas.proto` documents the calls.
 
 use super::{Result, decode, not_admitted, rejected};
-use crate::{Access, Broker, Context, MemoryPool, Principal, admin::audit::Audit};
+use crate::{Access, Context, MemoryPool, Principal, Schemas, audit::Audit};
 use cairn_access::Operation;
 use cairn_coordinator::schemas::{Level, Mode, RegistryError};
 use cairn_metadata::SCHEMAS_TOPIC;
@@ -22,29 +22,29 @@ const SUBJECT_BYTES_MAX: usize = 4096;
 
 /// An admitted call.
 struct Call<'a> {
-    broker: &'a Broker,
+    schemas: &'a Schemas,
     principal: &'a Principal,
     deadline: Duration,
 }
 
 impl Call<'_> {
     fn time_left(&self) -> Duration {
-        self.deadline.saturating_sub(self.broker.clock().now().0)
+        self.deadline.saturating_sub(self.schemas.base.clock.now().0)
     }
 
     async fn send<R: Message + Default>(&self, method: SchemaMethod, request: impl Message) -> Result<R> {
-        let memory = self.broker.admission().reserve_memory(MemoryPool::Calls, request.encoded_len());
+        let memory = self.schemas.base.admission.reserve_memory(MemoryPool::Calls, request.encoded_len());
         let busy = || RegistryError::Unavailable("the broker's request memory is full: retry later".into());
         let _memory =
             crate::with_timeout(self.time_left(), memory).await.ok_or_else(busy)?.map_err(not_admitted)?;
         let encoded = request.encode_to_vec().into();
         drop(request);
-        decode(self.broker.call_registry(self.principal, method, encoded, self.time_left()).await?)
+        decode(self.schemas.call_registry(self.principal, method, encoded, self.time_left()).await?)
     }
 }
 
 #[doc(hidden)]
-impl Broker {
+impl Schemas {
     pub async fn register_schema(
         &self,
         context: &Context,
@@ -157,7 +157,7 @@ impl Broker {
         if let Ok(v1::DeleteSchemaVersionsResponse { versions, .. }) = &result {
             audit = audit.detail(detail(version.and(versions.first().copied())));
             if permanent {
-                self.inner.schemas.cache.lock().remove_subject(&subject);
+                self.cache.lock().remove_subject(&subject);
             }
         }
         finish(audit, result)
@@ -224,10 +224,10 @@ impl Broker {
         request: v1::RepairSchemasRequest,
     ) -> Result<v1::RepairSchemasResponse> {
         let timeout =
-            self.admission().admit(context, Access::cluster(Operation::Alter)).map_err(not_admitted)?;
+            self.base.admission.admit(context, Access::cluster(Operation::Alter)).map_err(not_admitted)?;
         // Copying a large registry can take longer than `CALL_TIMEOUT`.
-        let deadline = self.clock().now().0 + (timeout - timeout / 10);
-        let call = Call { broker: self, principal: &context.principal, deadline };
+        let deadline = self.base.clock.now().0 + (timeout - timeout / 10);
+        let call = Call { schemas: self, principal: &context.principal, deadline };
         let detail = format!("accept_data_loss={}", request.accept_data_loss);
         let audit = Audit::begin("repair_schemas").topic(SCHEMAS_TOPIC).detail(detail);
         finish(audit, call.send(SchemaMethod::Repair, request).await)
@@ -243,10 +243,10 @@ impl Broker {
     }
 
     fn admit_schemas<'a>(&'a self, context: &'a Context, access: Access<'_>) -> Result<Call<'a>> {
-        let timeout = self.admission().admit(context, access).map_err(not_admitted)?;
+        let timeout = self.base.admission.admit(context, access).map_err(not_admitted)?;
         // End before the caller's deadline, so that the caller receives the reason.
-        let deadline = self.clock().now().0 + CALL_TIMEOUT.min(timeout - timeout / 10);
-        Ok(Call { broker: self, principal: &context.principal, deadline })
+        let deadline = self.base.clock.now().0 + CALL_TIMEOUT.min(timeout - timeout / 10);
+        Ok(Call { schemas: self, principal: &context.principal, deadline })
     }
 
     fn admit_subject<'a>(
@@ -267,13 +267,13 @@ impl Broker {
         call: Call<'_>,
         request: v1::GetSchemaRequest,
     ) -> Result<Arc<wire::SchemaById>> {
-        let cache = &self.inner.schemas.cache;
-        let now = self.clock().now();
-        let topic = self.metadata().image().names.get(SCHEMAS_TOPIC).copied();
+        let cache = &self.cache;
+        let now = self.base.clock.now();
+        let topic = self.metadata.image().names.get(SCHEMAS_TOPIC).copied();
         let cached = cache.lock().get(topic, &request, now);
         // An entry cannot justify a denial: the schema may since have been registered under one of the caller's subjects.
         let cached = cached.filter(|(found, _)| {
-            let permissions = self.security().permissions(call.principal);
+            let permissions = self.base.security().permissions(call.principal);
             found.subjects.iter().any(|subject| permissions.may_describe_topic(topic_of(subject)))
         });
         let call = match cached {
@@ -304,7 +304,7 @@ impl Broker {
         id: i32,
         subjects: impl Iterator<Item = &'a str> + Clone,
     ) -> Result<()> {
-        let permissions = self.security().permissions(principal);
+        let permissions = self.base.security().permissions(principal);
         let mut options = subjects.map(|subject| Access::topic(Operation::Describe, topic_of(subject)));
         let access = options.clone().find(|access| permissions.has(*access)).or_else(|| options.next());
         permissions.check(access.unwrap_or(Access::cluster(Operation::Describe))).map_err(|_denial| {
@@ -321,7 +321,11 @@ impl Broker {
 
     pub(super) fn authorize_subject(&self, principal: &Principal, subject: &str) -> Result<()> {
         let access = Access::topic(Operation::Describe, topic_of(subject));
-        self.security().permissions(principal).check(access).map_err(|denial| rejected(code::DENIED, denial))
+        self.base
+            .security()
+            .permissions(principal)
+            .check(access)
+            .map_err(|denial| rejected(code::DENIED, denial))
     }
 }
 

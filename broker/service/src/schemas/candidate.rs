@@ -23,7 +23,7 @@ impl Leader {
             return Err(too_many());
         }
         let resolve = |v1::SchemaReference { name, subject, version }| {
-            self.broker.authorize_subject(&self.principal, &subject)?;
+            self.schemas.authorize_subject(&self.principal, &subject)?;
             let version = match selected(version) {
                 Some(version) => version,
                 None => snapshot.version(&subject, None, false).map_err(unresolved)?.version,
@@ -58,7 +58,7 @@ impl<'a> Candidate<'a> {
             schema.references.sort_unstable();
             schema.references.dedup();
         }
-        let authorize = |subject: &str| leader.broker.authorize_subject(&leader.principal, subject);
+        let authorize = |subject: &str| leader.schemas.authorize_subject(&leader.principal, subject);
         let parsed = Dependencies::authorized(snapshot, &schema, &authorize)?.parse(&schema)?;
         schema.text = if normalizes { parsed.normalized() } else { parsed.canonical().to_owned() };
         Ok(Self { leader, snapshot, parsed, normalizes, schema })
@@ -115,7 +115,8 @@ impl<'a> Candidate<'a> {
 
     /// Whether a conflict with `stored` could quote a schema that the caller may not read.
     fn has_hidden_reference(&self, stored: &Schema) -> bool {
-        let authorize = |subject: &str| self.leader.broker.authorize_subject(&self.leader.principal, subject);
+        let authorize =
+            |subject: &str| self.leader.schemas.authorize_subject(&self.leader.principal, subject);
         Dependencies::authorized(self.snapshot, stored, &authorize)
             .is_err_and(|error| error.code() == code::DENIED)
     }

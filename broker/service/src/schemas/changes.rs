@@ -73,7 +73,7 @@ impl Leader {
         request: v1::RepairSchemasRequest,
     ) -> Result<v1::RepairSchemasResponse> {
         let lost_offsets = match self.has_topic().await? {
-            true => self.broker.inner.parts.schema_registry.repair(request.accept_data_loss).await?,
+            true => self.schemas.registry.repair(request.accept_data_loss).await?,
             false => None,
         };
         Ok(v1::RepairSchemasResponse { error: None, lost_offsets })
@@ -81,7 +81,7 @@ impl Leader {
 
     pub(super) async fn adopt(&self) -> Result<v1::AdoptSchemasResponse> {
         self.prepare_change().await?;
-        let image = self.broker.metadata().image();
+        let image = self.schemas.metadata.image();
         let Some(topic) = image.topic_by_name(SCHEMAS_TOPIC) else {
             let advice =
                 "mirror it from the other registry's cluster first. A new registry needs no adoption";
@@ -91,7 +91,7 @@ impl Leader {
             ));
         };
         if !topic.internal {
-            let committed = self.broker.commit(Command::AdoptSchemas { topic: topic.id }).await;
+            let committed = self.schemas.topics.commit(Command::AdoptSchemas { topic: topic.id }).await;
             committed.map_err(|error| match error {
                 crate::TopicError::Propose(ProposeError::Rejected(rejection)) => {
                     rejected(code::NOT_PERMITTED, rejection)

@@ -1,7 +1,7 @@
 //! Sends a request to the registry's leader, which may be this broker, and follows changes of leadership.
 
 use super::{Result, leader::Leader, rejected, unreachable};
-use crate::{Broker, Principal, Session, with_timeout};
+use crate::{Principal, Schemas, Session, with_timeout};
 use bytes::Bytes;
 use cairn_base::{
     ids::{BrokerId, PartitionIndex},
@@ -30,7 +30,7 @@ pub trait SchemaPeers: Send + Sync {
     ) -> BoxFuture<'_, Result<SchemaResult, TransportError>>;
 }
 
-impl Broker {
+impl Schemas {
     /// Returns the leader's encoded response. The error has the code `TIMED_OUT` if any attempt may have changed the registry.
     pub(super) fn call_registry<'a>(
         &'a self,
@@ -39,8 +39,8 @@ impl Broker {
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Bytes>> {
-        let deadline = self.clock().now().0 + timeout;
-        Box::pin(Forwarding { broker: self, principal, method, request, deadline }.run())
+        let deadline = self.base.clock.now().0 + timeout;
+        Box::pin(Forwarding { schemas: self, principal, method, request, deadline }.run())
     }
 
     /// Serves a request that another broker has admitted. Never forwards it again.
@@ -56,9 +56,9 @@ impl Broker {
                 address,
             )))
         });
-        let leader = Leader { broker: self.clone(), principal, deadline: self.clock().now().0 + timeout };
+        let leader = Leader { schemas: self.clone(), principal, deadline: self.base.clock.now().0 + timeout };
         let served = with_timeout(timeout, leader.serve(method, call.request)).await;
-        match served.unwrap_or_else(|| Err(no_response(self.id()))) {
+        match served.unwrap_or_else(|| Err(no_response(self.base.id))) {
             Ok(response) => SchemaResult { response, ..SchemaResult::default() },
             Err(error) => {
                 SchemaResult { response: Bytes::new(), error_code: error.code(), message: error.to_string() }
@@ -70,13 +70,13 @@ impl Broker {
     pub(super) fn registry_leader(&self, image: &ClusterState) -> Option<BrokerId> {
         match image.topic_by_name(SCHEMAS_TOPIC).filter(|_| image.feature_level.allows(Feature::Schemas)) {
             Some(topic) => topic.partition(PartitionIndex(0))?.leader,
-            None => Some(self.id()),
+            None => Some(self.base.id),
         }
     }
 }
 
 struct Forwarding<'a> {
-    broker: &'a Broker,
+    schemas: &'a Schemas,
     principal: &'a Principal,
     method: SchemaMethod,
     request: Bytes,
@@ -85,18 +85,18 @@ struct Forwarding<'a> {
 
 impl Forwarding<'_> {
     fn time_left(&self) -> Duration {
-        self.deadline.saturating_sub(self.broker.clock().now().0)
+        self.deadline.saturating_sub(self.schemas.base.clock.now().0)
     }
 
     async fn run(self) -> Result<Bytes> {
         // A repeat could delete a second version, report the new settings as the previous ones, or hide a repair's loss.
         let is_repeatable =
             !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings | SchemaMethod::Repair);
-        let broker = self.broker;
+        let schemas = self.schemas;
         let mut backoff = BACKOFF_MIN;
         let mut unknown_outcome = None;
         loop {
-            let leader = broker.registry_leader(&broker.metadata().image());
+            let leader = schemas.registry_leader(&schemas.metadata.image());
             let result = match leader {
                 Some(id) => tokio::select! {
                     biased;
@@ -116,7 +116,8 @@ impl Forwarding<'_> {
             }
             let may_retry = error.code() == code::FORWARDING_FAILED || (is_unknown && is_repeatable);
             // Without the quorum, this broker cannot learn of another leader.
-            let is_futile = broker.is_metadata_stale() || broker.admission().draining().is_cancelled();
+            let is_futile =
+                schemas.base.is_metadata_stale() || schemas.base.admission.draining().is_cancelled();
             if !may_retry || is_futile || self.time_left() <= backoff * 2 {
                 return Err(unknown_outcome.unwrap_or(error));
             }
@@ -126,15 +127,15 @@ impl Forwarding<'_> {
     }
 
     async fn leader_replaced(&self, leader: Option<BrokerId>) {
-        let mut images = self.broker.metadata().watch();
+        let mut images = self.schemas.metadata.watch();
         // The sender lives as long as the broker.
-        let _ = images.wait_for(|image| self.broker.registry_leader(image) != leader).await;
+        let _ = images.wait_for(|image| self.schemas.registry_leader(image) != leader).await;
     }
 
     async fn attempt(&self, leader: BrokerId) -> Result<Bytes> {
-        let result = if leader == self.broker.id() {
+        let result = if leader == self.schemas.base.id {
             let local = Leader {
-                broker: self.broker.clone(),
+                schemas: self.schemas.clone(),
                 principal: self.principal.clone(),
                 deadline: self.deadline,
             };
@@ -151,7 +152,7 @@ impl Forwarding<'_> {
     }
 
     async fn send_to(&self, leader: BrokerId) -> Result<Bytes> {
-        let peer = PeerAddress::of(&self.broker.metadata().image(), leader)
+        let peer = PeerAddress::of(&self.schemas.metadata.image(), leader)
             .ok_or_else(|| unreachable(&format!("its leader, broker {leader}, has no internal listener")))?;
         let call = SchemaCall {
             method: self.method.into(),
@@ -162,14 +163,14 @@ impl Forwarding<'_> {
             client_address: self.principal.address().map(|address| address.to_string()).unwrap_or_default(),
             listener: self.principal.listener_name().to_owned(),
         };
-        match self.broker.inner.parts.schema_peers.forward(peer, call).await {
+        match self.schemas.peers.forward(peer, call).await {
             Ok(SchemaResult { error_code: 0, response, .. }) => Ok(response),
             Ok(SchemaResult { error_code: code::FORWARDING_FAILED, .. }) => Err(RegistryError::NotLeader),
             Ok(SchemaResult { error_code, message, .. }) => Err(rejected(error_code, message)),
             Err(TransportError::NoResponse { .. }) => Err(no_response(leader)),
             Err(_) => Err(unreachable(&format!(
                 "broker {} cannot connect to its leader, broker {leader}",
-                self.broker.id()
+                self.schemas.base.id
             ))),
         }
     }

@@ -1,6 +1,6 @@
 //! Probes the registry for the doctor. Its partition can be healthy while the leader cannot load it.
 
-use crate::{Broker, with_timeout};
+use crate::{Schemas, with_timeout};
 use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::RegistryError;
 use cairn_metadata::SCHEMAS_TOPIC;
@@ -9,15 +9,16 @@ use std::time::Duration;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Broker {
+impl Schemas {
     /// Returns why reads fail, if this broker leads the registry.
     pub(crate) async fn registry_problem(&self) -> Option<RegistryProblem> {
-        let image = self.image();
+        let image = self.base.image();
         let topic = image.topic_by_name(SCHEMAS_TOPIC)?;
-        if !image.feature_level.allows(Feature::Schemas) || self.registry_leader(&image) != Some(self.id()) {
+        if !image.feature_level.allows(Feature::Schemas) || self.registry_leader(&image) != Some(self.base.id)
+        {
             return None;
         }
-        let registry = &self.inner.parts.schema_registry;
+        let registry = &self.registry;
         let external = !topic.internal;
         // A probe must not load another registry's topic into memory. One with several partitions fails without loading.
         if external && topic.partitions.len() == 1 && registry.problem().is_none() {

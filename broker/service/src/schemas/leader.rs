@@ -1,7 +1,7 @@
 //! Runs one request on the registry's leader. Every read sees a state that is proved to be current.
 
 use super::{Result, decode, not_admitted, rejected, unreachable};
-use crate::{AdmissionError, Broker, Principal, TopicError};
+use crate::{AdmissionError, Principal, Schemas, TopicError};
 use bytes::Bytes;
 use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::{Plan, RegistryError, SchemaRegistry, Snapshot, Written};
@@ -16,7 +16,7 @@ const NEEDS_LEVEL: &str = "the schema registry needs feature level 3: finish the
 /// One request's access to the registry on this broker.
 #[derive(Clone)]
 pub(super) struct Leader {
-    pub(super) broker: Broker,
+    pub(super) schemas: Schemas,
     pub(super) principal: Principal,
     /// On the broker's monotonic clock.
     pub(super) deadline: Duration,
@@ -61,7 +61,7 @@ impl Leader {
     }
 
     fn registry(&self) -> &SchemaRegistry {
-        &self.broker.inner.parts.schema_registry
+        &self.schemas.registry
     }
 
     /// Whether `_schemas` exists. Returns `false` only with proof that this broker's metadata is current.
@@ -69,12 +69,12 @@ impl Leader {
         let facts = |image: &ClusterState| {
             (image.names.contains_key(SCHEMAS_TOPIC), image.feature_level.allows(Feature::Schemas))
         };
-        let metadata = self.broker.metadata();
+        let metadata = &self.schemas.metadata;
         if facts(&metadata.image()) == (true, true) {
             return Ok(true);
         }
         let no_quorum =
-            |_| unreachable(&format!("broker {} cannot reach the metadata quorum", self.broker.id()));
+            |_| unreachable(&format!("broker {} cannot reach the metadata quorum", self.schemas.base.id));
         metadata.prove_current().await.map_err(no_quorum)?;
         let image = metadata.image();
         match facts(&image) {
@@ -88,8 +88,8 @@ impl Leader {
 
     /// Like [`Self::has_topic`], but fails if the feature level does not allow changes.
     pub(super) async fn prepare_change(&self) -> Result<bool> {
-        let is_allowed = || self.broker.metadata().image().feature_level.allows(Feature::Schemas);
-        if !is_allowed() && !self.broker.level_limit().allows(Feature::Schemas) {
+        let is_allowed = || self.schemas.metadata.image().feature_level.allows(Feature::Schemas);
+        if !is_allowed() && !self.schemas.metadata.level_limit().allows(Feature::Schemas) {
             return Err(rejected(code::NOT_PERMITTED, NEEDS_LEVEL));
         }
         // Below the level, this first brings the image up to date.
@@ -114,20 +114,24 @@ impl Leader {
                 after: Snapshot::default(),
             });
         }
-        let created =
-            self.broker.ensure_internal_topic(SCHEMAS_TOPIC, 1, schemas_topic_configs(), self.time_left());
+        let created = self.schemas.topics.ensure_internal_topic(
+            SCHEMAS_TOPIC,
+            1,
+            schemas_topic_configs(),
+            self.time_left(),
+        );
         created.await.map_err(|error| self.topic_error("create", error))?;
         Err(RegistryError::NotLeader)
     }
 
     pub(super) fn topic_error(&self, action: &str, error: TopicError) -> RegistryError {
-        let error = error.redacted(&self.broker.security().permissions(&self.principal));
+        let error = error.redacted(&self.schemas.base.security().permissions(&self.principal));
         let reason = format!("cannot {action} the topic {SCHEMAS_TOPIC}: {error}");
         if error.retryable() { unreachable(&reason) } else { rejected(code::STORE_FAILED, reason) }
     }
 
     fn time_left(&self) -> Duration {
-        self.deadline.saturating_sub(self.broker.clock().now().0)
+        self.deadline.saturating_sub(self.schemas.base.clock.now().0)
     }
 
     /// Fails after the deadline. Work on a blocking thread calls this between schemas, because nothing else can cancel it.
@@ -147,7 +151,7 @@ impl Leader {
         work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let leader = self.clone();
-        let shared = &self.broker.inner.schemas;
+        let shared = &self.schemas;
         let permit = Arc::clone(if parses { &shared.parses } else { &shared.queries }).acquire_owned().await;
         let done = tokio::task::spawn_blocking(move || {
             // The thread keeps the permit, because it continues if the caller cancels.

@@ -17,9 +17,11 @@ mod validation;
 
 pub use forward::SchemaPeers;
 
+use crate::{Base, Topics, part::part};
 use cache::SchemaCache;
-use cairn_coordinator::schemas::RegistryError;
+use cairn_coordinator::schemas::{RegistryError, SchemaRegistry};
 use cairn_proto::schemas::{LATEST, code};
+use cairn_quorum::Handle;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -32,21 +34,41 @@ const CONCURRENT_QUERIES_MAX: usize = 2;
 
 type Result<T, E = RegistryError> = std::result::Result<T, E>;
 
-/// The state that the calls on one broker share.
-pub(crate) struct Schemas {
+part! {
+    /// The schema registry, as any broker serves it.
+    pub struct Schemas(Fields);
+}
+
+#[doc(hidden)]
+pub struct Fields {
+    base: Base,
+    topics: Topics,
+    metadata: Handle,
+    registry: SchemaRegistry,
+    peers: Box<dyn SchemaPeers>,
     cache: Mutex<SchemaCache>,
     parses: Arc<Semaphore>,
     /// For reads that parse nothing, so that a slow compatibility check does not delay them.
     queries: Arc<Semaphore>,
 }
 
-impl Default for Schemas {
-    fn default() -> Self {
-        Self {
+impl Schemas {
+    pub(crate) fn new(
+        topics: Topics,
+        metadata: Handle,
+        registry: SchemaRegistry,
+        peers: Box<dyn SchemaPeers>,
+    ) -> Self {
+        Self::from(Fields {
+            base: topics.base.clone(),
+            topics,
+            metadata,
+            registry,
+            peers,
             cache: Mutex::default(),
             parses: Arc::new(Semaphore::new(CONCURRENT_PARSES_MAX)),
             queries: Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX)),
-        }
+        })
     }
 }
 

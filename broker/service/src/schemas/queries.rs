@@ -66,7 +66,7 @@ impl Leader {
         let users = snapshot.versions_of(request.id);
         let subjects = users.iter().map(|version| &*version.subject);
         // A later error could quote the schema.
-        self.broker.authorize_schema_id(&self.principal, request.id, subjects.clone())?;
+        self.schemas.authorize_schema_id(&self.principal, request.id, subjects.clone())?;
         let response = v1::GetSchemaResponse {
             error: None,
             schema: Some(rendered(snapshot, schema, request.serialized)?),
@@ -96,7 +96,7 @@ impl Leader {
         snapshot: &Snapshot,
         request: v1::ListSubjectsRequest,
     ) -> Result<v1::ListSubjectsResponse> {
-        let permissions = self.broker.security().permissions(&self.principal);
+        let permissions = self.schemas.base.security().permissions(&self.principal);
         let is_listed = |subject: &&str| {
             subject.starts_with(&request.prefix) && permissions.may_describe_topic(topic_of(subject))
         };
@@ -131,7 +131,7 @@ impl Leader {
             }
             Filter::Id(id) => {
                 let users = snapshot.schema(*id).map(|_| snapshot.versions_of(*id))?;
-                self.broker.authorize_schema_id(
+                self.schemas.authorize_schema_id(
                     &self.principal,
                     *id,
                     users.iter().map(|version| &*version.subject),
@@ -141,7 +141,7 @@ impl Leader {
             Filter::Referencing(v1::SchemaReference { subject, version, .. }) => snapshot
                 .referenced_by(subject, snapshot.version(subject, selected(*version), deleted)?.version),
         };
-        let permissions = self.broker.security().permissions(&self.principal);
+        let permissions = self.schemas.base.security().permissions(&self.principal);
         found.retain(|version| {
             (deleted || !version.deleted) && permissions.may_describe_topic(topic_of(&version.subject))
         });

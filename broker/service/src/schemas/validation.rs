@@ -3,7 +3,7 @@
 //! One lookup serves all waiting batches, and lookups run one at a time with a pause between them. Producers therefore
 //! cannot raise the load on the registry's leader by sending more unknown ids.
 
-use crate::{Broker, with_timeout};
+use crate::{Schemas, with_timeout};
 use cairn_base::clock::Monotonic;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -17,16 +17,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_SUBJECTS_MAX: usize = 1000;
 
-impl Broker {
+impl Schemas {
     /// Looks up schema ids until `stop` is cancelled. Has no timer until a batch has needed a lookup.
     pub(crate) async fn serve_schema_lookups(self, stop: CancellationToken) {
         stop.run_until_cancelled(self.look_up_schemas()).await;
-        self.replicas().fail_schema_lookup();
+        self.topics.replicas.fail_schema_lookup();
     }
 
     async fn look_up_schemas(&self) {
-        let replicas = self.replicas();
-        let clock = self.clock();
+        let replicas = &self.topics.replicas;
+        let clock = &self.base.clock;
         let until_refresh = |last: Monotonic| REFRESH_INTERVAL.saturating_sub(clock.now().since(last));
         // `None` while no ids are cached, and after a failure.
         let mut refreshed_at: Option<Monotonic> = None;

@@ -3,7 +3,7 @@
 //! While the quorum works, the controller records every failure in the metadata within seconds. Without it the metadata cannot
 //! change, so the broker contacts its peers and applies the replication protocol's rules to those that respond.
 
-use crate::{Access, AdmissionError, Broker, Context, with_timeout};
+use crate::{Access, AdmissionError, Context, Status, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::{ClusterState, DiskCondition, PartitionRecord};
@@ -56,19 +56,13 @@ fn condition(record: &PartitionRecord, unreachable: &[BrokerId], without_disk: &
     if is_blocked { Condition::Unwritable } else { Condition::Working }
 }
 
-impl Broker {
-    /// Whether this broker has no contact with the quorum. Sends no request.
-    #[doc(hidden)]
-    pub fn is_metadata_stale(&self) -> bool {
-        !self.metadata().has_quorum_contact()
-    }
-
+impl Status {
     /// Returns the availability of the topics that the caller may see.
     #[doc(hidden)]
     pub async fn availability(&self, context: &Context) -> Result<Availability, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
+        self.base.admission.admit(context, Access::Authenticated)?;
         let mut found = self.observe_availability().await?;
-        let permissions = self.security().permissions(&context.principal);
+        let permissions = self.base.security().permissions(&context.principal);
         if !permissions.allows(Access::cluster(Operation::Describe)) {
             found.topics.retain(|topic| permissions.may_describe_topic(&topic.name));
         }
@@ -77,24 +71,25 @@ impl Broker {
 
     /// Sends no request while this broker has contact with the quorum.
     pub(crate) async fn observe_availability(&self) -> Result<Availability, AdmissionError> {
-        let unreachable = if self.is_metadata_stale() { Some(self.unreachable_peers().await) } else { None };
+        let unreachable =
+            if self.base.is_metadata_stale() { Some(self.unreachable_peers().await) } else { None };
         self.assess(unreachable).await
     }
 
     /// Also contacts the voters, because a broker takes two election timeouts to notice a lost quorum by itself.
     pub(crate) async fn check_availability(&self) -> Result<Availability, AdmissionError> {
-        let roll_call = with_timeout(PROBE_TIMEOUT, self.metadata().quorum_health());
+        let roll_call = with_timeout(PROBE_TIMEOUT, self.metadata.quorum_health());
         let (roll, unreachable) = tokio::join!(roll_call, self.unreachable_peers());
-        let is_stale = self.is_metadata_stale() || roll.is_some_and(|roll| !roll.has_quorum());
+        let is_stale = self.base.is_metadata_stale() || roll.is_some_and(|roll| !roll.has_quorum());
         self.assess(is_stale.then_some(unreachable)).await
     }
 
     async fn unreachable_peers(&self) -> Vec<BrokerId> {
-        let image = self.image();
+        let image = self.base.image();
         let peers: Vec<BrokerId> =
             image.brokers.iter().filter(|(_, record)| !record.fenced).map(|(id, _)| *id).collect();
         let probes = peers.into_iter().map(|peer| async move {
-            with_timeout(PROBE_TIMEOUT, self.metadata().unresponsive(&[peer]))
+            with_timeout(PROBE_TIMEOUT, self.metadata.unresponsive(&[peer]))
                 .await
                 .unwrap_or_else(|| vec![peer])
         });
@@ -103,16 +98,15 @@ impl Broker {
 
     /// Visits every partition on a blocking thread. `unreachable` is `None` while the quorum works.
     async fn assess(&self, unreachable: Option<Vec<BrokerId>>) -> Result<Availability, AdmissionError> {
-        let broker = self.clone();
+        let this = self.clone();
         let is_stale = unreachable.is_some();
         let unreachable = unreachable.unwrap_or_default();
-        let assess =
-            move || Availability { is_stale, topics: broker.assess_topics(&unreachable), unreachable };
+        let assess = move || Availability { is_stale, topics: this.assess_topics(&unreachable), unreachable };
         tokio::task::spawn_blocking(assess).await.map_err(|_cancelled| AdmissionError::ShuttingDown)
     }
 
     fn assess_topics(&self, unreachable: &[BrokerId]) -> Vec<TopicAvailability> {
-        let image = self.image();
+        let image = self.base.image();
         let without_disk = self.brokers_without_disk(&image);
         let mut topics = Vec::new();
         for topic in image.topics.values() {
@@ -122,20 +116,20 @@ impl Broker {
             for (partition, record) in topic.numbered() {
                 let id = TopicPartition { topic: topic.id, partition };
                 // A sole replica leads despite damage. Only its broker knows whether it still has a log.
-                let lacks_log = record.leader == Some(self.id())
-                    && record.unfit.contains(self.id())
-                    && self.replicas().describe(id).is_none_or(|status| !status.leading);
+                let lacks_log = record.leader == Some(self.base.id)
+                    && record.unfit.contains(self.base.id)
+                    && self.replicas.describe(id).is_none_or(|status| !status.leading);
                 let condition = if lacks_log {
                     Condition::Unreadable
                 } else {
                     condition(record, unreachable, &without_disk)
                 };
                 // A restarted broker that waits for the quorum responds to probes, but neither leads nor follows.
-                let is_cut_off = record.isr.contains(self.id()) && self.replicas().is_cut_off(id);
+                let is_cut_off = record.isr.contains(self.base.id) && self.replicas.is_cut_off(id);
                 if condition != Condition::Working || is_cut_off {
                     found.unwritable.push(partition.get());
                 }
-                if condition == Condition::Unreadable || (is_cut_off && record.leader != Some(self.id())) {
+                if condition == Condition::Unreadable || (is_cut_off && record.leader != Some(self.base.id)) {
                     found.unreadable.push(partition.get());
                 }
             }
@@ -150,10 +144,9 @@ impl Broker {
         // A lone broker does not record its disk's condition in the metadata.
         let is_alone = image.brokers.len() == 1;
         let found = image.brokers.iter().filter(|(_, record)| {
-            let has_failed =
-                record.disk == DiskCondition::Failed || (is_alone && self.replicas().has_failed());
+            let has_failed = record.disk == DiskCondition::Failed || (is_alone && self.replicas.has_failed());
             let is_full = record.disk == DiskCondition::Full
-                || (is_alone && self.replicas().rejected_appends(REJECTION_WINDOW));
+                || (is_alone && self.replicas.rejected_appends(REJECTION_WINDOW));
             has_failed || (is_full && record.directories.len() == 1)
         });
         found.map(|(id, _)| *id).collect()

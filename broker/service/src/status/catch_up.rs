@@ -5,7 +5,7 @@
 //! check is never made again, so later lag or a new replica does not make it unready.
 
 use super::partition_list;
-use crate::Broker;
+use crate::Status;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::ClusterState;
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn progress(image: &ClusterState, broker: BrokerId) -> Progress {
     progress
 }
 
-impl Broker {
+impl Status {
     /// Checks until the broker has caught up, so that it becomes ready at that moment even if no probe is running.
     pub async fn watch_catch_up(self, stop: CancellationToken) {
         let caught_up = async {
@@ -51,7 +51,7 @@ impl Broker {
     pub(super) fn catch_up_reason(&self, names_topics: bool) -> Option<String> {
         let Progress { in_sync, lagging } = self.catch_up_progress()?;
         if lagging.is_empty() {
-            if let Some(peer) = self.replicas().unconnected_peers(&self.metadata().image()).iter().next() {
+            if let Some(peer) = self.replicas.unconnected_peers(&self.metadata.image()).iter().next() {
                 return Some(format!(
                     "catching up: broker {peer} has not connected to this broker; if this lasts, check --advertise-internal, name resolution and firewalls"
                 ));
@@ -64,22 +64,22 @@ impl Broker {
         if !names_topics {
             return Some(counts);
         }
-        let logs = lagging.iter().filter_map(|partition| self.replicas().describe(*partition));
+        let logs = lagging.iter().filter_map(|partition| self.replicas.describe(*partition));
         let bytes: u64 = logs.map(|log| log.size_bytes).sum();
-        let names = partition_list(&self.metadata().image(), &lagging);
+        let names = partition_list(&self.metadata.image(), &lagging);
         Some(format!("{counts}; waiting for {names} ({bytes} bytes so far)"))
     }
 
     /// Returns the progress while the broker catches up, and records the moment when it is done.
     fn catch_up_progress(&self) -> Option<Progress> {
-        if self.readiness().has_caught_up() {
+        if self.readiness.has_caught_up() {
             return None;
         }
-        let image = self.metadata().image();
-        let progress = progress(&image, self.id());
-        let is_reachable = self.replicas().unconnected_peers(&image).is_empty();
-        if progress.lagging.is_empty() && is_reachable && !self.metadata().awaits_vote() {
-            self.readiness().set_caught_up();
+        let image = self.metadata.image();
+        let progress = progress(&image, self.base.id);
+        let is_reachable = self.replicas.unconnected_peers(&image).is_empty();
+        if progress.lagging.is_empty() && is_reachable && !self.metadata.awaits_vote() {
+            self.readiness.set_caught_up();
             return None;
         }
         Some(progress)

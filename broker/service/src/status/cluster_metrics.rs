@@ -1,6 +1,6 @@
 //! Derives the cluster's gauges from a metadata image, and counts elections and ISR changes between images.
 
-use crate::Broker;
+use crate::Status;
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{BrokerRecord, BrokerSet, ClusterState};
 use cairn_telemetry::metrics::{BrokerState, ClusterValues, PartitionChanges};
@@ -8,14 +8,14 @@ use imbl::ordmap::DiffItem;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-impl Broker {
+impl Status {
     /// Counts the elections and ISR changes of this broker's partitions until `stop` is cancelled.
     pub(crate) async fn count_partition_changes(self, stop: CancellationToken) {
-        let mut images = self.images();
+        let mut images = self.base.images.clone();
         let mut earlier = Arc::clone(&images.borrow_and_update());
         while let Some(Ok(())) = stop.run_until_cancelled(images.changed()).await {
             let image = Arc::clone(&images.borrow_and_update());
-            count_changes(&mut self.inner.partition_changes.lock(), self.id(), &earlier, &image);
+            count_changes(&mut self.partition_changes.lock(), self.base.id, &earlier, &image);
             earlier = image;
         }
     }

@@ -1,14 +1,14 @@
 //! Measures the lag of the groups that this broker coordinates. The coordinator has the committed offsets, and requests
 //! the high watermarks and timestamps from the partitions' leaders. It does so only when a caller wants the lag.
 //!
-//! Invariants of [`Broker::group_stats`]: at most one request per leader is in flight. A caller waits for at most
+//! Invariants of [`Status::group_stats`]: at most one request per leader is in flight. A caller waits for at most
 //! [`WAIT_MAX`] and then gets the latest measurements, so a slow or dead leader cannot block it.
 
 mod measurements;
 
 pub use measurements::{GroupStats, PartitionLag};
 
-use crate::{Broker, with_timeout};
+use crate::{Status, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_coordinator::groups::GroupSummary;
 use cairn_metadata::ClusterState;
@@ -25,7 +25,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long a leader waits for the remote store.
 const REMOTE_WAIT_MAX: Duration = Duration::from_millis(200);
-/// How long [`Broker::measure_lag`] waits for a leader.
+/// How long [`Status::measure_lag`] waits for a leader.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One result per query, or `None` if the whole request failed.
@@ -48,41 +48,41 @@ pub trait LagSource: Send + Sync {
 #[derive(Default)]
 pub(crate) struct LagTracker {
     measurements: Arc<Mutex<Measurements>>,
-    /// These tasks hold no `Broker`, so dropping the broker aborts them.
+    /// These tasks hold no `Status`, so dropping the broker aborts them.
     requests: Mutex<JoinSet<()>>,
 }
 
-impl Broker {
+impl Status {
     /// Returns the groups that this broker coordinates, with their lag. Waits at most 250 ms for the partitions' leaders.
     pub async fn group_stats(&self) -> Vec<GroupStats> {
         // Each request holds a sender, so the channel closes when the last request ends.
         let (in_flight, mut all_ended) = mpsc::channel::<()>(1);
-        let broker = self.clone();
+        let this = self.clone();
         let start = tokio::task::spawn_blocking(move || {
-            let image = broker.image();
-            let mut groups = broker.coordinator().summaries();
+            let image = this.base.image();
+            let mut groups = this.coordinator.summaries();
             for group in &mut groups {
                 group.offsets.retain(|(partition, _)| image.partition(*partition).is_some());
             }
-            let requests = broker.inner.lag.measurements.lock().begin_requests(&groups, &image);
+            let requests = this.lag.measurements.lock().begin_requests(&groups, &image);
             requests
                 .into_iter()
-                .for_each(|request| broker.send_lag_request(&image, request, in_flight.clone()));
+                .for_each(|request| this.send_lag_request(&image, request, in_flight.clone()));
             groups
         });
         // Blocking tasks are cancelled only when the process exits.
         let groups = start.await.unwrap_or_default();
         with_timeout(WAIT_MAX, all_ended.recv()).await;
-        let measurements = Arc::clone(&self.inner.lag.measurements);
-        let now = self.clock().now();
+        let measurements = Arc::clone(&self.lag.measurements);
+        let now = self.base.clock.now();
         tokio::task::spawn_blocking(move || measurements.lock().stats(groups, now)).await.unwrap_or_default()
     }
 
     /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
     #[doc(hidden)]
     pub async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
-        let broker = self.clone();
-        let all = tokio::task::spawn_blocking(move || broker.coordinator().summaries());
+        let this = self.clone();
+        let all = tokio::task::spawn_blocking(move || this.coordinator.summaries());
         let mut groups = all.await.unwrap_or_default();
         groups.retain(|group| names.contains(&group.group));
         self.measure_groups(groups).await
@@ -90,14 +90,14 @@ impl Broker {
 
     /// Measures the lag of these groups. It uses no earlier measurement.
     pub(crate) async fn measure_groups(&self, groups: Vec<GroupSummary>) -> Vec<GroupStats> {
-        let image = self.image();
+        let image = self.base.image();
         let mut measurements = Measurements::default();
         let requests = measurements.begin_requests(&groups, &image);
         let query = |request: &LeaderRequest| {
             with_timeout(MEASURE_TIMEOUT, self.query_leader(&image, request.leader, &request.queries))
         };
         let results = join_all(requests.iter().map(query).collect::<Vec<_>>()).await;
-        let now = self.clock().now();
+        let now = self.base.clock.now();
         for (request, results) in requests.into_iter().zip(results) {
             measurements.finish_request(request, results.flatten().unwrap_or_default(), now);
         }
@@ -106,9 +106,9 @@ impl Broker {
 
     fn send_lag_request(&self, image: &ClusterState, request: LeaderRequest, in_flight: mpsc::Sender<()>) {
         let results = self.query_leader(image, request.leader, &request.queries);
-        let measurements = Arc::clone(&self.inner.lag.measurements);
-        let clock = Arc::clone(self.clock());
-        let mut requests = self.inner.lag.requests.lock();
+        let measurements = Arc::clone(&self.lag.measurements);
+        let clock = Arc::clone(&self.base.clock);
+        let mut requests = self.lag.requests.lock();
         while requests.try_join_next().is_some() {}
         requests.spawn(async move {
             let results = results.await.unwrap_or_default();
@@ -121,8 +121,8 @@ impl Broker {
 
     /// Looks up what consumers have not read of the partitions that this broker leads, on disk and in the remote store.
     pub fn unread(&self, queries: Vec<UnreadQuery>) -> UnreadResults {
-        let replicas = self.replicas().clone();
-        let reader = self.tier().map(|tier| tier.reader().clone());
+        let replicas = self.replicas.clone();
+        let reader = self.tier.get().map(|tier| tier.reader().clone());
         let lookup = tokio::task::spawn_blocking(move || (replicas.unread(&queries), queries));
         Box::pin(async move {
             let (mut results, queries) = lookup.await.ok()?;
@@ -134,12 +134,12 @@ impl Broker {
     }
 
     fn query_leader(&self, image: &ClusterState, leader: BrokerId, queries: &[UnreadQuery]) -> UnreadResults {
-        if leader == self.id() {
+        if leader == self.base.id {
             return self.unread(queries.to_vec());
         }
         match PeerAddress::of(image, leader) {
             Some(peer) if image.feature_level.allows(Feature::LagQueries) => {
-                self.inner.parts.lag_source.unread(&peer, queries)
+                self.lag_source.unread(&peer, queries)
             }
             _ => Box::pin(std::future::ready(None)),
         }

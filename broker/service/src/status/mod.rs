@@ -5,28 +5,38 @@ pub(super) mod availability;
 mod backup_age;
 mod catch_up;
 mod cluster_metrics;
-pub(super) mod directories;
 pub(super) mod group_lag;
-pub(super) mod leadership;
 pub(super) mod queue_metrics;
 pub(super) mod quorum;
 pub(super) mod readiness;
 mod safe_to_stop;
 pub(super) mod scrape;
+pub(super) mod share_offsets;
 pub(super) mod summary;
 pub(super) mod tiering;
 pub(super) mod waiting;
 pub(super) mod watch;
 
-use super::{AdmissionError, Broker, Context};
+use super::{AdmissionError, Context};
 use crate::{Access, ListenerPolicy};
+use crate::{
+    Balancer, Directories, DirectoryInfo, DirectoryUsage, LagSource, Queues, Readiness, Transactions,
+    base::{Base, TierSlot},
+    image_cache::ImageCache,
+    part::part,
+};
 use cairn_access::AclMode;
+use cairn_base::clock::Monotonic;
 use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_coordinator::{Coordinator, schemas::SchemaRegistry};
 use cairn_metadata::ClusterState;
+use cairn_quorum::Handle;
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use cairn_replication::Replicas;
-use directories::{Directories, DirectoryInfo, DirectoryUsage};
-use quorum::{absent_voters, roll_call_problems};
+use cairn_telemetry::metrics::{Metrics, PartitionChanges, RequestMeters};
+use group_lag::LagTracker;
+use parking_lot::Mutex;
+use quorum::{absent_voters, quorum_view, roll_call_problems};
 use std::{sync::Arc, time::Duration};
 use summary::PartitionSummary;
 
@@ -73,16 +83,45 @@ impl ClusterStatus {
     }
 }
 
-impl Broker {
+part! {
+    /// Reports the state of the broker and the cluster: readiness, metrics, availability, lag and the backup.
+    pub struct Status(Fields);
+}
+
+#[doc(hidden)]
+pub struct Fields {
+    pub(crate) base: Base,
+    pub(crate) queues: Queues,
+    pub(crate) transactions: Transactions,
+    pub(crate) metadata: Handle,
+    pub(crate) replicas: Replicas,
+    pub(crate) coordinator: Coordinator,
+    pub(crate) schema_registry: SchemaRegistry,
+    pub(crate) balancer: Arc<Balancer>,
+    pub(crate) directories: Directories,
+    pub(crate) readiness: Readiness,
+    pub(crate) metrics: Metrics,
+    pub(crate) tier: TierSlot,
+    pub(crate) lag_source: Arc<dyn LagSource>,
+    pub(crate) lag: LagTracker,
+    pub(crate) started: Monotonic,
+    /// Time from the Unix epoch to the origin of the monotonic clock, which the node creates at startup.
+    pub(crate) start_time: Duration,
+    pub(crate) requests: Arc<RequestMeters>,
+    pub(crate) partition_changes: Mutex<PartitionChanges>,
+    pub(crate) partition_summary: ImageCache<PartitionSummary>,
+}
+
+impl Status {
     /// Returns the cluster's status. Queries the file system on a blocking thread.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub async fn status(&self, context: &Context) -> Result<ClusterStatus, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
-        let broker = self.clone();
-        let quorum_loss = self.metadata().quorum_loss().await;
-        let status = tokio::task::spawn_blocking(move || broker.status_blocking()).await;
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let this = self.clone();
+        let quorum_loss = self.metadata.quorum_loss().await;
+        let status = tokio::task::spawn_blocking(move || this.status_blocking()).await;
         let status = status.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         Ok(status.with_quorum_loss(quorum_loss))
     }
@@ -92,10 +131,10 @@ impl Broker {
     /// # Errors
     /// The broker is shutting down.
     pub async fn checked_status(&self, context: &Context) -> Result<ClusterStatus, AdmissionError> {
-        let (status, roll) = tokio::join!(self.status(context), self.metadata().quorum_health());
+        let (status, roll) = tokio::join!(self.status(context), self.metadata.quorum_health());
         let mut status = status?;
         if status.quorum_loss.is_none() {
-            status.problems.extend(roll_call_problems(self.id(), &status.image, &roll));
+            status.problems.extend(roll_call_problems(self.base.id, &status.image, &roll));
             status.quorum.leader = roll.leader.filter(|_| roll.has_quorum());
         }
         Ok(status)
@@ -110,31 +149,31 @@ impl Broker {
     /// describe them.
     #[doc(hidden)]
     pub async fn not_ready_reason_on(&self, listener: &ListenerPolicy) -> Option<String> {
-        let is_open = listener.auth.is_none() && self.security().state().acl_mode != AclMode::Enforce;
+        let is_open = listener.auth.is_none() && self.base.security().state().acl_mode != AclMode::Enforce;
         self.check_readiness(is_open).await
     }
 
     async fn check_readiness(&self, names_topics: bool) -> Option<String> {
-        let broker = self.clone();
-        let check = move || broker.replicas().failure().or_else(|| broker.catch_up_reason(names_topics));
+        let this = self.clone();
+        let check = move || this.replicas.failure().or_else(|| this.catch_up_reason(names_topics));
         let checked = tokio::task::spawn_blocking(check).await;
-        self.readiness()
+        self.readiness
             .not_ready_reason()
-            .or_else(|| self.readiness().pending_stop_reason())
+            .or_else(|| self.readiness.pending_stop_reason())
             .or_else(|| checked.unwrap_or_else(|_| Some("shutting down".into())))
     }
 
     fn status_blocking(&self) -> ClusterStatus {
-        let image = self.image();
+        let image = self.base.image();
         let input = StatusInput {
-            broker: self.id(),
-            partitions: self.inner.partition_summary.get(&image, PartitionSummary::of),
+            broker: self.base.id,
+            partitions: self.partition_summary.get(&image, PartitionSummary::of),
             image,
-            directories: self.directories(),
-            uptime: self.clock().now().since(self.inner.started),
-            quorum: self.quorum_view(),
+            directories: &self.directories,
+            uptime: self.base.clock.now().since(self.started),
+            quorum: quorum_view(&self.metadata),
         };
-        describe(self.replicas(), input)
+        describe(&self.replicas, input)
     }
 }
 

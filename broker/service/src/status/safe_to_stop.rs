@@ -5,7 +5,7 @@
 //! is still in the ISR, and then commits a command that changes nothing, which brings its image up to date.
 
 use super::partition_list;
-use crate::{Broker, with_timeout};
+use crate::{Status, with_timeout};
 use cairn_base::ids::{BrokerId, LogId, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Command, DiskCondition, PartitionRecord};
 use cairn_quorum::{QuorumHealth, VoterHealth};
@@ -27,15 +27,15 @@ struct StopCheck<'a> {
     allow_downtime: bool,
 }
 
-impl Broker {
+impl Status {
     /// Returns the reasons not to stop this broker now; none if it is safe. With `allow_downtime`, a quorum or partition that never has
     /// a member to spare only needs all of its other members to be up.
     pub async fn reasons_not_to_stop(&self, allow_downtime: bool) -> Vec<String> {
-        if let Some(phase) = self.readiness().not_ready_reason() {
+        if let Some(phase) = self.readiness.not_ready_reason() {
             return vec![phase];
         }
-        let own_id = self.id();
-        let metadata = self.metadata();
+        let own_id = self.base.id;
+        let metadata = &self.metadata;
         let cached = metadata.image();
         let peers = isr_peers(&cached, own_id);
         let (roll, silent) = tokio::join!(metadata.quorum_health(), metadata.unresponsive(&peers));
@@ -57,10 +57,10 @@ impl Broker {
 
     /// Returns once the image contains everything that was committed before the call.
     async fn refresh_image(&self, cached: &ClusterState) -> Result<(), String> {
-        let epoch = cached.broker(self.id()).ok_or("this broker is not registered")?.epoch;
+        let epoch = cached.broker(self.base.id).ok_or("this broker is not registered")?.epoch;
         // Confirms no log, so it has no effect, and every release can apply it.
-        let no_op = Command::ConfirmLogs { broker: self.id(), epoch, below: LogId(0) };
-        let committed = with_timeout(CONFIRM_TIMEOUT, self.metadata().propose(no_op)).await;
+        let no_op = Command::ConfirmLogs { broker: self.base.id, epoch, below: LogId(0) };
+        let committed = with_timeout(CONFIRM_TIMEOUT, self.metadata.propose(no_op)).await;
         committed.ok_or("the request timed out")?.map(drop).map_err(|error| error.to_string())
     }
 }

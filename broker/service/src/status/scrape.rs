@@ -1,9 +1,10 @@
 //! Collects the values of a metrics scrape from the broker's components.
 
+use super::quorum::quorum_view;
 use super::{
     cluster_metrics::cluster_values, group_lag::GroupStats, milliseconds, queue_metrics::queue_by_topic,
 };
-use crate::Broker;
+use crate::Status;
 use cairn_base::ids::{TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_replication::{Replicas, ReplicasStatus};
@@ -46,16 +47,16 @@ impl Totals {
     }
 }
 
-impl Broker {
+impl Status {
     /// Returns the totals since startup. Takes no lock and never blocks.
     pub fn totals(&self) -> Totals {
-        Totals::read(self.replicas(), self.requests())
+        Totals::read(&self.replicas, self.requests())
     }
 
     /// The request counters of the client listeners.
     #[doc(hidden)]
     pub fn requests(&self) -> &RequestMeters {
-        &self.inner.requests
+        &self.requests
     }
 
     /// Returns one scrape of all metrics, as OpenMetrics text.
@@ -70,43 +71,43 @@ impl Broker {
     #[doc(hidden)]
     pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
         let (groups, availability) = tokio::join!(self.group_stats(), self.observe_availability());
-        let broker = self.clone();
+        let this = self.clone();
         let availability = availability.or(Err(fmt::Error))?;
-        let recommended_brokers = self.balancer().progress().await.recommended_brokers;
+        let recommended_brokers = self.balancer.progress().await.recommended_brokers;
         let render = move || {
-            let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
+            let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..this.snapshot(groups) };
             snapshot.cluster.recommended_brokers = recommended_brokers;
             snapshot.cluster.unreachable_brokers = availability.unreachable.len();
             for topic in &availability.topics {
                 snapshot.cluster.unwritable += topic.unwritable.len();
                 snapshot.cluster.unreadable += topic.unreadable.len();
             }
-            broker.metrics().render_snapshot(snapshot).map(|text| format.convert(text))
+            this.metrics.render_snapshot(snapshot).map(|text| format.convert(text))
         };
         tokio::task::spawn_blocking(render).await.unwrap_or(Err(fmt::Error))
     }
 
     /// Reads all values. Blocks.
     fn snapshot(&self, groups: Vec<GroupStats>) -> Snapshot {
-        let image = self.image();
-        let status = self.replicas().status();
-        let quorum = self.quorum_view();
+        let image = self.base.image();
+        let status = self.replicas.status();
+        let quorum = quorum_view(&self.metadata);
         let (partitions, topics) = self.replica_values(&image);
         let scrape = Scrape { partitions, ..self.broker_values(&image, &status) };
         // Without contact, the last known leader may no longer be the controller.
         let controller = quorum.leader.filter(|_| scrape.has_quorum_contact);
-        let directory = self.directories().fullest().0;
-        let now_ms = self.clock().wall_ms();
+        let directory = self.directories.fullest().0;
+        let now_ms = self.base.clock.wall_ms();
         let (queues, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_queue);
         let queue_topics = queues.iter().flat_map(|queue| queue_by_topic(queue, &image, now_ms)).collect();
         let lags = groups.iter().flat_map(|group| lag_by_topic(group, &image, now_ms)).collect();
         let group_values =
             |GroupStats { group, members, rebalances, .. }| GroupValues { group, members, rebalances };
-        let changes = *self.inner.partition_changes.lock();
+        let changes = *self.partition_changes.lock();
         Snapshot {
             scrape,
             omit_partitions: false,
-            broker: self.id(),
+            broker: self.base.id,
             cluster_id: image.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
             cluster: ClusterValues {
                 controller,
@@ -114,12 +115,12 @@ impl Broker {
                 voters: quorum.voters.len(),
                 ..cluster_values(&image)
             },
-            is_controller: controller == Some(self.id()),
+            is_controller: controller == Some(self.base.id),
             leader_partitions: status.leading,
             changes,
-            followers: self.replicas().follower_lag(),
-            produced_records: self.replicas().produced_records(),
-            syncs: self.replicas().sync_stats(),
+            followers: self.replicas.follower_lag(),
+            produced_records: self.replicas.produced_records(),
+            syncs: self.replicas.sync_stats(),
             directory_size_bytes: directory.total_bytes().unwrap_or(0),
             requests: self.requests().totals(),
             topics: Limited::new(topics, |topic| {
@@ -129,12 +130,12 @@ impl Broker {
             lags: Limited::new(lags, |lag: &LagValues| lag.records),
             queues: Limited::new(queues.into_iter().map(group_values).collect(), |queue| queue.members),
             queue_topics: Limited::new(queue_topics, |queue: &QueueValues| (queue.unfinished, queue.waiting)),
-            transactions: self.transaction_values(),
-            schemas: self.inner.parts.schema_registry.loaded().map(|snapshot| snapshot.counts()),
+            transactions: self.transactions.transaction_values(),
+            schemas: self.schema_registry.loaded().map(|snapshot| snapshot.counts()),
             tier: self.tier_values(&image),
-            certificates: self.security().certificates().expiries(),
+            certificates: self.base.security().certificates().expiries(),
             process: ProcessUsage::read(),
-            start_time: self.inner.start_time,
+            start_time: self.start_time,
         }
     }
 
@@ -142,11 +143,11 @@ impl Broker {
     fn replica_values(&self, image: &ClusterState) -> (Vec<PartitionScrape>, Vec<TopicValues>) {
         let mut partitions = Vec::new();
         let mut topics = Vec::new();
-        for (id, traffic) in self.replicas().topic_traffic() {
+        for (id, traffic) in self.replicas.topic_traffic() {
             let Some(topic) = image.topic(id) else { continue };
             let mut size_bytes = 0;
             for (partition, _) in topic.numbered() {
-                let Some(state) = self.replicas().describe(TopicPartition { topic: id, partition }) else {
+                let Some(state) = self.replicas.describe(TopicPartition { topic: id, partition }) else {
                     continue;
                 };
                 size_bytes += state.size_bytes;
@@ -169,19 +170,19 @@ impl Broker {
         let records = image.topics.values().flat_map(|topic| &topic.partitions);
         let compaction = status.store.compaction;
         Scrape {
-            ready: self.readiness().not_ready_reason().is_none()
-                && self.readiness().pending_stop_reason().is_none()
+            ready: self.readiness.not_ready_reason().is_none()
+                && self.readiness.pending_stop_reason().is_none()
                 && status.failure.is_none()
                 && self.catch_up_reason(false).is_none(),
             directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none())
-                && self.directories().missing().is_empty(),
-            has_quorum_contact: self.metadata().has_quorum_contact(),
-            uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
+                && self.directories.missing().is_empty(),
+            has_quorum_contact: self.metadata.has_quorum_contact(),
+            uptime_ms: milliseconds(self.base.clock.now().since(self.started)),
             metadata_index: image.index.get(),
-            free_bytes: self.directories().fullest().1,
+            free_bytes: self.directories.fullest().1,
             log_bytes: status.store.log_bytes,
             journal_uncheckpointed_bytes: status.store.journal_bytes_uncheckpointed,
-            request_memory_bytes: count(self.admission().request_memory_used()),
+            request_memory_bytes: count(self.base.admission.request_memory_used()),
             compaction_rounds: compaction.rounds,
             compaction_read_bytes: compaction.bytes_read,
             compaction_written_bytes: compaction.bytes_written,

@@ -4,7 +4,7 @@ use super::{
     backup_age::{self, BackupAge},
     milliseconds,
 };
-use crate::{Access, AdmissionError, Broker, ClusterView, Context};
+use crate::{Access, AdmissionError, ClusterView, Context, Status};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_durable::TopicRole;
@@ -23,15 +23,15 @@ const LATE_MAX: Duration = Duration::from_secs(300);
 const FAILING_MAX: Duration = Duration::from_secs(30);
 const LOSSES_SHOWN: usize = 8;
 
-impl Broker {
+impl Status {
     /// Reports the store and the topics that the caller may describe. Visits every partition, and may block.
     #[doc(hidden)]
     pub fn backup_report(&self, context: &Context) -> Result<v1::BackupReport, AdmissionError> {
         let condition = self.backup_condition(context)?;
-        let view = self.view(context)?;
+        let view = self.base.view(context)?;
         let visible: Vec<_> =
             view.visible_topics(Bound::Unbounded).filter(|topic| is_restored(&view.image, topic)).collect();
-        let permissions = self.security().permissions(&context.principal);
+        let permissions = self.base.security().permissions(&context.principal);
         let groups = view.image.group_configs.iter();
         let queues = queues_by_dead_letter_topic(
             groups.filter(|(group, _)| permissions.allows(Access::group(Operation::Describe, group))),
@@ -54,15 +54,15 @@ impl Broker {
     /// Reports whether the store has a current backup of this cluster, or a backup of another one.
     #[doc(hidden)]
     pub fn backup_condition(&self, context: &Context) -> Result<v1::BackupCondition, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         let age = self.backup_age();
         let mut condition = v1::BackupCondition::default();
         condition.problem = age.problem.unwrap_or_default();
         condition.exceeds_age_limit = age.exceeds_limit;
         condition.is_metadata_stale = age.is_metadata_stale;
-        if let Some(restore) = &self.image().tiering.restore {
+        if let Some(restore) = &self.base.image().tiering.restore {
             condition.restored_from = restore.source.to_string();
-        } else if let Some(tier) = self.tier() {
+        } else if let Some(tier) = self.tier.get() {
             condition.other_backups = tier.status().other_backups.iter().map(ToString::to_string).collect();
         }
         Ok(condition)
@@ -72,8 +72,10 @@ impl Broker {
     fn missing_offsets(&self, image: &ClusterState, topic: &Topic) -> HashMap<u32, u64> {
         let counts = topic.numbered().map(|(partition, _)| {
             let id = TopicPartition { topic: topic.id, partition };
-            let lost =
-                self.tier().map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id));
+            let lost = self
+                .tier
+                .get()
+                .map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id));
             (partition.get(), lost.count())
         });
         counts.filter(|(_, count)| *count > 0).collect()
@@ -83,7 +85,8 @@ impl Broker {
         let image = &*view.image;
         let backup = self.backup_status();
         let topics = visible.iter().map(|topic| self.topic_report(image, topic, backup.as_ref())).collect();
-        let age = |written_ms| u64::try_from(self.clock().wall_ms().saturating_sub(written_ms)).unwrap_or(0);
+        let age =
+            |written_ms| u64::try_from(self.base.clock.wall_ms().saturating_sub(written_ms)).unwrap_or(0);
         let backup = backup.map(|backup| v1::MetadataBackupReport {
             age_ms: backup.written_ms.map(age),
             is_current: backup.written_ms.is_some() && backup.behind_since.is_none(),
@@ -103,6 +106,7 @@ impl Broker {
     pub(crate) fn store_report(&self, context: &Context, image: &ClusterState) -> v1::StoreReport {
         let mut report = self.full_store_report(image);
         if !self
+            .base
             .security()
             .permissions(&context.principal)
             .allows(Access::cluster(Operation::DescribeConfigs))
@@ -128,7 +132,7 @@ impl Broker {
     }
 
     fn backup_age(&self) -> BackupAge {
-        let Some(tier) = self.tier() else { return BackupAge::default() };
+        let Some(tier) = self.tier.get() else { return BackupAge::default() };
         let context = tier.context();
         let metadata = context.host.is_controller().then(|| tier.backup_check());
         let status = tier.status();
@@ -150,13 +154,13 @@ impl Broker {
         let is_needed = image.tiering.store.is_some()
             && image.topics.values().any(|topic| !topic.internal && image.tier_kind(topic).is_some());
         let report = v1::StoreReport { is_needed, adoption: adoption.into(), ..Default::default() };
-        let Some(tier) = self.tier() else {
+        let Some(tier) = self.tier.get() else {
             let detail = if is_needed { "remote-store is not set".into() } else { String::new() };
             return v1::StoreReport { condition: StoreCondition::NoStore.into(), detail, ..report };
         };
         let status = tier.status();
         let health = tier.health().snapshot();
-        let mut corrupt_objects = lost_objects(tier, image, self.id());
+        let mut corrupt_objects = lost_objects(tier, image, self.base.id);
         let loss = corrupt_objects.first().map(|first| (Fault::Corrupt, first.clone()));
         corrupt_objects.extend(health.corrupt_objects);
         let failure = health.fault.clone().filter(|(fault, _)| *fault != Fault::Slow);
@@ -181,7 +185,7 @@ impl Broker {
 
     /// Returns `None` unless this broker is the controller and has a store. Visits every partition.
     fn backup_status(&self) -> Option<BackupStatus> {
-        let tier = self.tier().filter(|tier| tier.context().host.is_controller())?;
+        let tier = self.tier.get().filter(|tier| tier.context().host.is_controller())?;
         let mut backup = tier.backup_status();
         // A missing store, or one without the marker, may have lost everything, so what a restore would lose is unknown.
         let is_missing = matches!(tier.health().snapshot().fault, Some((Fault::Missing, _)));
@@ -203,7 +207,7 @@ impl Broker {
         };
         let reported = topic
             .numbered()
-            .filter(|(_, record)| record.leader.is_none() || record.replicas.contains(self.id()));
+            .filter(|(_, record)| record.leader.is_none() || record.replicas.contains(self.base.id));
         let partitions = reported.map(|(partition, record)| {
             self.partition_report(image, TopicPartition { topic: topic.id, partition }, record)
         });
@@ -225,11 +229,11 @@ impl Broker {
         record: &PartitionRecord,
     ) -> v1::TierPartitionReport {
         let pointer = image.tier_pointer(id);
-        let is_diverged =
-            !record.loss_events.is_empty() && self.tier().is_some_and(|tier| tier.has_diverged_backup(id));
+        let is_diverged = !record.loss_events.is_empty()
+            && self.tier.get().is_some_and(|tier| tier.has_diverged_backup(id));
         // This fails on a follower, and on a new leader whose high watermark may still be too low.
-        let latest = self.replicas().list_offset(id, OffsetQuery::Latest, Some(record.leader_epoch));
-        let log = latest.ok().and_then(|_| self.replicas().describe(id)).filter(|log| log.leading);
+        let latest = self.replicas.list_offset(id, OffsetQuery::Latest, Some(record.leader_epoch));
+        let log = latest.ok().and_then(|_| self.replicas.describe(id)).filter(|log| log.leading);
         v1::TierPartitionReport {
             partition: id.partition.get(),
             leader_epoch: record.leader_epoch.get().into(),
@@ -247,15 +251,15 @@ impl Broker {
     pub(super) fn tier_values(&self, image: &ClusterState) -> TierValues {
         let report = self.full_store_report(image);
         let mut values = TierValues {
-            condition: (report.is_needed || self.tier().is_some()).then(|| report.condition().name()),
+            condition: (report.is_needed || self.tier.get().is_some()).then(|| report.condition().name()),
             needs_adoption: image.tiering.needs_adoption(),
             is_backup_stale: self.backup_age().problem.is_some(),
             upload_lag: Duration::from_millis(report.upload_lag_ms),
             ..TierValues::default()
         };
-        let Some(tier) = self.tier() else { return values };
-        for id in self.replicas().uploaded_partitions() {
-            let (Some(log), pointer) = (self.replicas().describe(id), image.tier_pointer(id)) else {
+        let Some(tier) = self.tier.get() else { return values };
+        for id in self.replicas.uploaded_partitions() {
+            let (Some(log), pointer) = (self.replicas.describe(id), image.tier_pointer(id)) else {
                 continue;
             };
             let uploaded = pointer.map_or(log.log_start, |pointer| pointer.end.max(log.log_start));
@@ -264,7 +268,7 @@ impl Broker {
         }
         let health = tier.health().snapshot();
         let cache = tier.reader().stats();
-        let now = self.clock().now();
+        let now = self.base.clock.now();
         let errors =
             ErrorKind::ALL.map(|kind| (kind.as_str(), health.totals.errors.get(&kind).copied().unwrap_or(0)));
         TierValues {

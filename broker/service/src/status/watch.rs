@@ -2,7 +2,7 @@
 //! applied images, so no client is routed to this broker before it is ready. A slow client skips to the newest image
 //! and never misses the latest state.
 
-use crate::{Access, AdmissionError, Broker, Context, Principal, Security};
+use crate::{Access, AdmissionError, Context, Principal, Security, Status};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::{BrokerRecord, ClusterState, SecurityState, Topic};
@@ -40,7 +40,7 @@ pub struct WatchSession {
     principal: Principal,
 }
 
-impl Broker {
+impl Status {
     /// Starts watching the named topics, or all topics if `names` is empty. The first update is sent once this broker
     /// has applied the metadata index that the client has `seen`.
     ///
@@ -52,9 +52,9 @@ impl Broker {
         names: Vec<String>,
         seen: MetadataIndex,
     ) -> Result<WatchSession, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
+        self.base.admission.admit(context, Access::Authenticated)?;
         let given = names.len();
-        let max = self.limits().watch_topics_max;
+        let max = self.base.limits().watch_topics_max;
         if given > max {
             return Err(AdmissionError::LimitExceeded {
                 subject: "topic names",
@@ -64,9 +64,16 @@ impl Broker {
             });
         }
         let names = (!names.is_empty()).then(|| names.into_iter().collect());
-        let security = self.security().clone();
+        let security = self.base.security().clone();
         let principal = context.principal.clone();
-        Ok(WatchSession { images: self.images(), names, seen: None, index_min: seen, security, principal })
+        Ok(WatchSession {
+            images: self.base.images.clone(),
+            names,
+            seen: None,
+            index_min: seen,
+            security,
+            principal,
+        })
     }
 }
 

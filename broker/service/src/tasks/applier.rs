@@ -2,7 +2,7 @@
 //! a reader of a published image can rely on this broker acting on it. The applier also reports the replicas' changes
 //! to the metadata log, so that the loss of a log is detected later.
 
-use crate::{DefaultsReporter, LevelRecorder, offsets_topic};
+use crate::{AppliedImages, DefaultsReporter, LevelRecorder, offsets_topic};
 use cairn_metadata::{ClusterState, Command};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
@@ -14,9 +14,6 @@ use tokio_util::sync::CancellationToken;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Commands proposed together, sharing one sync. An image is published only after all its commands are proposed.
 const COMMANDS_PER_PROPOSAL: usize = 100;
-
-/// The images that this broker has applied.
-pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
 
 /// Applies metadata images until the metadata log closes.
 pub struct Applier {

@@ -84,9 +84,9 @@ impl Controller {
 }
 
 /// Samples this broker's latencies and sets the window.
-pub(super) struct CatchUpControl {
-    pub(super) replicas: Replicas,
-    pub(super) requests: Arc<RequestMeters>,
+pub(crate) struct CatchUpControl {
+    pub(crate) replicas: Replicas,
+    pub(crate) requests: Arc<RequestMeters>,
 }
 
 impl CatchUpControl {
@@ -95,7 +95,7 @@ impl CatchUpControl {
     }
 
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
-    pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
+    pub(crate) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let adapt = async {
             let mut controller = Controller::default();
             let mut interval = IDLE_INTERVAL;

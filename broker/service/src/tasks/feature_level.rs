@@ -1,23 +1,12 @@
 //! This broker's part in raising the feature level: it records the cluster's level in its data directory, and proposes the
 //! raise itself when there is no other broker.
 
-use crate::Broker;
-use cairn_base::{
-    ids::{BrokerEpoch, BrokerId},
-    levels::FeatureLevel,
-};
+use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_disk::LevelFile;
 use cairn_metadata::{ClusterState, ProposeError, plan::plan_level_alone};
 use cairn_quorum::Handle;
 use cairn_replication::{Replicas, record_level};
 use std::sync::Arc;
-
-impl Broker {
-    /// The level at which this broker's configuration holds the cluster.
-    pub fn level_limit(&self) -> FeatureLevel {
-        self.metadata().level_limit()
-    }
-}
 
 /// Keeps a registered broker at the cluster's level. The [`Applier`](crate::Applier) calls it before each image.
 pub struct LevelRecorder {

@@ -25,15 +25,15 @@ fn sync_time(before: &Distribution, now: &SyncStats) -> Option<Duration> {
 
 /// Adds the disk's load to this broker's heartbeats.
 #[derive(Clone)]
-pub(super) struct LoadReporter {
-    pub(super) replicas: Replicas,
-    pub(super) directories: Directories,
-    pub(super) heartbeats: Heartbeats,
+pub(crate) struct LoadReporter {
+    pub(crate) replicas: Replicas,
+    pub(crate) directories: Directories,
+    pub(crate) heartbeats: Heartbeats,
 }
 
 impl LoadReporter {
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
-    pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
+    pub(crate) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let report = async {
             let mut window = VecDeque::new();
             let mut load = DiskLoad::default();

@@ -1,6 +1,6 @@
 //! Authorizes and audits restores, adoptions and verifications, and runs them on the tier's runtime.
 
-use crate::{Access, AdmissionError, Broker, Context, admin::audit::Audit};
+use crate::{Access, Admin, AdmissionError, Context, audit::Audit};
 use cairn_access::Operation;
 use cairn_base::ids::{ClusterId, TopicId};
 use cairn_tier::{
@@ -29,7 +29,7 @@ pub enum BackupRequest {
     Verify { topics: Vec<String>, quick: bool },
 }
 
-/// The result of the request of the same name. Pass topic names through [`Broker::topic_label`].
+/// The result of the request of the same name. Pass topic names through [`Admin::topic_label`].
 #[derive(Debug)]
 pub enum BackupResult {
     List(Vec<BackupSummary>),
@@ -58,7 +58,7 @@ enum Work {
     Verify(VerifyOptions),
 }
 
-impl Broker {
+impl Admin {
     /// Starts a request. It has no deadline, because its duration depends on the amount of data.
     #[doc(hidden)]
     pub fn start_backup_call(
@@ -70,20 +70,23 @@ impl Broker {
         // A verification changes nothing, but it can download the whole store.
         let operation =
             if matches!(request, BackupRequest::List) { Operation::Describe } else { Operation::Alter };
-        self.admission().admit(context, Access::cluster(operation))?;
+        self.base.admission.admit(context, Access::cluster(operation))?;
         if matches!(request, BackupRequest::Restore { .. }) {
-            self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
+            self.base.admission.admit(context, Access::cluster(Operation::AlterConfigs))?;
         }
         let no_store = || {
-            RestoreError::Rejected(format!("broker {} has no store: start it with --remote-store", self.id()))
+            RestoreError::Rejected(format!(
+                "broker {} has no store: start it with --remote-store",
+                self.base.id
+            ))
         };
-        let (tier, runtime) = self.tier().cloned().zip(self.tier_runtime()).ok_or_else(no_store)?;
+        let (tier, runtime) = self.tier.get().cloned().zip(self.tier_runtime.get()).ok_or_else(no_store)?;
         let work = self.resolve_backup_request(context, request)?;
         let audit = work.audit();
         let mut task = JoinSet::new();
         task.spawn_on(async move { work.run(&tier, &|now| _ = progress.send_replace(now)).await }, runtime);
-        let metadata = self.metadata().clone();
-        let mut applied = self.images();
+        let metadata = self.metadata.clone();
+        let mut applied = self.base.images.clone();
         let call = async move {
             let result = task.join_next().await.and_then(Result::ok).ok_or(AdmissionError::ShuttingDown)?;
             match (audit, &result) {
@@ -108,22 +111,22 @@ impl Broker {
     /// Returns a topic's name if the caller may describe it, and otherwise its id. `name` is for a topic that need not exist.
     #[doc(hidden)]
     pub fn topic_label(&self, context: &Context, topic: TopicId, name: Option<&str>) -> String {
-        let image = self.metadata().image();
-        let permissions = self.security().permissions(&context.principal);
+        let image = self.metadata.image();
+        let permissions = self.base.security().permissions(&context.principal);
         let name = name.or_else(|| Some(image.topic(topic)?.name.as_str()));
         name.filter(|name| permissions.may_describe_topic(name))
             .map_or_else(|| topic.to_string(), str::to_owned)
     }
 
     fn resolve_backup_request(&self, context: &Context, request: BackupRequest) -> Result<Work, BackupError> {
-        let image = self.metadata().image();
+        let image = self.metadata.image();
         Ok(match request {
             BackupRequest::List => Work::List,
             BackupRequest::Adopt(options) => Work::Adopt(options),
             BackupRequest::Restore { source, dry_run, accept_data_loss, keep_expired } => {
                 let invalid = "the source is not a cluster id: list the ids with cairn cluster restore";
                 let source = source.parse().ok().ok_or_else(|| RestoreError::Rejected(invalid.into()))?;
-                let permissions = self.security().permissions(&context.principal);
+                let permissions = self.base.security().permissions(&context.principal);
                 if image.tiering.restore.is_none()
                     && image.cluster != Some(ClusterId(source))
                     && let Some(message) =
@@ -136,7 +139,7 @@ impl Broker {
                     .into());
                 }
                 let restores_acl_mode =
-                    self.security().is_super_user(&image.security, context.principal.name());
+                    self.base.security().is_super_user(&image.security, context.principal.name());
                 Work::Restore(
                     ClusterId(source),
                     RestoreOptions { dry_run, accept_data_loss, keep_expired, restores_acl_mode },
@@ -145,7 +148,7 @@ impl Broker {
             BackupRequest::Verify { topics, quick } => {
                 let mut options = VerifyOptions { quick, ..VerifyOptions::default() };
                 for name in &topics {
-                    self.admission().admit(context, Access::topic(Operation::Describe, name))?;
+                    self.base.admission.admit(context, Access::topic(Operation::Describe, name))?;
                     let topic = image.topic_by_name(name).filter(|topic| image.tier_kind(topic).is_some());
                     let unknown =
                         || RestoreError::Rejected(format!("topic {name:?} does not exist or is not tiered"));

@@ -1,16 +1,16 @@
 //! Says in a user's terms what a restore brings back of the state of Cairn's features, and what it does not.
 
-use crate::{Access, Broker, Context};
+use crate::{Access, Admin, Context};
 use cairn_access::Operation;
 use cairn_durable::TopicRole;
 use cairn_tier::restore::TopicContents;
 use cairn_values::format::timestamp;
 
-impl Broker {
+impl Admin {
     /// Returns the notes for a restore's report. They name only topics and queues that the caller may describe.
     #[doc(hidden)]
     pub fn restore_notes(&self, context: &Context, mut topics: Vec<TopicContents>) -> Vec<String> {
-        let permissions = self.security().permissions(&context.principal);
+        let permissions = self.base.security().permissions(&context.principal);
         topics.retain(|topic| permissions.may_describe_topic(&topic.name));
         for topic in &mut topics {
             topic.queues.retain(|queue| permissions.allows(Access::group(Operation::Describe, queue)));

@@ -4,7 +4,7 @@ use super::{
     restore::{Restored, StartupRestore, not_empty_message},
     restore_notes,
 };
-use crate::{Broker, Phase, admin::audit::Audit};
+use crate::{Admin, Phase, audit::Audit};
 use cairn_proto::tiering::PENDING_RESTORE;
 use cairn_tier::restore::StartupState;
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ struct Logged {
     problem: Option<String>,
 }
 
-impl Broker {
+impl Admin {
     /// Returns once the cluster is restored and this broker has applied the result. Call it before serving clients.
     ///
     /// # Errors
@@ -26,7 +26,7 @@ impl Broker {
     #[doc(hidden)]
     pub async fn restore_at_startup(&self, request: StartupRestore) -> Result<(), &'static str> {
         let (tier, runtime) =
-            self.tier().cloned().zip(self.tier_runtime()).ok_or("remote-store is not set")?;
+            self.tier.get().cloned().zip(self.tier_runtime.get()).ok_or("remote-store is not set")?;
         let broker = self.clone();
         let mut task = JoinSet::new();
         let work = async move {
@@ -38,9 +38,14 @@ impl Broker {
         };
         task.spawn_on(work, runtime);
         task.join_next().await.and_then(Result::ok).ok_or("the tier has stopped")?;
-        let index = self.metadata().image().index;
-        self.images().wait_for(|image| image.index >= index).await.or(Err("the metadata has closed"))?;
-        self.readiness().set_pending_restore(None);
+        let index = self.metadata.image().index;
+        self.base
+            .images
+            .clone()
+            .wait_for(|image| image.index >= index)
+            .await
+            .or(Err("the metadata has closed"))?;
+        self.readiness.set_pending_restore(None);
         Ok(())
     }
 
@@ -56,7 +61,7 @@ impl Broker {
                 return self.report_step(&subject, progress.step, &count, logged);
             }
             StartupState::NotEmpty => {
-                let message = not_empty_message(&self.metadata().image(), |_| true).unwrap_or_default();
+                let message = not_empty_message(&self.metadata.image(), |_| true).unwrap_or_default();
                 format!(
                     "{message}: start all brokers with empty data directories, or remove restore-from to keep this cluster"
                 )
@@ -65,12 +70,12 @@ impl Broker {
         };
         // The probe needs no login, so it names neither topics nor objects.
         let hint = format!("{subject} is blocked: see the broker's log, or run cairn doctor");
-        self.readiness().set(Phase::Starting(hint.into()));
+        self.readiness.set(Phase::Starting(hint.into()));
         let message = format!("{subject} is blocked: {problem}");
         if logged.problem.as_ref() != Some(&message) {
             tracing::warn!("{message}");
         }
-        self.readiness().set_pending_restore(Some(message.clone()));
+        self.readiness.set_pending_restore(Some(message.clone()));
         logged.problem = Some(message);
     }
 
@@ -83,8 +88,8 @@ impl Broker {
             logged.problem = None;
         }
         if logged.problem.is_none() {
-            self.readiness().set(Phase::Starting(message.clone().into()));
-            self.readiness().set_pending_restore(Some(message));
+            self.readiness.set(Phase::Starting(message.clone().into()));
+            self.readiness.set_pending_restore(Some(message));
         }
     }
 }

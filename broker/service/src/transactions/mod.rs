@@ -4,17 +4,17 @@
 mod calls;
 mod offsets;
 
-pub use calls::serve_calls;
 pub use calls::{Exchanged, TransactionPeers};
 pub use offsets::TransactionRef;
 
-use super::{
-    Access, AdmissionError, Broker, Context, TopicError, admin::audit::Audit, offsets_topic, with_timeout,
+use crate::{
+    Access, AdmissionError, Base, Context, Groups, Partitions, TopicError, Topics, audit::Audit,
+    offsets_topic, part::part,
 };
 use cairn_access::Operation;
 use cairn_base::{
     ids::{BrokerId, ProducerId},
-    levels::{Feature, FeatureLevel},
+    levels::Feature,
 };
 use cairn_coordinator::transaction::{
     Identity, Request, TRANSACTION_TOPIC, TransactionCoordinator, TransactionDescription, TransactionError,
@@ -50,16 +50,29 @@ impl From<TopicError> for TransactionCallError {
     }
 }
 
-impl Broker {
-    #[doc(hidden)]
-    pub fn transactions(&self) -> &TransactionCoordinator {
-        &self.inner.parts.transactions
-    }
+part! {
+    /// Transactions, with the offsets that they commit for groups.
+    pub struct Transactions(Fields);
+}
 
-    /// The cluster's feature level.
+#[doc(hidden)]
+pub struct Fields {
+    base: Base,
+    topics: Topics,
+    partitions: Partitions,
+    groups: Groups,
+    coordinator: TransactionCoordinator,
+}
+
+impl Transactions {
     #[doc(hidden)]
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.image().feature_level
+    pub fn new(
+        topics: Topics,
+        partitions: Partitions,
+        groups: Groups,
+        coordinator: TransactionCoordinator,
+    ) -> Self {
+        Self::from(Fields { base: topics.base.clone(), topics, partitions, groups, coordinator })
     }
 
     /// The broker that coordinates a transactional id.
@@ -72,8 +85,8 @@ impl Broker {
         id: &str,
     ) -> Result<BrokerId, TransactionCallError> {
         self.prepare_transactions(context, id, Operation::Describe).await?;
-        let partition = self.transactions().partition_of(id)?;
-        let image = self.image();
+        let partition = self.coordinator.partition_of(id)?;
+        let image = self.base.image();
         let record =
             partition.and_then(|partition| image.topic_by_name(TRANSACTION_TOPIC)?.partition(partition));
         let leader = record.and_then(|record| record.leader);
@@ -92,15 +105,15 @@ impl Broker {
         request: Request,
     ) -> Result<Identity, TransactionCallError> {
         let timeout = self.prepare_transactions(context, id, Operation::Write).await?;
-        let result = with_timeout(timeout, async {
-            match self.transactions().request(id, request.clone(), None).await {
+        let result = self.base.with_timeout(timeout, async {
+            match self.coordinator.request(id, request.clone(), None).await {
                 Err(TransactionError::NeedsProducerId) => {}
                 result => return Ok(result?),
             }
-            let allocated = self.next_producer_id().await;
+            let allocated = self.partitions.next_producer_id().await;
             let allocated =
                 allocated.map_err(|error| TransactionCallError::NotAvailable(error.to_string()))?;
-            Ok(self.transactions().request(id, request, Some(allocated)).await?)
+            Ok(self.coordinator.request(id, request, Some(allocated)).await?)
         });
         result.await.unwrap_or_else(|| Err(TransactionCallError::NotAvailable("its write timed out".into())))
     }
@@ -114,7 +127,7 @@ impl Broker {
         context: &Context,
         id: &str,
     ) -> Result<Option<bool>, TransactionCallError> {
-        self.admission().admit(context, Access::transactional_id(Operation::Write, id))?;
+        self.base.admission.admit(context, Access::transactional_id(Operation::Write, id))?;
         let abort = async {
             match self.transaction_request(context, id, Request::Abort).await {
                 Ok(_) => {
@@ -144,8 +157,8 @@ impl Broker {
         id: &str,
     ) -> Result<Option<TransactionDescription>, TransactionCallError> {
         self.prepare_transactions(context, id, Operation::Describe).await?;
-        let view = self.view(context)?;
-        Ok(self.transactions().describe(id).await?.map(|mut description| {
+        let view = self.base.view(context)?;
+        Ok(self.coordinator.describe(id).await?.map(|mut description| {
             description.partitions.retain(|partition| view.visible_topic_by_id(partition.topic).is_some());
             description
         }))
@@ -159,8 +172,8 @@ impl Broker {
         &self,
         context: &Context,
     ) -> Result<Vec<TransactionDescription>, TransactionCallError> {
-        let view = self.view(context)?;
-        let mut all = self.transactions().list()?;
+        let view = self.base.view(context)?;
+        let mut all = self.coordinator.list()?;
         all.retain_mut(|description| {
             description.partitions.retain(|partition| view.visible_topic_by_id(partition.topic).is_some());
             view.permissions
@@ -178,11 +191,11 @@ impl Broker {
         &self,
         context: &Context,
     ) -> Result<Vec<(String, OpenTransactions)>, AdmissionError> {
-        let view = self.view(context)?;
+        let view = self.base.view(context)?;
         let named = |open: OpenTransactions| {
             Some((view.visible_topic_by_id(open.partition.topic)?.name.clone(), open))
         };
-        Ok(self.replicas().open_transactions().into_iter().filter_map(named).collect())
+        Ok(self.partitions.replicas.open_transactions().into_iter().filter_map(named).collect())
     }
 
     /// Ensures that the id has a coordinator and waits for it to load. Returns the timeout of the whole call.
@@ -192,17 +205,17 @@ impl Broker {
         id: &str,
         operation: Operation,
     ) -> Result<Duration, TransactionCallError> {
-        let timeout = self.admission().admit(context, Access::transactional_id(operation, id))?;
-        if self.transactions().partition_of(id)?.is_none() {
+        let timeout = self.base.admission.admit(context, Access::transactional_id(operation, id))?;
+        if self.coordinator.partition_of(id)?.is_none() {
             self.ensure_transaction_topic(timeout).await?;
         }
         // If the wait times out, the caller's next coordinator call reports that it is not ready.
-        with_timeout(timeout.min(READY_TIMEOUT), self.transactions().ready(id)).await;
+        self.base.with_timeout(timeout.min(READY_TIMEOUT), self.coordinator.ready(id)).await;
         Ok(timeout)
     }
 
     async fn ensure_transaction_topic(&self, timeout: Duration) -> Result<(), TransactionCallError> {
-        let image = self.image();
+        let image = self.base.image();
         if !image.feature_level.allows(Feature::Transactions) {
             let needed = Feature::Transactions.level();
             let level = image.feature_level;
@@ -215,22 +228,22 @@ impl Broker {
                 "transactions need the name {TRANSACTION_TOPIC} for their internal topic: delete the topic of that name"
             )));
         }
-        let partitions = self.limits().offsets_topic_partitions.min(ProducerId::SHARDS_MAX);
+        let partitions = self.base.limits().offsets_topic_partitions.min(ProducerId::SHARDS_MAX);
         let mut configs = offsets_topic::configs();
         configs.insert("segment.bytes".into(), SEGMENT_BYTES.to_string());
-        Ok(self.ensure_internal_topic(TRANSACTION_TOPIC, partitions, configs, timeout).await?)
+        Ok(self.topics.ensure_internal_topic(TRANSACTION_TOPIC, partitions, configs, timeout).await?)
     }
 
     /// Returns the values for metrics. Takes each shard's lock briefly.
     pub(super) fn transaction_values(&self) -> cairn_telemetry::metrics::TransactionValues {
-        let partitions = self.replicas().open_transactions();
-        let now_ms = self.clock().wall_ms();
+        let partitions = self.partitions.replicas.open_transactions();
+        let now_ms = self.base.clock.wall_ms();
         let oldest_ms =
             partitions.iter().flat_map(|partition| partition.open.first()).map(|open| open.started_ms).min();
         let lag =
             |partition: &OpenTransactions| partition.high_watermark.get() - partition.stable_offset.get();
         cairn_telemetry::metrics::TransactionValues {
-            counts: self.transactions().counts(),
+            counts: self.coordinator.counts(),
             oldest_open: Duration::from_millis(
                 oldest_ms.and_then(|ms| (now_ms - ms).try_into().ok()).unwrap_or(0),
             ),

@@ -25,7 +25,7 @@ impl Services {
         &self,
         request: Request<v1::DescribeBalancerRequest>,
     ) -> Result<Response<v1::DescribeBalancerResponse>, Status> {
-        let response = match self.broker.describe_balancer(&self.call_context(&request)).await {
+        let response = match self.broker.admin().describe_balancer(&self.call_context(&request)).await {
             Ok(BalancerStatus { image, progress, paused }) => v1::DescribeBalancerResponse {
                 metadata_index: image.index.get(),
                 continuous: image.balances_continuously(),
@@ -52,14 +52,16 @@ impl Services {
     ) -> Result<Response<v1::BalancerChangeResponse>, Status> {
         let context = self.call_context(&request);
         let v1::AlterBalancerRequest { continuous, broker_bytes_per_second } = request.into_inner();
-        Ok(change_response(self.broker.alter_balancer(&context, continuous, broker_bytes_per_second).await))
+        Ok(change_response(
+            self.broker.admin().alter_balancer(&context, continuous, broker_bytes_per_second).await,
+        ))
     }
 
     async fn plan_rebalance(
         &self,
         request: Request<v1::PlanRebalanceRequest>,
     ) -> Result<Response<v1::PlanRebalanceResponse>, Status> {
-        let response = match self.broker.plan_rebalance(&self.call_context(&request)).await {
+        let response = match self.broker.admin().plan_rebalance(&self.call_context(&request)).await {
             Ok(Ok(plan)) => plan_response(plan),
             Ok(Err(paused)) => v1::PlanRebalanceResponse { paused, ..Default::default() },
             Err(rejection) => {
@@ -75,7 +77,7 @@ impl Services {
         request: Request<v1::RebalanceRequest>,
     ) -> Result<Response<v1::BalancerChangeResponse>, Status> {
         let context = self.call_context(&request);
-        Ok(change_response(self.broker.rebalance(&context, request.get_ref().cancel).await))
+        Ok(change_response(self.broker.admin().rebalance(&context, request.get_ref().cancel).await))
     }
 
     async fn decommission_broker(
@@ -84,7 +86,7 @@ impl Services {
     ) -> Result<Response<v1::BalancerChangeResponse>, Status> {
         let context = self.call_context(&request);
         let broker = BrokerId(request.get_ref().broker_id);
-        Ok(change_response(self.broker.decommission_broker(&context, broker).await))
+        Ok(change_response(self.broker.admin().decommission_broker(&context, broker).await))
     }
 }
 

@@ -32,7 +32,7 @@ impl Services {
             Ok(v1::Election::Preferred) => {
                 let named = |entry: v1::PartitionElection| (entry.topic, PartitionIndex(entry.partition));
                 let partitions = request.partitions.into_iter().map(named).collect();
-                match self.broker.elect_preferred(context, partitions).await {
+                match self.broker.admin().elect_preferred(context, partitions).await {
                     Ok(outcomes) => outcomes
                         .into_iter()
                         .map(|((topic, partition), outcome)| encode_outcome(topic, partition, outcome))
@@ -65,7 +65,7 @@ impl Services {
             partition_epoch: PartitionEpoch(request.partition_epoch),
             accept_data_loss: request.accept_data_loss,
         };
-        let outcome = self.broker.elect_unclean(context, &election).await;
+        let outcome = self.broker.admin().elect_unclean(context, &election).await;
         encode_outcome(election.topic, election.partition, outcome)
     }
 }

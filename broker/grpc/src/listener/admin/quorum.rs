@@ -23,7 +23,7 @@ impl ToErrorCode for VoterError {
 
 impl Services {
     pub(super) fn quorum_description(&self, context: &Context) -> v1::DescribeQuorumResponse {
-        match self.broker.quorum(context) {
+        match self.broker.admin().quorum(context) {
             Ok(description) => v1::DescribeQuorumResponse {
                 quorum: Some(cluster::quorum(&description.view)),
                 metadata_index: description.index.get(),
@@ -43,11 +43,11 @@ impl Services {
         broker: u32,
         add: bool,
     ) -> v1::ChangeVotersResponse {
-        let ((error, message), quorum) = match self.broker.change_voters(context, BrokerId(broker), add).await
-        {
-            Ok(view) => (success(), Some(cluster::quorum(&view))),
-            Err(failure) => (failure.code_and_message(), None),
-        };
+        let ((error, message), quorum) =
+            match self.broker.admin().change_voters(context, BrokerId(broker), add).await {
+                Ok(view) => (success(), Some(cluster::quorum(&view))),
+                Err(failure) => (failure.code_and_message(), None),
+            };
         v1::ChangeVotersResponse { error, message, quorum }
     }
 }

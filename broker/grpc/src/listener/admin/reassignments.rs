@@ -34,7 +34,7 @@ impl Services {
             },
         };
         let requests = reassignments.iter().map(parse).collect();
-        let outcomes = match self.broker.reassign(context, requests).await {
+        let outcomes = match self.broker.admin().reassign(context, requests).await {
             Ok(outcomes) => outcomes,
             Err(rejection) => {
                 let (error, message) = rejection.code_and_message();
@@ -56,7 +56,7 @@ impl Services {
     }
 
     pub(super) fn reassignments(&self, context: &Context, topic: &str) -> v1::ListReassignmentsResponse {
-        let moving = match self.broker.reassignments(context, topic) {
+        let moving = match self.broker.admin().reassignments(context, topic) {
             Ok(moving) => moving,
             Err(failure) => {
                 let (error, message) = failure.code_and_message();
@@ -81,7 +81,7 @@ impl Services {
         request: &v1::DrainBrokerRequest,
     ) -> v1::DrainBrokerResponse {
         let v1::DrainBrokerRequest { broker_id, cancel } = *request;
-        match self.broker.drain(context, BrokerId(broker_id), !cancel).await {
+        match self.broker.admin().drain(context, BrokerId(broker_id), !cancel).await {
             Ok(progress) => drain_response(progress),
             Err(failure) => {
                 let (error, message) = failure.code_and_message();

@@ -19,8 +19,14 @@ impl InternalServices {
         let queries: Option<Vec<_>> = request.get_ref().queries.iter().map(decode_unread_query).collect();
         let queries = queries.ok_or_else(|| Status::invalid_argument("a lag query has no valid topic id"))?;
         let unavailable = || Status::unavailable("this broker is starting or stopping");
-        let results =
-            self.forwarded.broker().ok_or_else(unavailable)?.unread(queries).await.ok_or_else(unavailable)?;
+        let results = self
+            .forwarded
+            .broker()
+            .ok_or_else(unavailable)?
+            .reports()
+            .unread(queries)
+            .await
+            .ok_or_else(unavailable)?;
         Ok(Response::new(UnreadResponse { results: results.into_iter().map(encode_unread).collect() }))
     }
 
@@ -30,7 +36,7 @@ impl InternalServices {
     ) -> Result<Response<wire::DeletionCounts>, Status> {
         let unavailable = || Status::unavailable("this broker is starting or stopping");
         let broker = self.forwarded.broker().ok_or_else(unavailable)?;
-        Ok(Response::new(broker.serve_deletion_counts(request.into_inner()).await))
+        Ok(Response::new(broker.admin().serve_deletion_counts(request.into_inner()).await))
     }
 }
 

@@ -16,6 +16,6 @@ impl InternalServices {
         // The sender takes this status as proof that the request had no effect.
         let broker =
             self.forwarded.broker().ok_or_else(|| Status::failed_precondition("this broker is starting"))?;
-        Ok(Response::new(broker.serve_schema_call(request.into_inner()).await))
+        Ok(Response::new(broker.schemas().serve_schema_call(request.into_inner()).await))
     }
 }

@@ -22,7 +22,7 @@ impl InternalServices {
         let calls: Option<Vec<_>> = request.into_inner().calls.into_iter().map(decode_call).collect();
         let calls = calls.ok_or_else(|| Status::invalid_argument("a share group call is invalid"))?;
         let broker = self.forwarded.broker().ok_or_else(|| Status::unavailable("this broker is starting"))?;
-        let results = broker.serve_share_calls(calls).await;
+        let results = broker.queues().serve_share_calls(calls).await;
         Ok(Response::new(ShareResults { results: results.into_iter().map(encode_result).collect() }))
     }
 }

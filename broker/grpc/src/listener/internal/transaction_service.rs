@@ -8,7 +8,6 @@ use crate::{
 use cairn_proto::internal_v1::{
     TransactionCalls, TransactionResults, transaction_peer_server::TransactionPeer,
 };
-use cairn_service::serve_calls;
 use tonic::{Request, Response, Status};
 
 grpc_service! {
@@ -25,7 +24,7 @@ impl InternalServices {
         let calls: Option<Vec<_>> = request.into_inner().calls.into_iter().map(decode_call).collect();
         let calls = calls.ok_or_else(|| Status::invalid_argument("a transaction call is invalid"))?;
         let broker = self.forwarded.broker().ok_or_else(|| Status::unavailable("this broker is starting"))?;
-        let results = serve_calls(broker.transactions(), calls).await;
+        let results = broker.transactions().serve_calls(calls).await;
         Ok(Response::new(TransactionResults { results: results.into_iter().map(encode_result).collect() }))
     }
 }

@@ -107,7 +107,7 @@ pub(super) async fn run(
 ) -> Result<v1::AcknowledgeResponse, Failure> {
     let call = Call::start(handler, context)?;
     let broker = handler.broker();
-    let session = broker.queue_session(context, &group, Locks::Detached)?;
+    let session = broker.queues().queue_session(context, &group, Locks::Detached)?;
     check_count(&acknowledgements)?;
     let mut by_leader: BTreeMap<BrokerId, (Vec<usize>, Vec<v1::Acknowledgement>)> = BTreeMap::new();
     let view = broker.view(context)?;

@@ -31,7 +31,7 @@ pub(super) async fn heartbeat(
         client_host: client_host.unwrap_or_default(),
         topics: (!request.topics.is_empty()).then(|| request.topics.into_iter().collect()),
     };
-    let update = handler.broker().share_heartbeat(context, &request.group, heartbeat).await?;
+    let update = handler.broker().queues().share_heartbeat(context, &request.group, heartbeat).await?;
     let mut topics: BTreeMap<TopicId, Vec<u32>> = BTreeMap::new();
     for partition in update.assigned.iter().flatten() {
         topics.entry(partition.topic).or_default().push(partition.partition.get());
@@ -55,7 +55,7 @@ pub(super) async fn list(
     context: &Context,
     _request: v1::ListQueuesRequest,
 ) -> Result<v1::ListQueuesResponse, Failure> {
-    let groups = handler.broker().list_groups(context)?.into_iter();
+    let groups = handler.broker().groups().list_groups(context)?.into_iter();
     let queues = groups.filter(|(_, description)| description.kind == GroupKind::Share);
     let queues = queues.map(|(group, description)| v1::QueueSummary {
         group,
@@ -75,8 +75,8 @@ pub(super) async fn describe(
     let not_found = || CoordinatorError::Delete(DeleteGroupError::NotFound);
     broker.admission().admit(context, Access::group(Operation::Describe, &group))?;
     broker.view(context)?.has_groups().then_some(()).ok_or_else(not_found)?;
-    let description = broker.describe_share_group(context, &group).await?.ok_or_else(not_found)?;
-    let offsets = broker.share_offsets(context, &group).await?.ok_or_else(not_found)?;
+    let description = broker.queues().describe_share_group(context, &group).await?.ok_or_else(not_found)?;
+    let offsets = broker.reports().share_offsets(context, &group).await?.ok_or_else(not_found)?;
     let view = broker.view(context)?;
     let settings = view.share_settings(&group);
     let dead_letter_topic = settings
@@ -148,7 +148,7 @@ pub(super) async fn reset(
     let broker = handler.broker();
     let mut offsets = BTreeMap::new();
     broker.admission().admit(context, Access::group(Operation::Read, &request.group))?;
-    broker.check_item_count(request.offsets.len())?;
+    broker.admission().check_item_count(request.offsets.len())?;
     for entry in &request.offsets {
         let topic = super::take::topic(handler, context, &entry.topic).await?;
         if entry.partition >= saturating_u32(topic.partitions.len()) {
@@ -158,7 +158,7 @@ pub(super) async fn reset(
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(entry.partition) };
         offsets.insert(partition, convert::offset("offset", entry.offset)?);
     }
-    broker.reset_share_offsets(context, &request.group, offsets).await?;
+    broker.queues().reset_share_offsets(context, &request.group, offsets).await?;
     Ok(v1::ResetQueueResponse::default())
 }
 
@@ -167,7 +167,7 @@ pub(super) async fn settings(
     context: &Context,
     request: v1::DescribeQueueSettingsRequest,
 ) -> Result<v1::DescribeQueueSettingsResponse, Failure> {
-    let described = handler.broker().describe_group_configs(context, &request.group)?.into_iter();
+    let described = handler.broker().admin().describe_group_configs(context, &request.group)?.into_iter();
     let of_queues =
         described.filter(|setting| SETTING_PREFIXES.iter().any(|prefix| setting.name.starts_with(prefix)));
     let mut settings: Vec<_> = of_queues
@@ -194,6 +194,10 @@ pub(super) async fn alter_settings(
     }
     let set = set.into_iter().map(|(name, value)| (name, ConfigChange::Set(value)));
     let changes = set.chain(reset.into_iter().map(|name| (name, ConfigChange::Reset))).collect();
-    handler.broker().alter_group_configs(context, &group, ConfigChanges::Incremental(changes), false).await?;
+    handler
+        .broker()
+        .admin()
+        .alter_group_configs(context, &group, ConfigChanges::Incremental(changes), false)
+        .await?;
     Ok(v1::AlterQueueSettingsResponse::default())
 }

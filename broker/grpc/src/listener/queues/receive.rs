@@ -71,7 +71,11 @@ async fn serve(
         handler,
         context,
         to_client,
-        session: handler.broker().queue_session(context, &first.group, Locks::Session).map_err(status)?,
+        session: handler
+            .broker()
+            .queues()
+            .queue_session(context, &first.group, Locks::Session)
+            .map_err(status)?,
         names: BTreeMap::new(),
         credit: 0,
         // Another stream of this client may have used up the quota.
@@ -148,7 +152,7 @@ impl Stream<'_> {
         let rejected = |failure: Failure| Status::invalid_argument(failure.message);
         let broker = self.handler.broker();
         let named = request.add.iter().chain(&request.remove).map(|topic| topic.partitions.len()).sum();
-        broker.check_subscription_count(named).map_err(|error| rejected(error.into()))?;
+        broker.admission().check_subscription_count(named).map_err(|error| rejected(error.into()))?;
         acknowledge::check_count(&request.acknowledgements).map_err(rejected)?;
         let mut response = v1::ReceiveResponse::default();
         for v1::TopicPartitions { topic, partitions } in &request.add {

@@ -34,8 +34,8 @@ pub(super) async fn run(
     let call = Call::start(handler, context)?;
     let broker = handler.broker();
     // This checks the permission and the feature level, also on a broker that leads none of the partitions.
-    broker.queue_session(context, &request.group, Locks::Detached)?;
-    broker.check_item_count(request.topics.len())?;
+    broker.queues().queue_session(context, &request.group, Locks::Detached)?;
+    broker.admission().check_item_count(request.topics.len())?;
     if request.topics.is_empty() {
         return Err(invalid("topics", "empty", "at least one name").into());
     }
@@ -79,7 +79,7 @@ pub(super) async fn topic(handler: &Handler, context: &Context, name: &str) -> R
         found => return Ok(Arc::clone(found?)),
     }
     // This waits briefly for a topic that was just created through another broker.
-    Ok(handler.broker().describe_topic(context, name).await?.topic)
+    Ok(handler.broker().admin().describe_topic(context, name).await?.topic)
 }
 
 /// Waits up to `wait` for a leader with records, and takes them. Fails only if it has none.
@@ -181,7 +181,7 @@ async fn take_locally(
     let handler = call.handler;
     let context = call.context;
     let broker = call.handler.broker();
-    let mut session = broker.queue_session(context, &request.group, Locks::Detached)?;
+    let mut session = broker.queues().queue_session(context, &request.group, Locks::Detached)?;
     let mut topics = Vec::new();
     for name in &request.topics {
         let topic = topic(handler, context, name).await?;

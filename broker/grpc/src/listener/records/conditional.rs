@@ -77,7 +77,7 @@ impl Call<'_> {
         let partitions = partition_count(&topic);
         let index = only_partition(&records, partitions)?;
         add_append_id(&mut records, append_id)?;
-        if !self.broker().allows_conditional_appends().await {
+        if !self.broker().partitions().allows_conditional_appends().await {
             return Err(invalid("conditional appends need feature level 3: finish upgrading the cluster"));
         }
         self.await_quota(QuotaKey::ProducerByteRate).await?;
@@ -211,7 +211,10 @@ pub(in crate::listener) async fn append_on_leader(
 ) -> ConditionalResult {
     let outcome = async {
         let partition = convert::topic_partition(&request.topic_id, request.partition)?;
-        Ok(broker.produce_at(context, partition, Offset(request.expected_offset), request.batch).await?)
+        Ok(broker
+            .partitions()
+            .produce_at(context, partition, Offset(request.expected_offset), request.batch)
+            .await?)
     };
     let (Failure { code, message }, end_offset) = match outcome.await {
         Ok(Ok(produced)) => {

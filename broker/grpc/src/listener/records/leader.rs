@@ -101,12 +101,13 @@ impl Call<'_> {
     ) -> Result<Appended, Failure> {
         let batch = self.broker().admission().request_memory(batch.len()).await?.attach(batch);
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
-        let mut pending = self.broker().produce_batches(&self.context, vec![request])?;
+        let mut pending = self.broker().partitions().produce_batches(&self.context, vec![request])?;
         sent.store(true, Ordering::Relaxed);
         pending.wait(self.time_left()).await;
         let outcome = pending.take().pop().flatten().ok_or_else(|| outcome_unknown("timed out"))?;
-        let produced = outcome
-            .inspect_err(|error| self.broker().record_invalid_batch(&self.context, partition.topic, error))?;
+        let produced = outcome.inspect_err(|error| {
+            self.broker().partitions().record_invalid_batch(&self.context, partition.topic, error)
+        })?;
         Ok(Appended { base_offset: produced.base_offset.get(), append_time_ms: produced.append_time_ms })
     }
 
@@ -152,7 +153,8 @@ impl Call<'_> {
                     query,
                     isolation: Isolation::ReadCommitted,
                 };
-                let mut results = self.broker().list_offsets(&self.context, vec![request]).await?;
+                let mut results =
+                    self.broker().partitions().list_offsets(&self.context, vec![request]).await?;
                 let found = results.pop().unwrap_or(Err(FetchError::NotAvailable))?;
                 return Ok(found.offset.map(Offset::get));
             };
@@ -243,7 +245,7 @@ impl Call<'_> {
             isolation,
         };
         let fetch = FetchOnce { partitions: vec![request], bytes_max, bytes_min: 1, wait_max };
-        let outcome = self.broker().fetch_once(&self.context, fetch).await?.pop();
+        let outcome = self.broker().partitions().fetch_once(&self.context, fetch).await?.pop();
         let mut response =
             v1::FetchResponse { log_start_offset: -1, high_watermark: -1, ..Default::default() };
         match outcome.unwrap_or(Err(FetchError::NotAvailable)) {

@@ -25,8 +25,12 @@ pub(crate) async fn handle(
     let weight = |group: &OffsetFetchRequestGroup| {
         group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum::<usize>().max(1)
     };
-    let is_too_large =
-        call.shared.broker.check_subscription_count(request.groups.iter().map(weight).sum()).is_err();
+    let is_too_large = call
+        .shared
+        .broker
+        .admission()
+        .check_subscription_count(request.groups.iter().map(weight).sum())
+        .is_err();
     let context = call.context_with_timeout(READY_TIMEOUT_MS);
     let mut seen = BTreeSet::new();
     let mut groups = Vec::new();

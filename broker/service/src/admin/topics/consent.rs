@@ -1,8 +1,8 @@
 //! The one path by which a client's change of settings is committed. It counts the records that the change deletes, and
 //! rejects a deletion that is a side effect unless the request consents to it (decision 078).
 
-use super::error::{ConfigChangeError, TopicError};
-use crate::Broker;
+use crate::Admin;
+use crate::{ConfigChangeError, TopicError};
 use cairn_base::ids::TopicPartition;
 use cairn_metadata::{Command, DeletionRisk, ProposeError, Rejection, Topic};
 use cairn_values::setting::describe_deletion;
@@ -64,7 +64,7 @@ impl RecordDeletion {
     }
 }
 
-impl Broker {
+impl Admin {
     /// Commits a change of a topic or of the defaults, or with `validate_only` checks it. Returns what it deletes. Topics
     /// that are not `is_visible` stay anonymous.
     pub(crate) fn commit_settings<'a>(
@@ -88,7 +88,7 @@ impl Broker {
                 return Ok(shown);
             }
             check_consent(&shown, consent)?;
-            self.commit(command).await?;
+            self.topics.commit(command).await?;
             for deletion in deletions {
                 tracing::info!(
                     topic = deletion.topic,
@@ -101,7 +101,7 @@ impl Broker {
     }
 
     async fn deletions_by(&self, command: &Command) -> Result<Vec<RecordDeletion>, Rejection> {
-        let image = self.image();
+        let image = self.base.image();
         let risks = image.deletion_risks(command)?;
         let mut topics: Vec<(&Topic, &[DeletionRisk])> = Vec::new();
         let mut queries = Vec::new();

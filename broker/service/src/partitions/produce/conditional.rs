@@ -1,6 +1,7 @@
 //! Conditional appends on the partition's leader.
 
-use crate::{Access, AdmissionError, Broker, Context};
+use crate::ServiceBug;
+use crate::{Access, AdmissionError, Context, Partitions};
 use bytes::Bytes;
 use cairn_base::{
     ids::{Offset, TopicPartition},
@@ -9,10 +10,10 @@ use cairn_base::{
 use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
 use tokio::sync::oneshot;
 
-impl Broker {
+impl Partitions {
     /// Whether every broker that may lead a partition checks conditions. It never waits, and is `async` as released.
     pub async fn allows_conditional_appends(&self) -> bool {
-        self.metadata().image().feature_level.allows(Feature::ConditionalAppends)
+        self.base.newest_image().feature_level.allows(Feature::ConditionalAppends)
     }
 
     /// Appends a batch with `acks=all` if its first record gets the offset `expected`. The caller has checked the permission.
@@ -27,11 +28,12 @@ impl Broker {
         expected: Offset,
         batch: Bytes,
     ) -> Result<Result<Produced, ProduceError>, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
-        let batch = self.admission().request_memory(batch.len()).await?.attach(batch);
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let batch = self.base.admission.request_memory(batch.len()).await?.attach(batch);
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
         let (sender, receiver) = oneshot::channel();
-        self.append(request, Some(expected), None, self.clock().now(), move |outcome| {
+        let expected = Some(expected).filter(|_| !self.base.planted.is(ServiceBug::ConditionIgnored));
+        self.append(request, expected, None, self.base.clock.now(), move |outcome| {
             drop(sender.send(outcome))
         });
         let outcome =

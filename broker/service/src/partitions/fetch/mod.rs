@@ -5,26 +5,27 @@
 //! credit), being read from disk, waiting for a download, or waiting to start one. Its offset advances only past returned
 //! records, so none is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
 
-mod deletion_counts;
-pub(super) mod offsets;
-pub(super) mod once;
-pub(super) mod ready_queue;
+pub(crate) mod offsets;
+pub(crate) mod once;
+pub(crate) mod ready_queue;
 mod remote;
 
-use super::{AdmissionError, Broker, Context};
 use crate::Access;
+use crate::Partitions;
+use crate::{AdmissionError, Context};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest, Residency};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use ready_queue::ReadyQueue;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 
 /// How often a log that is blocked on disk I/O is polled.
-pub(super) const BLOCKED_RETRY: Duration = Duration::from_millis(5);
+pub(crate) const BLOCKED_RETRY: Duration = Duration::from_millis(5);
 
 /// A client's request to read one partition.
 #[derive(Clone, Debug)]
@@ -52,14 +53,15 @@ pub struct Push {
 
 /// The state of one consumer's fetch stream.
 pub struct FetchSession {
-    broker: Broker,
+    partitions: Partitions,
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
     subscriptions: HashMap<u64, ActiveSubscription>,
     tokens: HashMap<u32, u64>,
     next_token: u64,
     credit_bytes: i64,
-    cold: JoinSet<ColdRead>,
+    /// Each is a task of its own, so that a client that stops reading keeps no read permit.
+    cold: FuturesUnordered<oneshot::Receiver<ColdRead>>,
     /// The tokens that a download will put into the ready queue, including those of ended subscriptions.
     loading: BTreeSet<u64>,
     /// The tokens that need a download while the session has its share of them.
@@ -80,18 +82,18 @@ struct ColdRead {
 }
 
 impl FetchSession {
-    pub(super) fn new(broker: Broker) -> Self {
+    pub(super) fn new(partitions: Partitions) -> Self {
         let ready = Arc::new(ReadyQueue::default());
         let waker: Arc<dyn FetchWaker> = ready.clone();
         Self {
-            broker,
+            partitions,
             ready,
             waker,
             subscriptions: HashMap::new(),
             tokens: HashMap::new(),
             next_token: 0,
             credit_bytes: 0,
-            cold: JoinSet::new(),
+            cold: FuturesUnordered::new(),
             loading: BTreeSet::new(),
             deferred: VecDeque::new(),
         }
@@ -102,7 +104,7 @@ impl FetchSession {
     /// # Errors
     /// The session has too many subscriptions.
     pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), AdmissionError> {
-        let max = self.broker.limits().subscriptions_per_stream_max;
+        let max = self.partitions.base.limits().subscriptions_per_stream_max;
         self.unsubscribe(subscription.id);
         if self.subscriptions.len() >= max {
             let subject = "subscriptions";
@@ -148,7 +150,7 @@ impl FetchSession {
             }
             let push = tokio::select! {
                 biased;
-                Some(done) = self.cold.join_next(), if !self.cold.is_empty() => {
+                Some(done) = self.cold.next(), if !self.cold.is_empty() => {
                     // A panic in a read aborts the process, and a read is cancelled only with its session.
                     done.ok().and_then(|cold| self.finish_cold(cold))
                 }
@@ -180,7 +182,7 @@ impl FetchSession {
         let bytes_max = self.bytes_max(token)?;
         let active = self.subscriptions.get_mut(&token)?;
         active.subscription.request.bytes_max = bytes_max;
-        match self.broker.replicas().read_metered(&active.subscription.request, &mut active.meter) {
+        match self.partitions.replicas.read_metered(&active.subscription.request, &mut active.meter) {
             Err(error) if matches!(error, FetchError::WouldBlock) || moves_consumer_back(&error) => {
                 let request = active.subscription.request;
                 self.read_cold(token, request);
@@ -192,14 +194,14 @@ impl FetchSession {
     }
 
     fn may_load(&self) -> bool {
-        self.loading.len() < self.broker.remote_loads_max()
+        self.loading.len() < self.partitions.remote_loads_max()
     }
 
     /// Reads from the remote cache. A miss reserves no credit, so a slow store does not delay the other subscriptions.
     fn read_remote(&mut self, token: u64) -> Option<Push> {
         let may_load = self.may_load();
         let request = &mut self.subscriptions.get_mut(&token)?.subscription.request;
-        match self.broker.read_remote(request, may_load.then_some((&self.waker, token))) {
+        match self.partitions.read_remote(request, may_load.then_some((&self.waker, token))) {
             Err(FetchError::Tiered) if may_load => {
                 self.loading.insert(token);
             }
@@ -223,7 +225,7 @@ impl FetchSession {
 
     /// The size limit for one response: the client's limit, capped by the broker's limit and the remaining credit.
     fn bytes_max(&self, token: u64) -> Option<usize> {
-        let limits = self.broker.limits();
+        let limits = self.partitions.base.limits();
         let requested = self.subscriptions.get(&token)?.subscription.bytes_requested;
         let requested = if requested == 0 { limits.fetch_response_bytes } else { requested };
         let credit = usize::try_from(self.credit_bytes).unwrap_or(0).max(1);
@@ -235,16 +237,16 @@ impl FetchSession {
     fn read_cold(&mut self, token: u64, request: ReadRequest) {
         let reserved_bytes = i64::try_from(request.bytes_max).unwrap_or(i64::MAX);
         self.credit_bytes = self.credit_bytes.saturating_sub(reserved_bytes);
-        let broker = self.broker.clone();
-        self.cold.spawn(async move {
+        let partitions = self.partitions.clone();
+        self.cold.push(self.partitions.base.host.run_task(async move {
             // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
-            while broker.replicas().is_blocked(request.partition) {
-                tokio::time::sleep(BLOCKED_RETRY).await;
+            while partitions.replicas.is_blocked(request.partition) {
+                partitions.base.sleep(BLOCKED_RETRY).await;
             }
-            let outcome = broker.read_blocking(request).await;
-            let outcome = broker.prove_read(&request, outcome).await;
+            let outcome = partitions.read_blocking(request).await;
+            let outcome = partitions.prove_read(&request, outcome).await;
             ColdRead { token, reserved_bytes, outcome }
-        });
+        }));
     }
 
     fn finish_cold(&mut self, cold: ColdRead) -> Option<Push> {
@@ -294,14 +296,14 @@ impl FetchSession {
     }
 
     fn wait_or_queue(&self, partition: TopicPartition, offset: Offset, isolation: Isolation, token: u64) {
-        if !self.broker.replicas().wait_readable(partition, offset, isolation, &self.waker, token) {
+        if !self.partitions.replicas.wait_readable(partition, offset, isolation, &self.waker, token) {
             self.ready.push(token);
         }
     }
 
     fn remove(&mut self, token: u64) {
         if let Some(active) = self.subscriptions.remove(&token) {
-            self.broker.replicas().cancel_wait(active.subscription.request.partition, &self.waker, token);
+            self.partitions.replicas.cancel_wait(active.subscription.request.partition, &self.waker, token);
         }
     }
 }
@@ -322,13 +324,13 @@ impl Drop for FetchSession {
     }
 }
 
-impl Broker {
+impl Partitions {
     /// Opens a session without subscriptions and without credit.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub fn fetch(&self, context: &Context) -> Result<FetchSession, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
+        self.base.admission.admit(context, Access::Authenticated)?;
         Ok(FetchSession::new(self.clone()))
     }
 
@@ -341,15 +343,15 @@ impl Broker {
     ) -> impl Future<Output = Result<Read, FetchError>> + use<> {
         let needs_proof = outcome.as_ref().is_err_and(moves_consumer_back);
         let proof =
-            needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch));
-        let broker = self.clone();
+            needs_proof.then(|| self.replicas.prove_leadership(request.partition, request.leader_epoch));
+        let partitions = self.clone();
         let ReadRequest { partition, last_epoch, .. } = *request;
         async move {
             if let Some(proof) = proof {
                 proof.await?;
             }
             if let (&Err(FetchError::Truncated { epoch, end }), Some(last_epoch)) = (&outcome, last_epoch) {
-                let (epoch, end) = broker.remote_epoch_end(partition, last_epoch, (epoch, end)).await?;
+                let (epoch, end) = partitions.remote_epoch_end(partition, last_epoch, (epoch, end)).await?;
                 return Err(FetchError::Truncated { epoch, end });
             }
             outcome
@@ -357,11 +359,11 @@ impl Broker {
     }
 
     /// Reads on a blocking thread. Read permits are scarce, so do not call this for a log that is blocked on disk I/O.
-    pub(super) async fn read_blocking(&self, request: ReadRequest) -> Result<Read, FetchError> {
-        let permit = self.admission().acquire_cold_read().await;
-        self.metrics().cold_reads.inc();
-        let replicas = self.replicas().clone();
-        let read = tokio::task::spawn_blocking(move || {
+    pub(crate) async fn read_blocking(&self, request: ReadRequest) -> Result<Read, FetchError> {
+        let permit = self.base.admission.acquire_cold_read().await;
+        self.metrics.cold_reads.inc();
+        let replicas = self.replicas.clone();
+        let read = self.base.host.run_blocking(move || {
             let _permit = permit;
             replicas.read(&request, Residency::MayBlock)
         });

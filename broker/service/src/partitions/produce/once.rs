@@ -3,9 +3,11 @@
 //!
 //! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
-use crate::{Access, AdmissionError, Broker, Context};
+use crate::Host;
+use crate::{Access, AdmissionError, Context, Partitions};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
+use std::fmt;
 use std::{
     future::poll_fn,
     sync::Arc,
@@ -16,8 +18,8 @@ use std::{
 type Outcome = Result<Produced, ProduceError>;
 
 /// The in-flight batches of one request.
-#[derive(Debug)]
 pub struct PendingBatches {
+    host: Arc<dyn Host>,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -29,7 +31,7 @@ struct Shared {
     on_complete: Option<Waker>,
 }
 
-impl Broker {
+impl Partitions {
     /// Passes the batches to their partitions in order. Their buffers already hold the memory permits.
     ///
     /// # Errors
@@ -42,7 +44,7 @@ impl Broker {
         self.produce_batches_as(context, requests, None)
     }
 
-    /// Like [`Broker::produce_batches`], for a caller that has checked the permission for the writer's transactional id.
+    /// Like [`Partitions::produce_batches`], for a caller that has checked the permission for the writer's transactional id.
     #[doc(hidden)]
     pub fn produce_batches_as(
         &self,
@@ -50,8 +52,8 @@ impl Broker {
         requests: Vec<ProduceRequest>,
         writer: Option<&TransactionalWriter>,
     ) -> Result<PendingBatches, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
-        let admitted = self.clock().now();
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let admitted = self.base.clock.now();
         let missing = requests.len();
         let outcomes = (0..missing).map(|_| None).collect();
         let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete: None }));
@@ -61,12 +63,12 @@ impl Broker {
                 record_outcome(&shared, index, outcome)
             });
         }
-        Ok(PendingBatches { shared })
+        Ok(PendingBatches { host: Arc::clone(&self.base.host), shared })
     }
 
     /// Records that a listener rejected a batch, so that no later batch of its producer is appended before it.
     pub fn record_rejection(&self, batch: &[u8]) {
-        self.replicas().record_rejection(batch);
+        self.replicas.record_rejection(batch);
     }
 }
 
@@ -83,10 +85,17 @@ fn record_outcome(shared: &Mutex<Shared>, index: usize, outcome: Outcome) {
     }
 }
 
+impl fmt::Debug for PendingBatches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PendingBatches").field("shared", &self.shared).finish_non_exhaustive()
+    }
+}
+
 impl PendingBatches {
     /// Waits until every batch has completed, or for at most `timeout`. Cancel-safe.
     pub async fn wait(&mut self, timeout: Duration) {
-        let _ = tokio::time::timeout(timeout, self.completed()).await;
+        let host = Arc::clone(&self.host);
+        host.with_timeout(timeout, self.completed()).await;
     }
 
     /// Waits until every batch has completed. Cancel-safe.

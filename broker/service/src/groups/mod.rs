@@ -4,15 +4,18 @@
 //! same name. A request that waits for other members releases its request memory, which their requests may need. By
 //! then the group holds its data, under the group's own limit.
 
-use super::{
-    AdmissionError, Broker, Context, MemoryPermit, TopicError, admin::audit::Audit, offsets_topic,
-    with_timeout,
-};
+mod consumers;
+mod stable_offsets;
+
 use crate::Access;
+use crate::{
+    AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics, audit::Audit, part::part,
+    topic_patterns::TopicPatterns,
+};
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
-    CommittedOffsets, CoordinatorError, DeletedOffsets, OFFSETS_TOPIC,
+    CommittedOffsets, Coordinator, CoordinatorError, DeletedOffsets, OFFSETS_TOPIC,
     group::{Description, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
     groups::{MemberRef, NativeCommit, PartitionKey},
     native::{AssignmentUpdate, NativeHeartbeat},
@@ -43,24 +46,43 @@ pub enum GroupCallError {
     Coordinator(#[from] CoordinatorError),
 }
 
-impl Broker {
+part! {
+    /// The members and the committed offsets of consumer groups.
+    pub struct Groups(Fields);
+}
+
+#[doc(hidden)]
+pub struct Fields {
+    pub(crate) coordinator: Coordinator,
+    base: Base,
+    topics: Topics,
+    topic_patterns: TopicPatterns,
+}
+
+impl Groups {
+    #[doc(hidden)]
+    pub fn new(topics: Topics, coordinator: Coordinator) -> Self {
+        let base = topics.base.clone();
+        Self::from(Fields { coordinator, base, topics, topic_patterns: TopicPatterns::default() })
+    }
+
     /// The broker that coordinates a group.
     ///
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn find_coordinator(&self, context: &Context, group: &str) -> Result<BrokerId, GroupCallError> {
-        let timeout = self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        self.coordinator().partition_of(group)?;
-        self.ensure_offsets_topic(timeout).await?;
+        let timeout = self.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        self.coordinator.partition_of(group)?;
+        self.topics.ensure_offsets_topic(timeout).await?;
         // Name the coordinator even if it is another broker or not ready. A client that arrives too early retries.
-        let _ = with_timeout(timeout.min(READY_TIMEOUT), self.coordinator().ready(group)).await;
+        let _ = self.base.with_timeout(timeout.min(READY_TIMEOUT), self.coordinator.ready(group)).await;
         Ok(self.coordinator_of(group)?)
     }
 
     /// The leader of the group's partition of the offsets topic, in this broker's image.
     pub(super) fn coordinator_of(&self, group: &str) -> Result<BrokerId, CoordinatorError> {
-        let partition = self.coordinator().partition_of(group)?;
-        let image = self.image();
+        let partition = self.coordinator.partition_of(group)?;
+        let image = self.base.image();
         let topic = image.topic_by_name(OFFSETS_TOPIC);
         let record = partition.and_then(|partition| topic?.partition(partition));
         let leader = record.and_then(|record| record.leader);
@@ -79,8 +101,8 @@ impl Broker {
         memory: Option<MemoryPermit>,
     ) -> Result<Joined, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
-        self.coordinator().prove(group).await?;
-        let response = self.coordinator().join(group, request)?;
+        self.coordinator.prove(group).await?;
+        let response = self.coordinator.join(group, request)?;
         drop(memory);
         Ok(response.await?)
     }
@@ -96,9 +118,9 @@ impl Broker {
         request: SyncRequest,
         memory: Option<MemoryPermit>,
     ) -> Result<Synced, GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Read, group))?;
-        self.coordinator().prove(group).await?;
-        let response = self.coordinator().sync(group, request)?;
+        self.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        self.coordinator.prove(group).await?;
+        let response = self.coordinator.sync(group, request)?;
         drop(memory);
         Ok(response.await?)
     }
@@ -113,9 +135,9 @@ impl Broker {
         group: &str,
         member: &MemberRef,
     ) -> Result<(), GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Read, group))?;
-        self.coordinator().prove(group).await?;
-        Ok(self.coordinator().heartbeat(group, member)?)
+        self.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        self.coordinator.prove(group).await?;
+        Ok(self.coordinator.heartbeat(group, member)?)
     }
 
     /// Removes members from a group. Returns one result per member.
@@ -128,8 +150,8 @@ impl Broker {
         group: &str,
         members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Read, group))?;
-        Ok(self.coordinator().leave(group, members)?)
+        self.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        Ok(self.coordinator.leave(group, members)?)
     }
 
     /// Commits offsets; they are durable when this returns.
@@ -144,8 +166,9 @@ impl Broker {
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let commit = self.coordinator().commit(group, member, offsets);
-        let committed = with_timeout(timeout, self.coordinator().prove_rejection(group, commit)).await;
+        let commit = self.coordinator.commit(group, member, offsets);
+        let committed =
+            self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
         Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -160,9 +183,9 @@ impl Broker {
         heartbeat: NativeHeartbeat,
     ) -> Result<AssignmentUpdate, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
-        self.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
-        self.coordinator().prove(group).await?;
-        Ok(self.coordinator().native_heartbeat(group, heartbeat).await?)
+        self.base.admission.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
+        self.coordinator.prove(group).await?;
+        Ok(self.coordinator.native_heartbeat(group, heartbeat).await?)
     }
 
     /// Removes a gRPC member from its group.
@@ -175,8 +198,8 @@ impl Broker {
         group: &str,
         member_id: &str,
     ) -> Result<(), GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Read, group))?;
-        Ok(self.coordinator().native_leave(group, member_id)?)
+        self.base.admission.admit(context, Access::group(Operation::Read, group))?;
+        Ok(self.coordinator.native_leave(group, member_id)?)
     }
 
     /// Durably commits the offsets that a gRPC member may commit. Returns the partitions that it may not commit.
@@ -190,8 +213,9 @@ impl Broker {
         commit: NativeCommit,
     ) -> Result<BTreeSet<PartitionKey>, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let commit = self.coordinator().native_commit(group, commit);
-        let committed = with_timeout(timeout, self.coordinator().prove_rejection(group, commit)).await;
+        let commit = self.coordinator.native_commit(group, commit);
+        let committed =
+            self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
         Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -206,12 +230,13 @@ impl Broker {
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        self.coordinator().prove(group).await?;
+        self.coordinator.prove(group).await?;
         let items = offsets
             .iter()
             .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
         let audit = Audit::begin("set_group_offsets").group(group).items(items);
-        let set = with_timeout(timeout, audit.run(self.coordinator().set_offsets(group, offsets))).await;
+        let set =
+            self.base.with_timeout(timeout, audit.run(self.coordinator.set_offsets(group, offsets))).await;
         Ok(set.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -226,7 +251,7 @@ impl Broker {
         partitions: Option<&[PartitionKey]>,
     ) -> Result<CommittedOffsets, GroupCallError> {
         self.admit_offset_fetch(context, group, partitions)?;
-        Ok(self.visible_offsets(context, self.coordinator().offsets(group, partitions)?)?)
+        Ok(self.visible_offsets(context, self.coordinator.offsets(group, partitions)?)?)
     }
 
     pub(super) fn admit_offset_fetch(
@@ -235,8 +260,8 @@ impl Broker {
         group: &str,
         partitions: Option<&[PartitionKey]>,
     ) -> Result<(), AdmissionError> {
-        self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        self.admit_topics(
+        self.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        self.base.admission.admit_topics(
             context,
             Operation::Describe,
             partitions.into_iter().flatten().map(|(topic, _)| topic),
@@ -249,7 +274,7 @@ impl Broker {
         context: &Context,
         mut found: CommittedOffsets,
     ) -> Result<CommittedOffsets, AdmissionError> {
-        let view = self.view(context)?;
+        let view = self.base.view(context)?;
         let is_present = |(topic, _): &PartitionKey, committed: &mut CommittedOffset| {
             view.visible_topic(topic).is_some_and(|topic| topic.id == committed.topic)
         };
@@ -266,9 +291,9 @@ impl Broker {
         context: &Context,
         group: &str,
     ) -> Result<Option<Description>, GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        let permissions = self.security().permissions(&context.principal);
-        let mut description = self.coordinator().describe(group)?;
+        self.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        let permissions = self.base.security().permissions(&context.principal);
+        let mut description = self.coordinator.describe(group)?;
         if let Some(description) = &mut description {
             description.retain_topics(|topic| permissions.may_describe_topic(topic));
         }
@@ -280,8 +305,8 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub fn list_groups(&self, context: &Context) -> Result<BTreeMap<String, Description>, GroupCallError> {
-        let permissions = self.view(context)?.permissions;
-        let mut groups = self.coordinator().list()?;
+        let permissions = self.base.view(context)?.permissions;
+        let mut groups = self.coordinator.list()?;
         if !permissions.allows(Access::cluster(Operation::Describe)) {
             groups.retain(|group, _| permissions.allows(Access::group(Operation::Describe, group)));
         }
@@ -293,10 +318,10 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn delete_group(&self, context: &Context, group: &str) -> Result<(), GroupCallError> {
-        let timeout = self.admission().admit(context, Access::group(Operation::Delete, group))?;
-        self.coordinator().prove(group).await?;
+        let timeout = self.base.admission.admit(context, Access::group(Operation::Delete, group))?;
+        self.coordinator.prove(group).await?;
         let audit = Audit::begin("delete_group").group(group);
-        let deleted = with_timeout(timeout, audit.run(self.coordinator().delete(group))).await;
+        let deleted = self.base.with_timeout(timeout, audit.run(self.coordinator.delete(group))).await;
         Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -310,57 +335,20 @@ impl Broker {
         group: &str,
         partitions: Vec<PartitionKey>,
     ) -> Result<DeletedOffsets, GroupCallError> {
-        let timeout = self.admission().admit(context, Access::group(Operation::Delete, group))?;
-        self.admit_topics(context, Operation::Read, partitions.iter().map(|(topic, _)| topic))?;
-        self.coordinator().prove(group).await?;
+        let timeout = self.base.admission.admit(context, Access::group(Operation::Delete, group))?;
+        self.base.admission.admit_topics(
+            context,
+            Operation::Read,
+            partitions.iter().map(|(topic, _)| topic),
+        )?;
+        self.coordinator.prove(group).await?;
         let items = partitions.iter().map(|(topic, index)| format!("{topic}/{index}"));
         let audit = Audit::begin("delete_group_offsets").group(group).items(items);
-        let deleted =
-            with_timeout(timeout, audit.run(self.coordinator().delete_offsets(group, partitions))).await;
+        let deleted = self
+            .base
+            .with_timeout(timeout, audit.run(self.coordinator.delete_offsets(group, partitions)))
+            .await;
         Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
-    }
-
-    /// Fails unless the caller may perform `operation` on all of these topics.
-    #[doc(hidden)]
-    pub fn admit_topics<'a>(
-        &self,
-        context: &Context,
-        operation: Operation,
-        mut topics: impl Iterator<Item = &'a String>,
-    ) -> Result<(), AdmissionError> {
-        let permissions = self.security().permissions(&context.principal);
-        Ok(topics.try_for_each(|topic| permissions.check(Access::topic(operation, topic)))?)
-    }
-
-    /// Checks the number of topics or partitions in one request.
-    ///
-    /// # Errors
-    /// `count` exceeds `offset-queries-max`.
-    pub fn check_item_count(&self, count: usize) -> Result<(), AdmissionError> {
-        let max = self.limits().offset_queries_max;
-        if count > max {
-            let subject = "topics or partitions in one request";
-            let limit = "offset-queries-max";
-            return Err(AdmissionError::LimitExceeded { subject, actual: count, max, limit });
-        }
-        Ok(())
-    }
-
-    /// Checks the number of partitions in one consumer's request.
-    ///
-    /// # Errors
-    /// `count` exceeds `subscriptions-per-stream-max`.
-    pub fn check_subscription_count(&self, count: usize) -> Result<(), AdmissionError> {
-        let max = self.limits().subscriptions_per_stream_max;
-        if count > max {
-            return Err(AdmissionError::LimitExceeded {
-                subject: "partitions",
-                actual: count,
-                max,
-                limit: "subscriptions-per-stream-max",
-            });
-        }
-        Ok(())
     }
 
     /// Waits a limited time for the coordinator to load a group, and proves that this broker still coordinates it. Call it
@@ -370,7 +358,10 @@ impl Broker {
     /// See [`GroupCallError`].
     pub async fn wait_for_group(&self, context: &Context, group: &str) -> Result<(), GroupCallError> {
         self.prepare_group(context, group, Operation::Describe).await?;
-        Ok(self.coordinator().prove(group).await?)
+        if !self.base.planted.is(ServiceBug::OffsetsWithoutProof) {
+            self.coordinator.prove(group).await?;
+        }
+        Ok(())
     }
 
     /// Ensures that the group has a coordinator and waits for it to load. Returns the timeout of the whole call.
@@ -380,22 +371,17 @@ impl Broker {
         group: &str,
         operation: Operation,
     ) -> Result<Duration, GroupCallError> {
-        let timeout = self.admission().admit(context, Access::group(operation, group))?;
-        if self.coordinator().partition_of(group)?.is_none() {
-            self.ensure_offsets_topic(timeout).await?;
+        let timeout = self.base.admission.admit(context, Access::group(operation, group))?;
+        if self.coordinator.partition_of(group)?.is_none() {
+            self.topics.ensure_offsets_topic(timeout).await?;
         }
         // If the wait times out, the caller's next coordinator call reports that it is not ready.
-        if let Some(outcome) = with_timeout(timeout.min(READY_TIMEOUT), self.coordinator().ready(group)).await
+        if let Some(outcome) =
+            self.base.with_timeout(timeout.min(READY_TIMEOUT), self.coordinator.ready(group)).await
         {
             outcome?;
         }
         Ok(timeout)
-    }
-
-    /// Creates the internal offsets topic unless it exists.
-    pub(super) async fn ensure_offsets_topic(&self, timeout: Duration) -> Result<(), TopicError> {
-        let partitions = self.limits().offsets_topic_partitions;
-        self.ensure_internal_topic(OFFSETS_TOPIC, partitions, offsets_topic::configs(), timeout).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Carries the calls from partition leaders to the coordinators of share groups. Calls that are waiting together and go to
 //! the same broker share one request, and calls to this broker need none. Nothing here retries.
 
-use crate::{Broker, groups::timeout_error, with_timeout};
+use crate::{Queues, groups::timeout_error};
 use cairn_base::{
     ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
     levels::Feature,
@@ -12,18 +12,14 @@ use cairn_coordinator::{
 };
 use cairn_quorum::PeerAddress;
 use futures_util::future::{BoxFuture, join_all};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::{
-    sync::{mpsc, oneshot},
-    task::JoinSet,
-};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of calls in one request. With the largest snapshots, it and its response stay below 64 MiB.
 const CALLS_MAX: usize = 128;
-/// How long the coordinator's broker works on a call. A stalled shard delays the request's other calls at most this long.
-const SERVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 type CallResult = Result<StateReply, StateError>;
 
@@ -43,9 +39,9 @@ struct Outgoing {
 }
 
 /// The calls that wait to be sent. Each open partition of a group has at most one.
-pub(crate) struct ShareCalls {
+pub(super) struct ShareCalls {
     sender: mpsc::UnboundedSender<Outgoing>,
-    /// [`Broker::send_share_calls`] takes it.
+    /// [`Queues::send_share_calls`] takes it.
     receiver: Mutex<Option<mpsc::UnboundedReceiver<Outgoing>>>,
 }
 
@@ -56,7 +52,7 @@ impl Default for ShareCalls {
     }
 }
 
-impl Broker {
+impl Queues {
     /// Opens a share group's state in a partition that this broker leads. `start` applies only if there is no state.
     pub(crate) async fn open_share_state(
         &self,
@@ -90,24 +86,24 @@ impl Broker {
         partition: TopicPartition,
         kind: StateCallKind,
     ) -> CallResult {
-        if !self.image().feature_level.allows(Feature::ShareGroups) {
+        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
             return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
         }
-        if self.coordinator().partition_of(group)?.is_none() {
-            let created = self.ensure_offsets_topic(SERVE_TIMEOUT).await;
+        if self.coordinator.partition_of(group)?.is_none() {
+            let created = self.topics.ensure_offsets_topic(self.options.serve_timeout).await;
             created.map_err(|error| {
                 StateError::Unavailable(format!("cannot create the offsets topic: {error}"))
             })?;
-            let _ = with_timeout(SERVE_TIMEOUT, self.coordinator().ready(group)).await;
+            let _ = self.base.with_timeout(self.options.serve_timeout, self.coordinator.ready(group)).await;
         }
-        let coordinator = self.coordinator_of(group)?;
+        let coordinator = self.groups.coordinator_of(group)?;
         let call = StateCall { group: group.into(), partition, kind };
-        if coordinator == self.id() {
+        if coordinator == self.base.id {
             return self.serve_share_call(call).await;
         }
         let (responder, receiver) = oneshot::channel();
         // The sender has stopped if either channel is closed.
-        let _ = self.inner.share_calls.sender.send(Outgoing { coordinator, call, responder });
+        let _ = self.share_calls.sender.send(Outgoing { coordinator, call, responder });
         receiver.await.unwrap_or_else(|_closed| Err(StateError::Unavailable("the broker is stopping".into())))
     }
 
@@ -119,31 +115,41 @@ impl Broker {
 
     async fn serve_share_call(&self, call: StateCall) -> CallResult {
         let serve = async {
-            self.coordinator().ready(&call.group).await?;
-            self.coordinator().share_state(call).await
+            self.coordinator.ready(&call.group).await?;
+            self.coordinator.share_state(call).await
         };
-        with_timeout(SERVE_TIMEOUT, serve).await.unwrap_or_else(|| Err(timeout_error().into()))
+        self.base
+            .with_timeout(self.options.serve_timeout, serve)
+            .await
+            .unwrap_or_else(|| Err(timeout_error().into()))
     }
 
     /// Sends this broker's calls and passes their results back, until `stop` is cancelled.
     pub async fn send_share_calls(self, peers: impl SharePeers, stop: CancellationToken) {
-        let Some(mut queue) = self.inner.share_calls.receiver.lock().take() else { return };
+        let Some(mut queue) = self.share_calls.receiver.lock().take() else { return };
         let mut waiting = Vec::new();
-        let mut in_flight = JoinSet::new();
-        while stop.run_until_cancelled(queue.recv_many(&mut waiting, CALLS_MAX)).await.is_some() {
-            while in_flight.try_join_next().is_some() {}
-            let mut requests: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
-            for Outgoing { coordinator, call, responder } in waiting.drain(..) {
-                requests.entry(coordinator).or_default().extend([(call, responder)]);
+        let mut in_flight = FuturesUnordered::new();
+        let run = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(()) = in_flight.next() => continue,
+                    _ = queue.recv_many(&mut waiting, CALLS_MAX) => {}
+                }
+                let mut requests: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
+                for Outgoing { coordinator, call, responder } in waiting.drain(..) {
+                    requests.entry(coordinator).or_default().extend([(call, responder)]);
+                }
+                for (broker, (calls, responders)) in requests {
+                    let results = match PeerAddress::of(&self.base.image(), broker) {
+                        Some(peer) => peers.exchange(&peer, calls),
+                        None => Box::pin(std::future::ready(Err("it has no address".into()))),
+                    };
+                    in_flight.push(respond(broker, results, responders));
+                }
             }
-            for (broker, (calls, responders)) in requests {
-                let results = match PeerAddress::of(&self.image(), broker) {
-                    Some(peer) => peers.exchange(&peer, calls),
-                    None => Box::pin(std::future::ready(Err("it has no address".into()))),
-                };
-                in_flight.spawn(respond(broker, results, responders));
-            }
-        }
+        };
+        stop.run_until_cancelled(run).await;
     }
 }
 

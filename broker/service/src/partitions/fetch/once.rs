@@ -7,11 +7,11 @@
 //! waits while it holds memory of the remote cache.
 
 use super::{BLOCKED_RETRY, ready_queue::ReadyQueue, remote::still_loading};
-use crate::{Access, AdmissionError, Broker, Context, ListenerKind};
+use crate::{Access, AdmissionError, Context, ListenerKind, Partitions};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// The longest wait after the remote store has failed. Without any, Kafka clients would repeat the fetch in a tight loop.
@@ -34,7 +34,7 @@ pub struct FetchOnce {
     pub wait_max: Duration,
 }
 
-impl Broker {
+impl Partitions {
     /// Returns one result per partition, in request order. A change of users or ACLs ends the wait, and the listener must authorize
     /// the read again before it responds.
     ///
@@ -46,9 +46,9 @@ impl Broker {
         context: &Context,
         params: FetchOnce,
     ) -> Result<Vec<Result<Read, FetchError>>, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
+        self.base.admission.admit(context, Access::Authenticated)?;
         let mut fetch = Fetch::new(self, params);
-        let access_changes = self.security().changes();
+        let access_changes = self.base.security().changes();
         fetch.read_all().await;
         let needs_records = context.listener != ListenerKind::Kafka;
         if needs_records && fetch.remote.loading > 0 {
@@ -63,7 +63,7 @@ impl Broker {
 }
 
 struct Fetch<'a> {
-    broker: &'a Broker,
+    partitions: &'a Partitions,
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
     entries: Vec<PartitionFetch>,
@@ -127,10 +127,10 @@ impl PartitionFetch {
 }
 
 impl<'a> Fetch<'a> {
-    fn new(broker: &'a Broker, params: FetchOnce) -> Self {
+    fn new(partitions: &'a Partitions, params: FetchOnce) -> Self {
         let ready = Arc::new(ReadyQueue::default());
         let waker: Arc<dyn FetchWaker> = ready.clone();
-        let FetchOnce { partitions, bytes_max, bytes_min, wait_max } = params;
+        let FetchOnce { partitions: requests, bytes_max, bytes_min, wait_max } = params;
         let entry = |request| PartitionFetch {
             request,
             outcome: Err(FetchError::WouldBlock),
@@ -138,11 +138,11 @@ impl<'a> Fetch<'a> {
             is_loading: false,
             meter: FetchMeter::default(),
         };
-        let entries = partitions.into_iter().map(entry).collect();
-        let bytes_max = bytes_max.min(broker.limits().fetch_response_bytes_max).max(1);
+        let entries = requests.into_iter().map(entry).collect();
+        let bytes_max = bytes_max.min(partitions.base.limits().fetch_response_bytes_max).max(1);
         let bytes_min = bytes_min.min(bytes_max);
         Self {
-            broker,
+            partitions,
             ready,
             waker,
             entries,
@@ -164,7 +164,7 @@ impl<'a> Fetch<'a> {
     /// Reads one partition, given that `other_bytes` bytes of the limit are used. Returns the bytes read.
     async fn read(&mut self, index: usize, other_bytes: usize) -> usize {
         let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(other_bytes) };
-        let replicas = self.broker.replicas();
+        let replicas = &self.partitions.replicas;
         loop {
             let Some(entry) = self.entries.get_mut(index) else { return 0 };
             self.remote.loading -= usize::from(std::mem::take(&mut entry.is_loading));
@@ -172,7 +172,7 @@ impl<'a> Fetch<'a> {
                 ReadRequest { bytes_max: entry.request.bytes_max.max(1).min(left), ..entry.request };
             entry.outcome = match replicas.read_metered(&request, &mut entry.meter) {
                 Err(FetchError::WouldBlock) if !replicas.is_blocked(request.partition) => {
-                    self.broker.read_blocking(request).await
+                    self.partitions.read_blocking(request).await
                 }
                 outcome => outcome,
             };
@@ -199,11 +199,11 @@ impl<'a> Fetch<'a> {
     /// Reads from the remote cache. Returns `true` if the entry has moved past offsets without records, and must be read again.
     fn read_remote(&mut self, index: usize, request: &ReadRequest, left: usize) -> bool {
         let remote = &mut self.remote;
-        let loads_max = self.broker.remote_loads_max();
+        let loads_max = self.partitions.remote_loads_max();
         let has_room = remote.served == 0 || (remote.served < loads_max && left >= REMOTE_ROOM_BYTES);
         let Some(entry) = self.entries.get_mut(index).filter(|_| has_room) else { return false };
         let waiter = (remote.loading < loads_max).then_some((&self.waker, index as u64));
-        entry.outcome = self.broker.read_remote(request, waiter);
+        entry.outcome = self.partitions.read_remote(request, waiter);
         match &entry.outcome {
             Ok(gap) if gap.batches.is_empty() => {
                 entry.request.offset = gap.next_offset;
@@ -225,7 +225,9 @@ impl<'a> Fetch<'a> {
     fn next_ready(&mut self) -> Option<usize> {
         let woken = self.ready.pop().and_then(|token| usize::try_from(token).ok());
         let RemoteReads { loading, served, deferred, .. } = &mut self.remote;
-        woken.or_else(|| deferred.pop_front_if(|_| *served == 0 && *loading < self.broker.remote_loads_max()))
+        woken.or_else(|| {
+            deferred.pop_front_if(|_| *served == 0 && *loading < self.partitions.remote_loads_max())
+        })
     }
 
     fn bytes(&self) -> usize {
@@ -246,23 +248,27 @@ impl<'a> Fetch<'a> {
     }
 
     async fn wait(&mut self, mut access_changes: watch::Receiver<()>) {
-        let draining = self.broker.admission().draining().clone();
-        let end = tokio::time::sleep(self.wait_max);
-        tokio::pin!(end);
+        let partitions = self.partitions;
+        let base = &partitions.base;
+        let mut deadline = base.clock.now().0.saturating_add(self.wait_max);
+        let mut end = pin!(base.sleep(self.wait_max));
         (0..self.entries.len()).for_each(|index| self.park(index));
         while !self.is_satisfied() {
             if std::mem::take(&mut self.remote.has_failed) {
-                let deadline = end.deadline().min(tokio::time::sleep(REMOTE_FAILURE_WAIT).deadline());
-                end.as_mut().reset(deadline);
+                let shortened = base.clock.now().0 + REMOTE_FAILURE_WAIT;
+                if shortened < deadline {
+                    deadline = shortened;
+                    end.set(base.sleep(REMOTE_FAILURE_WAIT));
+                }
             }
             let ready = Arc::clone(&self.ready);
             tokio::select! {
                 biased;
                 () = ready.pushed() => {}
                 () = &mut end => return,
-                () = draining.cancelled() => return,
+                () = base.admission.draining().cancelled() => return,
                 _ = access_changes.changed() => return,
-                () = tokio::time::sleep(BLOCKED_RETRY), if self.entries.iter().any(PartitionFetch::is_blocked) => {
+                () = base.sleep(BLOCKED_RETRY), if self.entries.iter().any(PartitionFetch::is_blocked) => {
                     self.retry_blocked();
                 }
             }
@@ -284,7 +290,7 @@ impl<'a> Fetch<'a> {
         let Some(entry) = self.entries.get_mut(index) else { return };
         let Some(offset) = entry.wait_offset() else { return };
         let token = u64::try_from(index).unwrap_or(u64::MAX);
-        let replicas = self.broker.replicas();
+        let replicas = &self.partitions.replicas;
         entry.parked = replicas.wait_readable(
             entry.request.partition,
             offset,
@@ -302,7 +308,7 @@ impl<'a> Fetch<'a> {
         let mut proofs = Vec::new();
         for entry in &mut self.entries {
             if entry.has_failed() {
-                proofs.push((self.broker.prove_read(&entry.request, entry.outcome.clone()), entry));
+                proofs.push((self.partitions.prove_read(&entry.request, entry.outcome.clone()), entry));
             }
         }
         for (proof, entry) in proofs {
@@ -321,7 +327,7 @@ impl<'a> Fetch<'a> {
 
     fn finish(mut self, needs_records: bool) -> Vec<Result<Read, FetchError>> {
         self.cancel_waits();
-        let replicas = self.broker.replicas();
+        let replicas = &self.partitions.replicas;
         let has_records = self.entries.iter().any(|entry| entry.bytes() > 0);
         let result_of = |entry: PartitionFetch| {
             let is_pending = match entry.outcome {
@@ -343,7 +349,7 @@ impl<'a> Fetch<'a> {
     fn cancel_waits(&mut self) {
         for (token, entry) in (0..).zip(&mut self.entries) {
             if std::mem::take(&mut entry.parked) {
-                self.broker.replicas().cancel_wait(entry.request.partition, &self.waker, token);
+                self.partitions.replicas.cancel_wait(entry.request.partition, &self.waker, token);
             }
         }
     }

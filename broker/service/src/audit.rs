@@ -69,7 +69,7 @@ impl Audit {
 
     /// Begins to audit a command that changes topics or settings. The command's own event has the values. Returns `None`
     /// for other commands, and for an internal topic, which the broker creates by itself.
-    pub(super) fn of_command(command: &Command, image: &ClusterState) -> Option<Self> {
+    pub(crate) fn of_command(command: &Command, image: &ClusterState) -> Option<Self> {
         let name = |id| image.topic(id).map_or_else(|| id.to_string(), |topic| topic.name.clone());
         Some(match command {
             Command::CreateTopic { internal: true, .. } => return None,
@@ -184,6 +184,8 @@ impl Drop for Audit {
         };
         let context = self.caller.as_ref().map(|caller| &caller.context);
         tracing::info!(
+            // Released log filters name this target.
+            target: "cairn_service::admin::audit",
             event,
             operation = self.operation,
             topic = self.topic,

@@ -6,17 +6,20 @@
 //! does not read its responses blocks only itself.
 
 mod conditional;
-pub(super) mod once;
-pub(super) mod producer_ids;
+pub(crate) mod once;
+pub(crate) mod producer_ids;
 
-use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
+use crate::Maintenance;
+use crate::Partitions;
 use crate::{Access, security::ClientProblem};
+use crate::{AdmissionError, AppliedImages, Context, MemoryPermit, admission::acquire_bytes};
 use cairn_access::Operation;
 use cairn_base::{
-    clock::Monotonic,
+    clock::{Monotonic, SharedClock},
     ids::{Offset, TopicId},
 };
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
+use cairn_telemetry::metrics::Metrics;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -34,26 +37,42 @@ pub struct BatchPermits {
     memory: MemoryPermit,
 }
 
+/// What a batch needs when it completes. The replicas hold each batch's callback, so that must not hold the replicas.
+pub(super) struct Completions {
+    pub(super) clock: SharedClock,
+    pub(super) metrics: Metrics,
+    pub(super) maintenance: Maintenance,
+}
+
+impl Completions {
+    fn record(&self, admitted: Monotonic) {
+        if let Some(histogram) = &self.metrics.produce_seconds {
+            histogram.observe(self.clock.now().since(admitted).as_secs_f64());
+        }
+        self.maintenance.wake();
+    }
+}
+
 /// One producer's stream.
 #[derive(Debug)]
 pub struct ProduceSession {
-    broker: Broker,
+    partitions: Partitions,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
     /// The stream's transactional id, if it has one.
     writer: Option<TransactionalWriter>,
 }
 
-impl Broker {
+impl Partitions {
     /// Opens a stream.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub fn produce(&self, context: &Context) -> Result<ProduceSession, AdmissionError> {
-        self.admission().admit(context, Access::Authenticated)?;
-        let limits = self.limits();
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let limits = self.base.limits();
         Ok(ProduceSession {
-            broker: self.clone(),
+            partitions: self.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
             writer: None,
@@ -87,10 +106,10 @@ impl Broker {
             ProduceError::TimestampTooOld(..) => "exceeded message.timestamp.before.max.ms",
             _ => return,
         };
-        if let Some(topic) = self.image().topic(topic) {
+        if let Some(topic) = self.base.image().topic(topic) {
             let client = format!("{} with client id {:?}", context.principal.name(), context.client_id);
             let problem = ClientProblem::Rejected(format!("a batch for topic {} {fault}", topic.name));
-            self.security().record_problem(&client, problem);
+            self.base.security().record_problem(&client, problem);
         }
     }
 
@@ -103,26 +122,23 @@ impl Broker {
         admitted: Monotonic,
         done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
     ) {
-        self.metrics().produce_requests.inc();
-        self.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
-        let broker = self.clone();
+        self.metrics.produce_requests.inc();
+        self.metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+        let completions = Arc::clone(&self.completions);
         let done = move |outcome: Result<Produced, ProduceError>| {
-            if let Some(histogram) = &broker.metrics().produce_seconds {
-                histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
-            }
-            broker.maintenance().wake();
+            completions.record(admitted);
             done(outcome);
         };
         let is_internal = |images: &AppliedImages| {
             images.borrow().topic(request.partition.topic).is_some_and(|topic| topic.internal)
         };
-        if is_internal(&self.inner.parts.images) {
+        if is_internal(&self.base.images) {
             return done(Err(ProduceError::InternalTopic));
         }
-        let Some(tracer) = self.tracer() else {
-            return self.replicas().produce_at(request, expected, writer, None, Box::new(done));
+        let Some(tracer) = self.tracer.as_ref() else {
+            return self.replicas.produce_at(request, expected, writer, None, Box::new(done));
         };
-        let image = self.image();
+        let image = self.base.image();
         let trace =
             tracer.begin(image.topic(request.partition.topic).map_or("", |topic| &topic.name), &request);
         let observer = Arc::clone(&trace);
@@ -130,7 +146,7 @@ impl Broker {
             trace.finish(&outcome);
             done(outcome);
         };
-        self.replicas().produce_at(request, expected, writer, Some(observer), Box::new(done));
+        self.replicas.produce_at(request, expected, writer, Some(observer), Box::new(done));
     }
 }
 
@@ -170,7 +186,13 @@ impl ProduceSession {
             drop(stream_permit);
             done(outcome);
         };
-        self.broker.append(request, None, self.writer.clone(), self.broker.clock().now(), complete);
+        self.partitions.append(
+            request,
+            None,
+            self.writer.clone(),
+            self.partitions.base.clock.now(),
+            complete,
+        );
     }
 
     /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.
@@ -180,13 +202,13 @@ impl ProduceSession {
     pub fn authorize(&self, context: &Context) -> Result<(), AdmissionError> {
         let Some(writer) = &self.writer else { return Ok(()) };
         let access = Access::transactional_id(Operation::Write, &writer.transactional_id);
-        self.broker.admission().admit(context, access).map(drop)
+        self.partitions.base.admission.admit(context, access).map(drop)
     }
 
     /// Waits until the stream's own limit admits a batch of `bytes`. The stream's only reader calls this before it receives the batch.
     #[doc(hidden)]
     pub async fn wait_for_room(&self, bytes: usize) {
-        let max = self.broker.limits().produce_stream_bytes_max;
+        let max = self.partitions.base.limits().produce_stream_bytes_max;
         drop(acquire_bytes(&self.bytes, bytes.min(max), max).await);
     }
 
@@ -194,13 +216,16 @@ impl ProduceSession {
     /// batch above the stream's limit takes all of the stream's memory, so it is in flight alone.
     #[doc(hidden)]
     pub async fn permits(&self, bytes: usize) -> Result<BatchPermits, AdmissionError> {
-        let max = self.broker.limits().produce_stream_bytes_max;
-        let draining = self.broker.admission().draining();
+        let max = self.partitions.base.limits().produce_stream_bytes_max;
+        let draining = self.partitions.base.admission.draining();
         let stream_permit = tokio::select! {
             biased;
             stream_permit = acquire_bytes(&self.bytes, bytes.min(max), max) => stream_permit?,
             () = draining.cancelled() => return Err(AdmissionError::ShuttingDown),
         };
-        Ok(BatchPermits { stream_permit, memory: self.broker.admission().request_memory(bytes).await? })
+        Ok(BatchPermits {
+            stream_permit,
+            memory: self.partitions.base.admission.request_memory(bytes).await?,
+        })
     }
 }

@@ -1,7 +1,8 @@
 //! Operations of KIP-848 members. A member is assigned only topics that it may describe: a heartbeat that names another
 //! topic is denied, and a regular expression skips it.
 
-use super::{Access, Broker, Context, GroupCallError, groups::timeout_error, with_timeout};
+use super::{GroupCallError, Groups, timeout_error};
+use crate::{Access, Context};
 use cairn_access::Operation;
 use cairn_coordinator::{
     groups::MemberRef,
@@ -9,7 +10,7 @@ use cairn_coordinator::{
 };
 use std::collections::BTreeSet;
 
-impl Broker {
+impl Groups {
     /// Handles a heartbeat, and resolves the member's regular expression for it.
     ///
     /// # Errors
@@ -21,16 +22,17 @@ impl Broker {
         mut heartbeat: ConsumerHeartbeat,
     ) -> Result<ConsumerUpdate, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        self.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
-        self.coordinator().prove(group).await?;
+        self.base.admission.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        self.coordinator.prove(group).await?;
         let pattern = match &heartbeat.pattern {
-            None if heartbeat.epoch > 0 => self.coordinator().pattern_of(group, &heartbeat.member_id)?,
+            None if heartbeat.epoch > 0 => self.coordinator.pattern_of(group, &heartbeat.member_id)?,
             given => given.clone(),
         };
         if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
             heartbeat.matched = Some(self.matching_topics(context, &pattern).await?);
         }
-        let update = with_timeout(timeout, self.coordinator().consumer_heartbeat(group, heartbeat)).await;
+        let update =
+            self.base.with_timeout(timeout, self.coordinator.consumer_heartbeat(group, heartbeat)).await;
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -40,8 +42,8 @@ impl Broker {
         context: &Context,
         pattern: &str,
     ) -> Result<BTreeSet<String>, GroupCallError> {
-        let view = self.view(context)?;
-        let matches = self.inner.topic_patterns.resolve(pattern, &view.image).await;
+        let view = self.base.view(context)?;
+        let matches = self.topic_patterns.resolve(pattern, &view.image, &*self.base.host).await;
         let matches = matches.map_err(GroupCallError::InvalidPattern)?;
         Ok(matches.iter().filter_map(|id| Some(view.visible_topic_by_id(*id)?.name.clone())).collect())
     }
@@ -55,16 +57,16 @@ impl Broker {
         context: &Context,
         group: &str,
     ) -> Result<Option<ConsumerGroupDescription>, GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        let mut description = self.coordinator().describe_consumers(group)?;
+        self.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        let mut description = self.coordinator.describe_consumers(group)?;
         let members = description.iter().flat_map(|description| &description.members);
         let topics: BTreeSet<&String> = members
             .flat_map(|member| member.owned.iter().chain(&member.target))
             .map(|(name, _)| name)
             .collect();
-        self.admit_topics(context, Operation::Describe, topics.into_iter())?;
+        self.base.admission.admit_topics(context, Operation::Describe, topics.into_iter())?;
         // A subscription can also name topics that are not assigned.
-        let permissions = self.security().permissions(&context.principal);
+        let permissions = self.base.security().permissions(&context.principal);
         for member in description.iter_mut().flat_map(|description| &mut description.members) {
             member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
         }
@@ -81,7 +83,7 @@ impl Broker {
         group: &str,
         member: &MemberRef,
     ) -> Result<(), GroupCallError> {
-        self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        Ok(self.coordinator().check_offset_fetch(group, member)?)
+        self.base.admission.admit(context, Access::group(Operation::Describe, group))?;
+        Ok(self.coordinator.check_offset_fetch(group, member)?)
     }
 }

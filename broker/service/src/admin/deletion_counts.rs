@@ -1,7 +1,7 @@
 //! Counts the records that a [`DeletionRule`] covers, at each partition's leader. A count is a number of offsets, so it
 //! includes transaction markers and the gaps of a compacted log.
 
-use crate::{Broker, OffsetRequest, with_timeout};
+use crate::{Admin, OffsetRequest, with_timeout};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::{DeletionRule, TierKind, TierPointer};
@@ -22,7 +22,7 @@ const QUERIES_MAX: usize = 1_000;
 
 type Query = (TopicPartition, DeletionRule);
 
-impl Broker {
+impl Admin {
     /// Returns one count for each query; `None` if the partition has no leader, or that one does not respond in time.
     pub(crate) async fn count_deletions(&self, queries: &[Query]) -> Vec<Option<u64>> {
         let mut counts = vec![None; queries.len()];
@@ -37,7 +37,7 @@ impl Broker {
 
     /// Sends each query without a count to its leader. Returns whether any leader failed to count.
     async fn count_missing(&self, queries: &[Query], counts: &mut [Option<u64>]) -> bool {
-        let image = self.image();
+        let image = self.base.image();
         let mut by_leader = BTreeMap::<BrokerId, Vec<(Query, &mut Option<u64>)>>::new();
         for (query, count) in queries.iter().zip(counts).filter(|(_, count)| count.is_none()) {
             if let Some(leader) = image.partition(query.0).and_then(|record| record.leader) {
@@ -60,10 +60,10 @@ impl Broker {
         for chunk in missing.chunks_mut(QUERIES_MAX) {
             let request =
                 DeletionQueries { queries: chunk.iter().map(|(query, _)| encode(*query)).collect() };
-            let response = if leader == self.id() {
+            let response = if leader == self.base.id {
                 Some(self.serve_deletion_counts(request).await)
-            } else if let Some(peer) = PeerAddress::of(&self.image(), leader) {
-                self.inner.parts.lag_source.count_deletions(&peer, request).await
+            } else if let Some(peer) = PeerAddress::of(&self.base.image(), leader) {
+                self.lag_source.count_deletions(&peer, request).await
             } else {
                 None
             };
@@ -78,7 +78,7 @@ impl Broker {
     #[doc(hidden)]
     pub async fn serve_deletion_counts(&self, request: DeletionQueries) -> DeletionCounts {
         let queries: Vec<Option<Query>> = request.queries.iter().map(decode).collect();
-        let now_ms = self.clock().wall_ms();
+        let now_ms = self.base.clock.wall_ms();
         // The lookup also fails on a new leader that does not know its high watermark yet.
         let lookup = |&(partition, rule): &Query| {
             let query = match rule {
@@ -88,11 +88,11 @@ impl Broker {
             OffsetRequest { partition, leader_epoch: None, query, isolation: Isolation::ReadUncommitted }
         };
         let lookups = queries.iter().flatten().map(lookup).collect();
-        let mut found = self.look_up_offsets(lookups).await.into_iter();
-        let image = self.image();
+        let mut found = self.partitions.look_up_offsets(lookups).await.into_iter();
+        let image = self.base.image();
         let mut count = |(partition, rule): Query| {
             let offset = found.next()?.ok()?.offset;
-            let status = self.replicas().describe(partition).filter(|status| status.leading)?;
+            let status = self.replicas.describe(partition).filter(|status| status.leading)?;
             let pointer = image.tier_pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
             let mut end = offset.unwrap_or(status.high_watermark);
             if let DeletionRule::OlderThan(ms) = rule {
@@ -105,7 +105,7 @@ impl Broker {
                     end = status.local_start;
                 }
                 end = end
-                    .max(self.replicas().expired_below(partition, ms).unwrap_or_default())
+                    .max(self.replicas.expired_below(partition, ms).unwrap_or_default())
                     .min(status.high_watermark);
             }
             Some(count_records(rule, &status, pointer, end))

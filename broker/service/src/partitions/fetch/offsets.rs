@@ -2,7 +2,8 @@
 //! of a request run on one blocking thread, under one read permit. Searches of the remote store follow, without a permit.
 
 use super::remote::still_loading;
-use crate::{Access, AdmissionError, Broker, Context, ListenerKind, with_timeout};
+use crate::ServiceBug;
+use crate::{Access, AdmissionError, Context, ListenerKind, Partitions};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery, Residency};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -60,22 +61,24 @@ pub struct EpochRequest {
 /// no leader.
 pub type EpochEnd = Option<(LeaderEpoch, Offset)>;
 
-impl Broker {
+impl Partitions {
     /// Returns the end offset of a leader epoch.
     ///
     /// # Errors
     /// The partition cannot be read on this broker.
     pub async fn epoch_end(&self, request: EpochRequest) -> Result<EpochEnd, FetchError> {
         let EpochRequest { partition, leader_epoch, epoch } = request;
-        let proved = self.replicas().prove_leadership(partition, leader_epoch).await;
+        let proved = self.replicas.prove_leadership(partition, leader_epoch).await;
         proved.map_err(|error| self.map_not_leader(partition, error))?;
-        let replicas = self.replicas().clone();
+        let replicas = self.replicas.clone();
         let lookup = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
         let end = match lookup(Residency::Required) {
             // The log is blocked on disk I/O.
-            Err(FetchError::WouldBlock) => tokio::task::spawn_blocking(move || lookup(Residency::MayBlock))
-                .await
-                .unwrap_or_else(|_cancelled| Err(FetchError::Storage("the broker is shutting down".into()))),
+            Err(FetchError::WouldBlock) => {
+                self.base.host.run_blocking(move || lookup(Residency::MayBlock)).await.unwrap_or_else(
+                    |_cancelled| Err(FetchError::Storage("the broker is shutting down".into())),
+                )
+            }
             end => end,
         };
         match end.map_err(|error| self.map_not_leader(partition, error))? {
@@ -93,7 +96,7 @@ impl Broker {
         context: &Context,
         requests: Vec<OffsetRequest>,
     ) -> Result<Vec<Result<OffsetLookup, FetchError>>, ListOffsetsError> {
-        let timeout = self.admission().admit(context, Access::Authenticated)?;
+        let timeout = self.base.admission.admit(context, Access::Authenticated)?;
         match context.listener {
             // A consumer looks up all its partitions at once, and retries indefinitely if rejected. The lower limit
             // therefore applies only to lookups that read the log.
@@ -101,17 +104,21 @@ impl Broker {
                 let reads_disk = |request: &&OffsetRequest| {
                     matches!(request.query, OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp)
                 };
-                self.check_item_count(requests.iter().filter(reads_disk).count())?;
-                self.check_subscription_count(requests.len())?;
+                self.base.admission.check_item_count(requests.iter().filter(reads_disk).count())?;
+                self.base.admission.check_subscription_count(requests.len())?;
             }
-            ListenerKind::Grpc | ListenerKind::Http => self.check_item_count(requests.len())?,
+            ListenerKind::Grpc | ListenerKind::Http => {
+                self.base.admission.check_item_count(requests.len())?
+            }
         }
-        let started = self.clock().now();
-        let mut results = with_timeout(timeout, self.list_proved(requests.clone()))
+        let started = self.base.clock.now();
+        let mut results = self
+            .base
+            .with_timeout(timeout, self.list_proved(requests.clone()))
             .await
             .ok_or(ListOffsetsError::TimedOut)?;
-        let left = (timeout - timeout / 10).saturating_sub(self.clock().now().since(started));
-        with_timeout(left.min(REMOTE_WAIT_MAX), self.list_remote(requests, &mut results)).await;
+        let left = (timeout - timeout / 10).saturating_sub(self.base.clock.now().since(started));
+        self.base.with_timeout(left.min(REMOTE_WAIT_MAX), self.list_remote(requests, &mut results)).await;
         Ok(results)
     }
 
@@ -160,8 +167,9 @@ impl Broker {
     async fn list_proved(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
         // An outdated log start is harmless: it is too low, and a fetch from there is out of range.
         let prove = |request: &OffsetRequest| {
-            let needs_proof = !matches!(request.query, OffsetQuery::Earliest | OffsetQuery::EarliestLocal);
-            needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch))
+            let needs_proof = !matches!(request.query, OffsetQuery::Earliest | OffsetQuery::EarliestLocal)
+                && !self.base.planted.is(ServiceBug::LookupWithoutProof);
+            needs_proof.then(|| self.replicas.prove_leadership(request.partition, request.leader_epoch))
         };
         let proofs: Vec<_> = requests.iter().map(prove).collect();
         let mut results = self.list_blocking(requests).await;
@@ -176,20 +184,20 @@ impl Broker {
     }
 
     async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
-        let permit = self.admission().acquire_cold_read().await;
-        let broker = self.clone();
+        let permit = self.base.admission.acquire_cold_read().await;
+        let partitions = self.clone();
         let count = requests.len();
-        let results = tokio::task::spawn_blocking(move || {
+        let results = self.base.host.run_blocking(move || {
             let _permit = permit;
             let lookup = |request: OffsetRequest| {
                 let partition = request.partition;
-                let result = broker.replicas().list_offset_in(
+                let result = partitions.replicas.list_offset_in(
                     partition,
                     request.query,
                     request.isolation,
                     request.leader_epoch,
                 );
-                result.map_err(|error| broker.map_not_leader(partition, error))
+                result.map_err(|error| partitions.map_not_leader(partition, error))
             };
             requests.into_iter().map(lookup).collect()
         });

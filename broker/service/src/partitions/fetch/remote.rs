@@ -1,6 +1,6 @@
 //! Connects both fetch paths to the tier's reader. A cache miss parks only its own partition, and takes no read permit.
 
-use crate::{Broker, with_timeout};
+use crate::Partitions;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, Read, ReadRequest};
 use cairn_tier::read::{Reader, Waiter};
@@ -14,7 +14,7 @@ pub(super) fn still_loading() -> FetchError {
     FetchError::Remote("the remote store has not responded yet: retry, and check `cairn tier status`".into())
 }
 
-impl Broker {
+impl Partitions {
     /// Whether a read would need the remote store.
     pub fn is_remote(&self, request: &ReadRequest) -> bool {
         self.is_remote_at(request.partition, request.offset)
@@ -22,27 +22,27 @@ impl Broker {
 
     /// Whether this offset is only in the remote store.
     pub fn is_remote_at(&self, partition: TopicPartition, offset: Offset) -> bool {
-        let starts = self.tier().and_then(|_| self.replicas().starts(partition));
+        let starts = self.tier.get().and_then(|_| self.replicas.starts(partition));
         starts.is_some_and(|(_, local_start)| offset < local_start)
     }
 
     /// Whether some of the partition's records are only in the remote store.
     pub(super) fn has_remote_records(&self, partition: TopicPartition) -> bool {
-        self.replicas().starts(partition).is_some_and(|(log_start, local_start)| log_start < local_start)
+        self.replicas.starts(partition).is_some_and(|(log_start, local_start)| log_start < local_start)
     }
 
     pub(crate) fn remote_reader(&self) -> Result<&Reader, FetchError> {
-        self.tier().map(|tier| tier.reader()).ok_or_else(|| {
+        self.tier.get().map(|tier| tier.reader()).ok_or_else(|| {
             FetchError::Remote(format!(
                 "the records are tiered, and broker {} has no store: set its remote-store",
-                self.id()
+                self.base.id
             ))
         })
     }
 
     /// See [`Reader::loads_per_consumer`].
     pub(crate) fn remote_loads_max(&self) -> usize {
-        self.tier().map_or(1, |tier| tier.reader().loads_per_consumer())
+        self.tier.get().map_or(1, |tier| tier.reader().loads_per_consumer())
     }
 
     /// See [`Reader::try_read`].
@@ -61,11 +61,11 @@ impl Broker {
         epoch: LeaderEpoch,
         local: (LeaderEpoch, Offset),
     ) -> Result<(LeaderEpoch, Offset), FetchError> {
-        let starts = self.replicas().starts(partition);
+        let starts = self.replicas.starts(partition);
         if starts.is_none_or(|(log_start, local_start)| log_start >= local_start || local.1 > local_start) {
             return Ok(local);
         }
         let lookup = Box::pin(self.remote_reader()?.epoch_end(partition, epoch, Some(local)));
-        Ok(with_timeout(EPOCHS_TIMEOUT, lookup).await.ok_or_else(still_loading)??.unwrap_or(local))
+        Ok(self.base.with_timeout(EPOCHS_TIMEOUT, lookup).await.ok_or_else(still_loading)??.unwrap_or(local))
     }
 }

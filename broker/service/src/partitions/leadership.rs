@@ -3,7 +3,7 @@
 //!
 //! Invariant: a broker never names itself in a hint. If it knows of no other leader, it sends no hint.
 
-use crate::{Broker, with_timeout};
+use crate::Partitions;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Endpoints};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
@@ -64,34 +64,34 @@ impl NotLeader for DeleteRecordsError {
     }
 }
 
-impl Broker {
+impl Partitions {
     /// Returns the leader hint for a partition, if this broker has one. Send it with an error for which
     /// [`NotLeader::is_not_leader`] is true.
     pub fn leader_hint(&self, partition: TopicPartition) -> Option<CurrentLeader> {
         // Use the newest image, not the applied one: this broker may be about to lose leadership.
-        remote_leader(&self.metadata().image(), self.id(), partition)
+        remote_leader(&self.base.newest_image(), self.base.id, partition)
     }
 
     /// Whether this broker is cut off from the cluster, so that clients should get their metadata from another one.
     #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
-        self.replicas().is_broker_cut_off()
+        self.replicas.is_broker_cut_off()
     }
 
     /// Leaders that this broker recently lost contact with, and that clients may still treat as leaders.
     pub fn recently_lost_leaders(&self) -> Vec<BrokerId> {
-        self.replicas().lost_leaders(LOST_LEADER_LISTED_FOR)
+        self.replicas.lost_leaders(LOST_LEADER_LISTED_FOR)
     }
 
     /// Waits briefly if a leader was just lost and has no successor yet. Clients that request metadata at that moment
     /// have lost it too. An immediate response would send them back to it, and most do not refresh again soon.
     pub async fn await_failover(&self) {
-        let mut images = self.images();
+        let mut images = self.base.images.clone();
         if images.borrow().brokers.len() < 2 {
             return;
         }
-        tokio::time::sleep(LOSS_DETECTION_DELAY).await;
-        let lost = self.replicas().lost_leaders(FAILOVER_TIMEOUT);
+        self.base.sleep(LOSS_DETECTION_DELAY).await;
+        let lost = self.replicas.lost_leaders(FAILOVER_TIMEOUT);
         if lost.is_empty() {
             return;
         }
@@ -100,16 +100,14 @@ impl Broker {
         };
         let failed_over = async { images.wait_for(|image| has_failed_over(image)).await.is_ok() };
         // On timeout the leader may be alive after all, and the current metadata is correct.
-        let _ = with_timeout(FAILOVER_TIMEOUT, failed_over).await;
+        let _ = self.base.with_timeout(FAILOVER_TIMEOUT, failed_over).await;
     }
-}
 
-impl Broker {
     /// Maps `UnknownPartition` to `NotLeader` if the partition exists on other brokers, so that clients look for its
     /// leader instead of giving up.
     pub(crate) fn map_not_leader(&self, partition: TopicPartition, error: FetchError) -> FetchError {
         match error {
-            FetchError::UnknownPartition if self.metadata().image().partition(partition).is_some() => {
+            FetchError::UnknownPartition if self.base.newest_image().partition(partition).is_some() => {
                 FetchError::NotLeader
             }
             error => error,
@@ -126,16 +124,16 @@ impl Broker {
         offset: Offset,
         rack: &str,
     ) -> Option<BrokerId> {
-        let has_offset = |broker| self.replicas().follower_has(partition, broker, offset);
-        find_rack_replica(image, self.id(), partition, rack, has_offset)
+        let has_offset = |broker| self.replicas.follower_has(partition, broker, offset);
+        find_rack_replica(image, self.base.id, partition, rack, has_offset)
     }
 }
 
 impl crate::ClusterView<'_> {
-    /// See [`Broker::replica_in_rack`]. The replica must also have the caller's Kafka listener.
+    /// See [`Partitions::replica_in_rack`]. The replica must also have the caller's Kafka listener.
     pub fn replica_in_rack(
         &self,
-        broker: &Broker,
+        partitions: &Partitions,
         partition: TopicPartition,
         offset: Offset,
         rack: &str,
@@ -143,7 +141,7 @@ impl crate::ClusterView<'_> {
         let has_listener = |id: &BrokerId| {
             self.broker(*id).is_some_and(|record| record.endpoints.kafka_at(self.listener).is_some())
         };
-        broker.replica_in_rack(&self.image, partition, offset, rack).filter(has_listener)
+        partitions.replica_in_rack(&self.image, partition, offset, rack).filter(has_listener)
     }
 }
 

@@ -1,45 +1,24 @@
 //! The operations of share groups that their coordinator serves: membership, descriptions and start offsets. The partitions'
-//! leaders deliver the records, in `queues`.
+//! leaders deliver the records.
 
-mod calls;
-
-pub(crate) use calls::ShareCalls;
-pub use calls::{SharePeers, ShareResults};
-
-use super::{
-    AdmissionError, Broker, Context, GroupCallError, PartitionLag, TopicAccessError, admin::audit::Audit,
-    groups::timeout_error, with_timeout,
+use crate::{
+    AdmissionError, Context, GroupCallError, Queues, TopicAccessError, audit::Audit, groups::timeout_error,
 };
 use cairn_access::Operation;
 use cairn_base::{
-    ids::{LeaderEpoch, Offset, TopicId, TopicPartition},
+    ids::{Offset, TopicId, TopicPartition},
     levels::Feature,
 };
 use cairn_coordinator::{
     CoordinatorError,
-    share::{Progress, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate},
+    share::{ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-/// A share group's position in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareOffset {
-    /// The topic's name.
-    pub topic: String,
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The epoch of the leader that last wrote the state, or 0.
-    pub leader_epoch: LeaderEpoch,
-    /// The figures of the durable state.
-    pub progress: Progress,
-    /// `None` if the partition's leader did not respond.
-    pub lag: Option<PartitionLag>,
-}
-
-impl Broker {
+impl Queues {
     /// Handles a member's heartbeat.
     ///
     /// # Errors
@@ -51,8 +30,9 @@ impl Broker {
         heartbeat: ShareHeartbeat,
     ) -> Result<ShareUpdate, GroupCallError> {
         let timeout = self.prepare_share_group(context, group, Operation::Read).await?;
-        self.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
-        let update = with_timeout(timeout, self.coordinator().share_heartbeat(group, heartbeat)).await;
+        self.base.admission.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        let update =
+            self.base.with_timeout(timeout, self.coordinator.share_heartbeat(group, heartbeat)).await;
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -66,8 +46,8 @@ impl Broker {
         group: &str,
     ) -> Result<Option<ShareGroupDescription>, GroupCallError> {
         self.prepare_share_group(context, group, Operation::Describe).await?;
-        let mut description = self.coordinator().describe_share_group(group)?;
-        let permissions = self.security().permissions(&context.principal);
+        let mut description = self.coordinator.describe_share_group(group)?;
+        let permissions = self.base.security().permissions(&context.principal);
         for member in description.iter_mut().flat_map(|description| &mut description.members) {
             member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
             member.assigned.retain(|(topic, _)| member.profile.topics.contains(topic));
@@ -80,39 +60,8 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn is_share_group(&self, context: &Context, group: &str) -> Result<bool, GroupCallError> {
-        self.wait_for_group(context, group).await?;
-        Ok(self.coordinator().is_share_group(group)?)
-    }
-
-    /// Returns a share group's positions in the topics that the caller may describe, by topic name and partition. Returns
-    /// `None` if the group does not exist.
-    ///
-    /// # Errors
-    /// See [`GroupCallError`].
-    pub async fn share_offsets(
-        &self,
-        context: &Context,
-        group: &str,
-    ) -> Result<Option<Vec<ShareOffset>>, GroupCallError> {
-        self.prepare_share_group(context, group, Operation::Describe).await?;
-        let Some(summary) = self.coordinator().share_summary(group)? else { return Ok(None) };
-        let snapshots = summary.queue.clone().unwrap_or_default();
-        let measured =
-            self.measure_groups(vec![summary]).await.into_iter().flat_map(|stats| stats.partitions);
-        let lags: BTreeMap<_, _> = measured.map(|lag| (lag.partition, lag)).collect();
-        let view = self.view(context)?;
-        let offsets = snapshots.into_iter().filter_map(|(partition, snapshot)| {
-            Some(ShareOffset {
-                topic: view.visible_topic_by_id(partition.topic)?.name.clone(),
-                partition,
-                leader_epoch: snapshot.leader_epoch.unwrap_or_default(),
-                progress: Progress::from(&*snapshot),
-                lag: lags.get(&partition).copied(),
-            })
-        });
-        let mut offsets: Vec<_> = offsets.collect();
-        offsets.sort_by(|a, b| a.topic.cmp(&b.topic));
-        Ok(Some(offsets))
+        self.groups.wait_for_group(context, group).await?;
+        Ok(self.coordinator.is_share_group(group)?)
     }
 
     /// Sets the start offsets of an empty share group, and creates it if it does not exist. The offsets change together, and
@@ -127,14 +76,14 @@ impl Broker {
         offsets: BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_share_group(context, group, Operation::Read).await?;
-        self.check_item_count(offsets.len())?;
+        self.base.admission.check_item_count(offsets.len())?;
         let names = self.readable_names(context, offsets.keys().map(|partition| partition.topic))?;
         let items = offsets.iter().map(|(TopicPartition { topic, partition }, offset)| {
             format!("{}/{partition} to {offset}", names.get(topic).map_or("", String::as_str))
         });
         let audit = Audit::begin("set_group_offsets").group(group).items(items);
-        let reset = audit.run(self.coordinator().reset_share_offsets(group, offsets));
-        Ok(with_timeout(timeout, reset).await.unwrap_or_else(|| Err(timeout_error()))?)
+        let reset = audit.run(self.coordinator.reset_share_offsets(group, offsets));
+        Ok(self.base.with_timeout(timeout, reset).await.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Deletes an empty share group's state in these topics. Returns the topics that had state.
@@ -148,11 +97,11 @@ impl Broker {
         topics: BTreeSet<TopicId>,
     ) -> Result<BTreeSet<TopicId>, GroupCallError> {
         let timeout = self.prepare_share_group(context, group, Operation::Delete).await?;
-        self.check_item_count(topics.len())?;
+        self.base.admission.check_item_count(topics.len())?;
         let names = self.readable_names(context, topics.iter().copied())?;
         let audit = Audit::begin("delete_group_offsets").group(group).items(names.into_values());
-        let deleted = audit.run(self.coordinator().delete_share_offsets(group, topics));
-        Ok(with_timeout(timeout, deleted).await.unwrap_or_else(|| Err(timeout_error()))?)
+        let deleted = audit.run(self.coordinator.delete_share_offsets(group, topics));
+        Ok(self.base.with_timeout(timeout, deleted).await.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Returns the topics' names. Fails unless they all exist and the caller may read them.
@@ -161,7 +110,7 @@ impl Broker {
         context: &Context,
         topics: impl Iterator<Item = TopicId>,
     ) -> Result<BTreeMap<TopicId, String>, GroupCallError> {
-        let view = self.view(context)?;
+        let view = self.base.view(context)?;
         let name = |id: TopicId| match view.topic_by_id(Operation::Read, id) {
             Ok(topic) => Ok((id, topic.name.clone())),
             Err(TopicAccessError::Denied(denial)) => Err(AdmissionError::from(denial).into()),
@@ -175,17 +124,17 @@ impl Broker {
 
     /// Checks the feature level, waits for the group to load, and proves that this broker coordinates it. Returns the timeout
     /// of the whole call.
-    async fn prepare_share_group(
+    pub(crate) async fn prepare_share_group(
         &self,
         context: &Context,
         group: &str,
         operation: Operation,
     ) -> Result<Duration, GroupCallError> {
-        if !self.image().feature_level.allows(Feature::ShareGroups) {
+        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
             return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
         }
-        let timeout = self.prepare_group(context, group, operation).await?;
-        self.coordinator().prove(group).await?;
+        let timeout = self.groups.prepare_group(context, group, operation).await?;
+        self.coordinator.prove(group).await?;
         Ok(timeout)
     }
 }

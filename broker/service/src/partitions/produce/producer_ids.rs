@@ -1,6 +1,6 @@
 //! Issues ids to idempotent producers from blocks allocated through the metadata log. No id is issued twice.
 
-use crate::{Access, AdmissionError, Broker, Context, with_timeout};
+use crate::{Access, AdmissionError, Context, Partitions};
 use cairn_base::{
     ids::{LogId, ProducerId},
     levels::FeatureLevel,
@@ -99,7 +99,7 @@ impl InitProducerError {
     }
 }
 
-impl Broker {
+impl Partitions {
     /// Returns a new producer id if `producer` and `epoch` are both -1, otherwise the next epoch of the given id.
     ///
     /// # Errors
@@ -122,10 +122,10 @@ impl Broker {
         producer: i64,
         epoch: i32,
     ) -> Result<ProducerIdentity, InitProducerError> {
-        let timeout = self.admission().admit(context, access)?;
+        let timeout = self.base.admission.admit(context, access)?;
         if (producer, epoch) != (-1, -1) {
-            let issued_below = self.producer_ids().issued_below.load(Ordering::Acquire);
-            let known_below = self.image().next_producer.get().max(issued_below);
+            let issued_below = self.producer_ids.issued_below.load(Ordering::Acquire);
+            let known_below = self.base.image().next_producer.get().max(issued_below);
             let valid_epoch =
                 i16::try_from(epoch).ok().filter(|epoch| (0..=PRODUCER_EPOCH_MAX).contains(epoch));
             let Some(valid_epoch) = valid_epoch.filter(|_| (0..known_below).contains(&producer)) else {
@@ -135,28 +135,33 @@ impl Broker {
                 return Ok(ProducerIdentity { producer: ProducerId(producer), epoch: valid_epoch + 1 });
             }
         }
-        let fresh =
-            with_timeout(timeout, self.next_producer_id()).await.ok_or(InitProducerError::TimedOut)?;
+        let fresh = self
+            .base
+            .with_timeout(timeout, self.next_producer_id())
+            .await
+            .ok_or(InitProducerError::TimedOut)?;
         Ok(ProducerIdentity { producer: fresh?, epoch: 0 })
     }
 
     /// Returns once this broker has no contact with the quorum. A producer then gets its id sooner from another broker.
     async fn quorum_contact_lost(&self) {
-        while self.metadata().has_quorum_contact() {
-            tokio::time::sleep(CONTACT_POLL).await;
+        while !self.base.is_metadata_stale() {
+            self.base.sleep(CONTACT_POLL).await;
         }
     }
 
     pub(crate) async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
-        let mut block = self.producer_ids().block.lock().await;
-        let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().has_quorum_contact();
+        let mut block = self.producer_ids.block.lock().await;
+        let is_outdated = block.predates_a_topic(&self.base.image()) && !self.base.is_metadata_stale();
         if !is_outdated && let Some(id) = block.ids.next() {
             return Ok(ProducerId(id));
         }
+        // Without contact, nothing is proposed.
+        let allocate = async { self.base.host.propose(Command::AllocateProducerIds { count: BLOCK }).await };
         let allocated = tokio::select! {
             biased;
             () = self.quorum_contact_lost() => return Err(ProposeError::NoLeader),
-            allocated = self.metadata().propose(Command::AllocateProducerIds { count: BLOCK }) => allocated?,
+            allocated = allocate => allocated?,
         };
         let Outcome::ProducerIds { first, count } = allocated.outcome else {
             unreachable!("the metadata answers an allocation with ids");
@@ -164,7 +169,7 @@ impl Broker {
         let first = first.get();
         // Ids that are unused at a restart are skipped, never reissued.
         block.ids = first + 1..first + i64::from(count);
-        self.producer_ids().issued_below.fetch_max(block.ids.end, Ordering::AcqRel);
+        self.producer_ids.issued_below.fetch_max(block.ids.end, Ordering::AcqRel);
         Ok(ProducerId(first))
     }
 }

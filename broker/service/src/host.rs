@@ -1,0 +1,108 @@
+//! What the parts need from the process that runs them: a broker, or the simulator.
+
+use cairn_metadata::{ClusterState, Command, Committed, ProposeError};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use std::{sync::Arc, time::Duration};
+use tokio::{runtime, sync::oneshot};
+use uuid::Uuid;
+
+/// Timers, metadata, threads and tasks.
+#[doc(hidden)]
+pub trait Host: cairn_tier::Host {
+    /// Whether this broker has recently heard from the quorum's leader.
+    fn has_quorum_contact(&self) -> bool;
+
+    /// Starts a task. The host may drop it during shutdown.
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+}
+
+impl dyn Host {
+    /// Returns the future's output, or `None` on timeout. Creates a timer only if the future has to wait.
+    pub(crate) async fn with_timeout<T>(
+        &self,
+        timeout: Duration,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            output = future => Some(output),
+            () = async { self.sleep(timeout).await } => None,
+        }
+    }
+
+    /// Starts work that may wait for a disk. The receiver fails if the host drops the work during shutdown.
+    pub(crate) fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (sender, result) = oneshot::channel();
+        self.spawn_blocking(Box::new(move || drop(sender.send(work()))));
+        result
+    }
+
+    /// Starts a task that continues while nobody polls its result. Dropping the receiver ends it.
+    pub(crate) fn run_task<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (mut sender, result) = oneshot::channel();
+        self.spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                output = task => drop(sender.send(output)),
+            }
+        }));
+        result
+    }
+}
+
+/// The host of a real broker.
+pub(crate) struct BrokerHost {
+    pub(crate) metadata: cairn_quorum::Handle,
+    /// `None` selects the caller's runtime. The tier has its own, so that its blocking work takes no thread from requests.
+    pub(crate) runtime: Option<runtime::Handle>,
+}
+
+impl BrokerHost {
+    fn runtime(&self) -> runtime::Handle {
+        self.runtime.clone().unwrap_or_else(runtime::Handle::current)
+    }
+}
+
+impl cairn_tier::Host for BrokerHost {
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        async move { tokio::time::sleep(duration).await }.boxed()
+    }
+
+    fn image(&self) -> Arc<ClusterState> {
+        self.metadata.image()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+        let metadata = self.metadata.clone();
+        async move { metadata.propose(command).await }.boxed()
+    }
+
+    fn is_controller(&self) -> bool {
+        self.metadata.quorum().borrow().is_leader
+    }
+
+    fn random_id(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.runtime().spawn_blocking(work);
+    }
+}
+
+impl Host for BrokerHost {
+    fn has_quorum_contact(&self) -> bool {
+        self.metadata.has_quorum_contact()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.runtime().spawn(task);
+    }
+}

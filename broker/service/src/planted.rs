@@ -1,0 +1,51 @@
+//! Planted bugs, which show that the simulator detects them. Without the feature `planted-bugs`, [`Planted`] is empty and
+//! every check is constant `false`.
+
+/// A deliberate bug. Only a build with the feature `planted-bugs` can enable one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum ServiceBug {
+    /// `Partitions` returns the latest offset without proving that the broker still leads.
+    LookupWithoutProof,
+    /// `Partitions` ignores the expected offset of a conditional append.
+    ConditionIgnored,
+    /// `Queues` lowers a stored end to that of its log without proving that the broker still leads.
+    ClampWithoutProof,
+    /// `Queues` counts all dead letters as written when only some fit into the batch.
+    AllLettersCounted,
+    /// `Transactions` commits a group's offsets at once, outside the transaction.
+    OffsetsOutsideTransaction,
+    /// `Transactions` counts a marker as written when its call has failed.
+    FailedMarkerCounted,
+    /// `Groups` returns offsets without proving that the broker still coordinates the group.
+    OffsetsWithoutProof,
+    /// `Groups` does not report the offsets that an open transaction may change.
+    UnstableOffsetsOmitted,
+}
+
+/// The planted bug that a broker has enabled, if any.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct Planted {
+    #[cfg(feature = "planted-bugs")]
+    bug: Option<ServiceBug>,
+}
+
+#[cfg(feature = "planted-bugs")]
+impl Planted {
+    /// Enables a bug.
+    pub fn new(bug: ServiceBug) -> Self {
+        Self { bug: Some(bug) }
+    }
+
+    pub(crate) fn is(self, bug: ServiceBug) -> bool {
+        self.bug == Some(bug)
+    }
+}
+
+#[cfg(not(feature = "planted-bugs"))]
+impl Planted {
+    pub(crate) const fn is(self, _bug: ServiceBug) -> bool {
+        false
+    }
+}
