@@ -14,6 +14,8 @@ mod homes;
 mod imports;
 #[path = "layering/layers.rs"]
 mod layers;
+#[path = "layering/parts.rs"]
+mod parts;
 #[path = "layering/sibling_cycles.rs"]
 mod sibling_cycles;
 #[path = "layering/source.rs"]
@@ -79,28 +81,21 @@ const CRATES: &[Layers] = &[
         layers: &[
             &["accept"],
             &["socket"],
-            &["queues"],
-            &["share_groups"],
-            &[
-                "consumer_groups",
-                "diagnostics",
-                "fetch",
-                "fixture",
-                "former_names",
-                "produce",
-                "tiering",
-                "transactions",
-            ],
-            &["groups", "schemas", "tasks"],
-            &["offsets_topic"],
-            &["admin"],
-            &["balancer"],
+            &["diagnostics", "fixture", "forwarders"],
+            &["broker"],
+            &["tasks", "tiering"],
+            &["admin", "schemas"],
             &["status"],
-            &["view"],
+            &["balancer", "queues", "transactions"],
+            &["groups", "partitions"],
+            &["offsets_topic"],
+            &["topics"],
+            &["audit", "directories", "maintenance", "view"],
+            &["base"],
             &["admission"],
             &["security"],
             &["connection_memory", "image_cache", "response_memory", "topic_patterns"],
-            &["re2"],
+            &["host", "part", "planted", "re2"],
         ],
     },
     Layers {
@@ -205,9 +200,10 @@ const HOMES: &[Home] = &[
             "broker/grpc/",
             "client/cli/src/commands/cluster/recover/offline.rs",
             "client/cli/src/commands/verify/offline.rs",
+            "tests/sim/src/simulator/transactions/peers.rs",
             "tests/sim/tests/",
         ],
-        why: "replication, the coordinator and the simulator build without Raft",
+        why: "replication and the coordinator build without Raft, and the simulator models it",
     },
     Home {
         word: "tonic::transport::Server",
@@ -250,6 +246,7 @@ fn all_violations(sources: &[Source]) -> Vec<String> {
             homes::violations(source),
             files::header_violations(source),
             files::name_violations(source),
+            parts::violations(source),
             statements::violations(source),
         ]
     };
