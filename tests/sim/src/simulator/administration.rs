@@ -161,14 +161,14 @@ impl World {
                 } else {
                     Client::Consumer(Consumer::new(client, partition, &self.env))
                 });
-                self.env.schedule_between(0, 100, Event::Client(client));
+                self.env.schedule_start(Event::Client(client));
             }
             for _ in 0..self.env.settings.conditional_writers {
                 let client = self.clients.len();
                 self.clients.push(Client::Conditional(super::conditional_writer::ConditionalWriter::new(
                     client, partition, &self.env,
                 )));
-                self.env.schedule_between(0, 100, Event::Client(client));
+                self.env.schedule_start(Event::Client(client));
             }
         }
     }

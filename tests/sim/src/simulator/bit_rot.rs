@@ -113,7 +113,7 @@ impl World {
         let rejections = Mutex::new(Vec::new());
         let peers = PeerReplicas { from: broker, machines: &self.machines, env: &self.env, rejections };
         // The broker cannot request ranges until it knows its partitions.
-        let needs_retry = process.replicas.repair(&process.image, &peers) || process.is_damaged();
+        let needs_retry = process.replicas.repair(&process.applied_image(), &peers) || process.is_damaged();
         let rejections = peers.rejections.into_inner();
         if needs_retry || !rejections.is_empty() {
             self.env.log(format_args!("b{broker} is still corrupt: {rejections:?}"));

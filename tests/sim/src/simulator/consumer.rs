@@ -111,9 +111,6 @@ impl Consumer {
         }
         match reply {
             Response::Fetched(Ok(read)) => self.read(&read, env),
-            // A stale name led to a deposed leader. This workload's lookups skip the leadership proof, which would reject the
-            // request. The transaction workload checks that proof.
-            Response::Latest(Ok(response)) if response.leader_epoch < Some(self.session.epoch) => Ok(()),
             Response::Latest(Ok(response)) => {
                 self.check_high_watermark(response.offset.unwrap_or_default(), env)
             }

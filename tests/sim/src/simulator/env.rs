@@ -64,6 +64,12 @@ impl Env {
         self.schedule_after(Duration::from_micros(micros), event);
     }
 
+    /// Schedules a client's first step. Most clients start at once, and the others at any moment.
+    pub(super) fn schedule_start(&mut self, event: Event) {
+        let ms_max = if self.random.random_bool(0.2) { self.settings.start_ms_max } else { 100 };
+        self.schedule_between(0, ms_max, event);
+    }
+
     /// Sends on a connection. If it breaks, both ends are notified.
     pub(super) fn send(&mut self, connection: ConnectionId, from: Endpoint, message: Message) {
         let now = self.now();

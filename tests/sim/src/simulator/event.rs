@@ -113,8 +113,10 @@ pub(super) enum Work {
     Maintain,
     /// Periodic work: heartbeats, retries and the controller.
     Tick,
-    /// The tier's tasks run, after the timer with this number has fired.
-    Tier(Option<u64>),
+    /// The broker applies its newest image.
+    Apply,
+    /// The broker's tasks run, after the timer with this number has fired.
+    Wake(Option<u64>),
 }
 
 /// A simulation event.

@@ -120,6 +120,8 @@ impl World {
             }
         };
         let latest = self.env.quorum.latest();
+        // The clients of queues and transactions write irregularly, so those workloads check only safety.
+        let needs_progress = needs_progress && !self.env.settings.transactions;
         let partitions = self.partitions().into_iter().filter_map(|id| {
             let record = latest
                 .partition(id)

@@ -1,5 +1,5 @@
-//! Deterministic simulation of whole clusters, on virtual time and in one thread. It runs the real partitions, storage
-//! and metadata state machine on a faulty disk, with a simulated network, clocks, clients and operator.
+//! Deterministic simulation of whole clusters, on virtual time and in one thread. It runs the real service layer, partitions,
+//! storage and metadata state machine on a faulty disk, with a simulated network, clocks, clients and operator.
 //!
 //! ```text
 //! queue  ─► event ─► broker, client, quorum, operator or nemesis ─► new events
@@ -26,8 +26,10 @@ mod elections;
 mod env;
 mod event;
 mod event_queue;
+mod host;
 mod invariants;
 mod lasting_faults;
+mod listener;
 mod liveness;
 mod log_deletions;
 mod machine;
@@ -42,9 +44,11 @@ mod proposals;
 mod queues;
 mod quorum;
 mod run;
+mod runtime;
 mod scenario;
 mod session;
 mod settings;
+mod stalled_metadata;
 mod streams;
 mod targeted_faults;
 mod tiering;

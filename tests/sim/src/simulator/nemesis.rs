@@ -119,6 +119,10 @@ impl World {
             self.isolate_for_long();
             return Ok(());
         }
+        if self.env.settings.stalled_metadata {
+            self.stall_a_leader();
+            return Ok(());
+        }
         if let Some(fault) = self.env.settings.lasting_fault {
             return self.continue_lasting_fault(fault);
         }
@@ -358,6 +362,8 @@ impl World {
         self.env.network.restore();
         self.nemesis.faults_cleared_at = Some(self.env.now());
         self.env.settings.sync_ms_max = 3;
+        self.env.settings.apply_ms_max = 0;
+        self.env.settings.start_ms_max = 100;
         let brokers: Vec<BrokerId> = self.machines.keys().copied().collect();
         for broker in brokers {
             let Some(machine) = self.machines.get_mut(&broker) else { continue };

@@ -1,6 +1,7 @@
-//! A running broker. It steps the real partitions on the machine's disk and models the rest of a node: registration,
-//! metadata updates, client requests and heartbeats.
+//! A running broker. It runs the real service layer and partitions on the machine's disk, and models the rest of a node:
+//! registration, metadata updates and heartbeats.
 
+mod images;
 mod membership;
 mod requests;
 
@@ -10,11 +11,13 @@ use super::{
     directories,
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation, Message, Work},
+    listener::Listener,
     machine::Machine,
     network::ConnectionId,
     proposals::{Proposals, Purpose},
+    runtime::Runtime,
     streams::Streams,
-    tiering::BrokerTier,
+    tiering::create_tier,
     trace::summarize,
     transactions::Coordinators,
 };
@@ -28,9 +31,9 @@ use cairn_disk::{
     dir::{ExtraDirectory, open_directories},
 };
 use cairn_metadata::{ClusterState, Command, Endpoints, Registration};
-use cairn_replication::{
-    AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup, record_level,
-};
+use cairn_replication::{AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup};
+use cairn_tier::Tier;
+use images::Images;
 use rand::{Rng, seq::IndexedRandom};
 use requests::Outbox;
 use std::{
@@ -53,15 +56,17 @@ pub(super) struct Process {
     /// Set in a run with transactions.
     pub(super) coordinators: Option<Coordinators>,
     /// Set in a run with tiering.
-    pub(super) tier: Option<BrokerTier>,
+    pub(super) tier: Option<Tier>,
+    pub(super) listener: Listener,
+    pub(super) runtime: Runtime,
     directory: DataDirectory,
     extra: Vec<ExtraDirectory>,
     registration: Registration,
     /// The broker epoch, set once it is durable. The broker may act only after that.
     pub(super) epoch: Option<BrokerEpoch>,
+    /// The newest image. The broker may apply it later.
     pub(super) image: Arc<ClusterState>,
-    /// Whether applying the last image produced commands that may need a retry.
-    needs_reapply: bool,
+    pub(super) images: Images,
     /// When the quorum's leader last sent its commit index.
     quorum_contact_at: Duration,
     outbox: Outbox,
@@ -70,8 +75,6 @@ pub(super) struct Process {
     datagrams: Vec<(BrokerId, Datagram)>,
     streams: Streams,
     isr_updates: watch::Receiver<u64>,
-    /// Signals that applying the image again would produce commands.
-    image_updates: watch::Receiver<u64>,
     /// Signals that the broker found corruption.
     damage_updates: watch::Receiver<u64>,
     /// The connection that carries this broker's heartbeats to the controller.
@@ -111,7 +114,7 @@ impl Process {
             broker: id,
             follows: None,
             incarnation: IncarnationId(Uuid::from_u128(env.random.random())),
-            endpoints: Endpoints::default(),
+            endpoints: Endpoints { internal: Some(format!("b{id}")), ..Endpoints::default() },
             rack: None,
             directories: vec![directory.meta().directory],
             clean_epoch: match directory.last_shutdown()? {
@@ -129,15 +132,19 @@ impl Process {
         ));
         let known = env.quorum.latest().index.get();
         let image = env.quorum.image(MetadataIndex(env.random.random_range(0..=known)));
-        let tier = BrokerTier::new(machine, &replicas, env);
-        let coordinators = || Coordinators::new(machine, &replicas, tier.as_ref(), env);
+        let runtime = Runtime::new(machine, env);
+        let images = Images::new(&replicas, env);
+        let tier = create_tier(machine, &replicas, &runtime.host, env);
+        let listener =
+            Listener::new(machine, &replicas, images.applied.subscribe(), &runtime.host, tier.clone(), env);
+        let coordinators =
+            env.settings.transactions.then(|| Coordinators::new(machine, &listener, &runtime, env));
         Ok(Self {
             id,
-            coordinators: env.settings.transactions.then(coordinators),
+            coordinators,
             tier,
             incarnation: machine.incarnation,
             isr_updates: replicas.isr_events(),
-            image_updates: replicas.report_events(),
             damage_updates: replicas.damage_events(),
             replicas,
             directory,
@@ -145,7 +152,9 @@ impl Process {
             registration,
             epoch: None,
             image,
-            needs_reapply: false,
+            images,
+            listener,
+            runtime,
             quorum_contact_at: env.now(),
             outbox: Outbox::default(),
             proposals: Proposals::default(),
@@ -225,11 +234,8 @@ impl Process {
                 let incarnation = self.incarnation;
                 env.schedule_after(delay, Event::Work { broker, incarnation, work });
             }
-            Work::Tier(timer) => {
-                if let Some((tier, timer)) = self.tier.as_mut().zip(timer) {
-                    tier.on_timer(timer);
-                }
-            }
+            Work::Apply => self.apply_when_due(env),
+            Work::Wake(timer) => timer.into_iter().for_each(|timer| self.runtime.on_timer(timer)),
             Work::Tick => {
                 self.tick(env);
                 let broker = self.id;
@@ -272,14 +278,13 @@ impl Process {
             }
             None => {}
             Some(epoch) => {
-                if self.needs_reapply || self.image_updates.has_changed().unwrap_or(false) {
-                    self.apply_image(env);
-                }
+                self.reapply_image(env);
                 self.request_unfence(epoch, env);
                 self.replicas.tick();
                 self.tick_proofs(env);
                 self.propose_isr_changes(env);
-                self.streams.reconcile(self.id, epoch, &self.image, &self.replicas, env);
+                let applied = self.applied_image();
+                self.streams.reconcile(self.id, epoch, &applied, &self.replicas, env);
                 self.send_heartbeat(epoch, env);
                 // A coordinator's timers may have appended.
                 if self.coordinators.is_some() {
@@ -302,23 +307,28 @@ impl Process {
                 Purpose::Register => self.on_registered(&response, env),
                 Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
                 Purpose::Proof(proof) => self.replicas.on_quorum_proof(&proof, &response),
-                Purpose::Tier(number) => {
-                    if let Some(tier) = &mut self.tier {
-                        tier.on_proposed(number, response);
-                    }
-                }
+                Purpose::Task(number) => self.runtime.on_proposed(number, response),
                 Purpose::Notify | Purpose::Unfence | Purpose::Control(_) => {}
             }
         }
     }
 
-    /// Lets the tier and the coordinators react to the last event.
+    /// The tier, once the broker may act.
+    pub(super) fn registered_tier(&self) -> Option<Tier> {
+        self.tier.clone().filter(|_| self.epoch.is_some())
+    }
+
+    /// Lets the tasks and the coordinators react to the last event, and to each other.
     pub(super) fn run_tasks(&mut self, env: &mut Env) {
-        if let Some(tier) = self.tier.as_mut().filter(|_| self.epoch.is_some()) {
-            tier.run(&self.image, self.controller.is_some());
-        }
-        if self.coordinators.as_mut().is_some_and(|coordinators| coordinators.run(env.now())) {
+        let mut host = self.runtime.host.0.lock();
+        host.image = Arc::clone(&self.image);
+        host.is_controller = self.controller.is_some();
+        host.has_quorum_contact = self.has_quorum_contact(env);
+        drop(host);
+        self.runtime.run();
+        while self.coordinators.as_mut().is_some_and(Coordinators::step) {
             self.schedule_commit(0, env);
+            self.runtime.run();
         }
     }
 
@@ -330,7 +340,7 @@ impl Process {
         match datagram {
             Datagram::Coordination(packet) => {
                 if let Some(coordinators) = &mut self.coordinators {
-                    coordinators.receive(from, packet, env);
+                    coordinators.receive(from, packet, &self.runtime, env);
                 }
                 self.schedule_commit(0, env);
             }
@@ -341,24 +351,12 @@ impl Process {
             Datagram::Committed(index) if index > self.image.index => {
                 self.image = env.quorum.image(index);
                 if self.epoch.is_some() {
-                    self.apply_image(env);
+                    self.schedule_apply(env);
                 }
                 self.complete_proposals(env);
             }
             _ => {}
         }
-    }
-
-    fn apply_image(&mut self, env: &mut Env) {
-        self.image_updates.mark_unchanged();
-        let recorded = record_level(&self.directory.level_file(), &self.replicas, &self.image);
-        let commands = self.replicas.apply_image(&self.image);
-        self.coordinators.iter().for_each(|coordinators| coordinators.on_image(&self.image));
-        self.needs_reapply = !commands.is_empty() || recorded.is_err();
-        for command in commands {
-            self.propose(command, Purpose::Notify, env);
-        }
-        self.schedule_commit(0, env);
     }
 
     /// Handles a message on a connection.
@@ -406,8 +404,8 @@ impl Process {
             self.isr_updates.mark_unchanged();
             self.propose_isr_changes(env);
         }
-        for (number, command) in self.tier.as_mut().map(|tier| tier.flush(env)).unwrap_or_default() {
-            self.propose(command, Purpose::Tier(number), env);
+        for (number, command) in self.runtime.flush(env) {
+            self.propose(command, Purpose::Task(number), env);
         }
         self.streams.flush(self.id, env);
         self.coordinators.iter_mut().for_each(|coordinators| coordinators.flush(env));

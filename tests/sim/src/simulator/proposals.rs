@@ -24,8 +24,8 @@ pub(super) enum Purpose {
     Isr(IsrChange),
     /// A leader has the quorum confirm its leader epoch.
     Proof(Box<QuorumProof>),
-    /// The tier awaits the result under this number.
-    Tier(u64),
+    /// A task awaits the result under this number.
+    Task(u64),
 }
 
 struct Pending {

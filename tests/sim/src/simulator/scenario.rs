@@ -15,6 +15,8 @@ pub struct Plants {
     pub replicas: Option<fn(&mut ReplicasOptions)>,
     /// In the coordinators.
     pub coordinators: Option<fn(&mut GroupOptions)>,
+    /// In the service layer.
+    pub service: cairn_service::Planted,
     /// In tiered storage.
     pub tier: Option<fn(&mut TierOptions)>,
     /// In the application of commands.
@@ -63,6 +65,9 @@ pub struct Scenario {
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
     /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,
+    /// Whether the only fault is that a queue's leader applies no metadata for seconds, while the operator moves its leadership
+    /// and resets the queue. Requires `queues`.
+    pub stalled_metadata: bool,
     /// Whether topics use a faulty object store. Does not combine with `lasting_fault`.
     pub tiering: bool,
     /// Whether followers' disks often fill, so that they free segments, and the operator then turns tiering off and on
@@ -75,4 +80,14 @@ pub struct Scenario {
     pub unclean_election: bool,
     /// The planted bugs.
     pub plants: Plants,
+}
+
+impl Scenario {
+    /// Whether the faults follow a plan instead of chance.
+    pub(super) fn is_scripted(&self) -> bool {
+        self.after_rebuild.is_some()
+            || self.lasting_fault.is_some()
+            || self.full_disks
+            || self.unclean_election
+    }
 }

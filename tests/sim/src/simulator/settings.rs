@@ -39,6 +39,10 @@ pub(super) struct Settings {
     pub(super) tiering_switches: bool,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
+    /// The longest time that any broker takes to apply an image. It is 0 once all faults are repaired.
+    pub(super) apply_ms_max: u64,
+    /// The longest time before a client starts.
+    pub(super) start_ms_max: u64,
     /// The duration of the fault phase.
     pub(super) fault_phase: Duration,
     /// How long the cluster may take to recover after the last fault.
@@ -51,7 +55,10 @@ pub(super) struct Settings {
     pub(super) tier_plant: Option<fn(&mut TierOptions)>,
     pub(super) disk_plant: Option<DiskPlant>,
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
+    pub(super) service_plant: cairn_service::Planted,
     pub(super) fences_without_majority: bool,
+    /// See [`Scenario::stalled_metadata`].
+    pub(super) stalled_metadata: bool,
     /// See [`Scenario::transactions`].
     pub(super) transactions: bool,
     /// See [`Scenario::queues`].
@@ -111,6 +118,9 @@ impl Settings {
             tiering_switches: scenario.tiering_switches,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
+            apply_ms_max: 400,
+            // The other scenarios need records by a fixed time.
+            start_ms_max: if scenario.is_scripted() { 100 } else { 8_000 },
             fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),
             recovery_timeout: Duration::from_secs(60),
             level_held_until: Duration::from_secs(if random.random_bool(0.3) && !scenario.transactions {
@@ -123,6 +133,8 @@ impl Settings {
             tier_plant: None,
             disk_plant: plants.disk,
             coordinator_plant: plants.coordinators,
+            service_plant: plants.service,
+            stalled_metadata: scenario.stalled_metadata,
             fences_without_majority: plants.fences_without_majority,
             transactions: scenario.transactions,
             queues: scenario.queues,

@@ -6,6 +6,7 @@ mod full_disks;
 mod lasting_faults;
 mod outages;
 mod planted;
+mod planted_service;
 mod planted_transactions;
 mod queues;
 mod tiering;

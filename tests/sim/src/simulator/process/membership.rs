@@ -18,18 +18,21 @@ use cairn_disk::CleanShutdown;
 use cairn_metadata::{
     Command, Committed, DiskCondition, FenceDecision, Heartbeat, Outcome, ProposeError, Rejection,
 };
+use cairn_tier::Tier;
 use std::time::Duration;
 
 /// A broker has lost contact with the quorum after this long without a message from its leader.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Process {
+    /// Safety must not depend on a broker noticing that it is cut off, so in one scenario none does.
+    pub(super) fn has_quorum_contact(&self, env: &Env) -> bool {
+        env.settings.stale_resolvers || env.now() < self.quorum_contact_at + CONTACT_TIMEOUT
+    }
+
     /// Runs the time-driven work of leadership proofs.
     pub(super) fn tick_proofs(&mut self, env: &mut Env) {
-        // Safety must not depend on a broker noticing that it is cut off, so in one scenario none does.
-        let has_contact =
-            env.settings.stale_resolvers || env.now() < self.quorum_contact_at + CONTACT_TIMEOUT;
-        for proof in self.replicas.tick_proofs(has_contact) {
+        for proof in self.replicas.tick_proofs(self.has_quorum_contact(env)) {
             self.propose(proof.command.clone(), Purpose::Proof(Box::new(proof)), env);
         }
     }
@@ -142,6 +145,7 @@ impl Process {
                 self.epoch = Some(*epoch);
                 self.replicas.set_epoch(*epoch);
                 self.apply_image(env);
+                self.tier.iter().flat_map(Tier::tasks).for_each(|task| self.runtime.spawn(task));
             }
             Err(error) => env.log(format_args!("b{} cannot write its epoch: {error}", self.id)),
         }

@@ -1,16 +1,16 @@
-//! Serves the requests of producers and consumers.
+//! Carries the requests of producers and consumers to the listener, and their responses back.
 
 use super::Process;
 use crate::simulator::{
     env::Env,
     event::{Message, Request, Response},
+    listener::Listener,
     network::ConnectionId,
     oracle::{BatchId, batch_id},
 };
 use cairn_base::ids::TopicPartition;
-use cairn_replication::{Acks, OffsetQuery, Produced, Residency};
-use parking_lot::Mutex;
-use std::sync::Arc;
+use cairn_replication::{Acks, OffsetQuery, Produced};
+use std::{cell::RefCell, rc::Rc};
 
 /// A response that is waiting to be sent.
 pub(super) struct PendingResponse {
@@ -21,7 +21,7 @@ pub(super) struct PendingResponse {
     ack: Option<(TopicPartition, BatchId, Produced)>,
 }
 
-pub(super) type Outbox = Arc<Mutex<Vec<PendingResponse>>>;
+pub(super) type Outbox = Rc<RefCell<Vec<PendingResponse>>>;
 
 impl Process {
     pub(super) fn handle_request(
@@ -31,71 +31,55 @@ impl Process {
         request: Request,
         env: &mut Env,
     ) {
-        let respond = {
-            let outbox = Arc::clone(&self.outbox);
-            move |response, ack| outbox.lock().push(PendingResponse { connection, number, response, ack })
+        let appended = match &request {
+            Request::Produce(produce) | Request::ProduceAt(produce, _) => {
+                self.schedule_commit(0, env);
+                batch_id(&produce.batch)
+                    .filter(|_| produce.acks == Acks::All)
+                    .map(|batch| (produce.partition, batch))
+            }
+            _ => None,
         };
-        match (request, self.tier.as_ref().map(|tier| (tier, tier.service.clone()))) {
-            (Request::Produce(request), _) => {
-                let partition = request.partition;
-                let acks = request.acks;
-                let batch = batch_id(&request.batch);
-                let done = move |result: Result<Produced, _>| {
-                    let acknowledged = result.as_ref().ok().filter(|_| acks == Acks::All);
-                    let ack = acknowledged.zip(batch).map(|(produced, batch)| (partition, batch, *produced));
-                    respond(Response::Produced(result), ack);
-                };
-                self.replicas.produce(request.into(), Box::new(done));
-                self.schedule_commit(0, env);
-            }
-            (Request::ProduceAt(request, expected), _) => {
-                let partition = request.partition;
-                let batch = batch_id(&request.batch);
-                let done = move |result: Result<Produced, _>| {
-                    let ack = result
-                        .as_ref()
-                        .ok()
-                        .zip(batch)
-                        .map(|(produced, batch)| (partition, batch, *produced));
-                    respond(Response::Produced(result), ack);
-                };
-                self.replicas.produce_at(request.into(), Some(expected), None, None, Box::new(done));
-                self.schedule_commit(0, env);
-            }
-            (Request::Fetch(request), None) => {
-                respond(Response::Fetched(self.replicas.read(&request, Residency::MayBlock)), None)
-            }
-            (Request::Fetch(request), Some((tier, service))) => {
-                tier.spawn(async move { respond(Response::Fetched(service.fetch(&request).await), None) })
-            }
-            (Request::Latest(partition), _) => respond(
-                Response::Latest(self.replicas.list_offset(partition, OffsetQuery::Latest, None)),
-                None,
-            ),
-            (Request::Lookup(partition, query, epoch), None) => respond(
-                Response::Lookup(query, self.replicas.list_offset(partition, query, Some(epoch))),
-                None,
-            ),
-            (Request::Lookup(partition, query, epoch), Some((tier, service))) => tier.spawn(async move {
-                respond(Response::Lookup(query, service.list_offset(partition, query, epoch).await), None);
-            }),
-            (Request::DeleteRecords(partition, before), None) => {
-                let done = move |result| respond(Response::Deleted(result), None);
-                self.replicas.delete_records(partition, before, Box::new(done));
-            }
-            (Request::DeleteRecords(partition, before), Some((tier, service))) => tier.spawn(async move {
-                respond(Response::Deleted(service.delete_records(partition, before).await), None);
-            }),
-        }
+        let outbox = Rc::clone(&self.outbox);
+        let listener = self.listener.clone();
+        self.runtime.spawn(async move {
+            let response = serve(&listener, number, request).await;
+            let ack = match (&response, appended) {
+                (Response::Produced(Ok(produced)), Some((partition, batch))) => {
+                    Some((partition, batch, *produced))
+                }
+                _ => None,
+            };
+            outbox.borrow_mut().push(PendingResponse { connection, number, response, ack });
+        });
     }
 
     pub(super) fn send_responses(&self, env: &mut Env) {
-        let responses = std::mem::take(&mut *self.outbox.lock());
+        let responses = std::mem::take(&mut *self.outbox.borrow_mut());
         for PendingResponse { connection, number, response, ack } in responses {
             if let Some((partition, batch, produced)) = ack {
                 env.oracle.acknowledge(partition, batch, produced);
             }
             env.send(connection, self.endpoint(), Message::Response(number, response));
+        }
+    }
+}
+
+async fn serve(listener: &Listener, number: u64, request: Request) -> Response {
+    match request {
+        Request::Produce(produce) => Response::Produced(listener.produce(produce.into(), None).await),
+        Request::ProduceAt(produce, expected) => {
+            Response::Produced(listener.produce_at(produce.into(), expected).await)
+        }
+        Request::Fetch(read) => Response::Fetched(listener.fetch(read, number.is_multiple_of(2)).await),
+        Request::Latest(partition) => {
+            Response::Latest(listener.list_offset(partition, OffsetQuery::Latest, None).await)
+        }
+        Request::Lookup(partition, query, epoch) => {
+            Response::Lookup(query, listener.list_offset(partition, query, Some(epoch)).await)
+        }
+        Request::DeleteRecords(partition, before) => {
+            Response::Deleted(listener.delete_records(partition, before).await)
         }
     }
 }

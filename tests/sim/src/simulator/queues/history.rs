@@ -15,11 +15,12 @@ use cairn_base::{
     ids::{Offset, TopicPartition},
 };
 use cairn_coordinator::share::{
-    DurableState, Opened, Token, decode_state_record,
-    delivery::{Ack, AckError, AckKind, AcquiredRange, Now, Owner, StoredState},
+    DurableState, Token, decode_state_record,
+    delivery::{Ack, AckError, AckKind, AcquiredRange, Now, Owner, Snapshot, StoredState},
 };
 use cairn_metadata::{ClusterState, group_config::ShareSettings};
 use cairn_record::{Batch, Record};
+use cairn_service::queues::{Observation, QueueEvent};
 use locks::Locks;
 use log::{Kind, Log, records};
 use pass::Pass;
@@ -42,6 +43,10 @@ pub(in crate::simulator) struct History {
     queues: BTreeMap<TopicPartition, Queue>,
     /// Orders the arrivals of fetches and confirmations.
     position: u64,
+    /// What the leaders did during the current event. It is checked after the logs, which may have stored its token meanwhile.
+    pub(super) observations: Vec<Observation>,
+    /// The token of each lock set.
+    lock_sets: BTreeMap<u64, Token>,
     /// The first violation that a broker has shown.
     violation: Option<anyhow::Error>,
     /// Whether the operator waits for the workers to leave.
@@ -185,6 +190,7 @@ impl History {
         delivered: &Delivered,
     ) -> Result<BTreeSet<Offset>> {
         let queue = queue_of(&mut self.queues, partition)?;
+        let token = *self.lock_sets.get(&delivered.lock_set).context("no leader has opened the lock set")?;
         let mut batches = delivered.batches.clone();
         let mut sent = BTreeMap::new();
         while let Some(batch) = Batch::split_first(&mut batches)? {
@@ -202,7 +208,7 @@ impl History {
                     .map_or_else(|| queue.log.is_compactable(offset), |value| *value == entry.value),
                 "Q3: {offset} of {partition} is acquired, but the batches do not hold {entry:?}"
             );
-            let (pass, _) = queue.under(delivered.token)?;
+            let (pass, _) = queue.under(token)?;
             pass.on_delivered(offset, count, delivered.arrival)
                 .with_context(|| format!("queue {partition}"))?;
         }
@@ -223,7 +229,31 @@ impl History {
 /// Facts from the leaders. A broker cannot return an error, so [`History::check`] reports their violations.
 impl History {
     pub(in crate::simulator) fn check(&mut self) -> Result<()> {
+        self.take_observations();
         self.violation.take().map_or(Ok(()), Err)
+    }
+
+    /// Checks the observations. Returns the last acknowledgements among them.
+    pub(super) fn take_observations(&mut self) -> Option<Confirmed> {
+        let mut confirmed = None;
+        for Observation { partition, token, lock_set, now, event } in std::mem::take(&mut self.observations) {
+            let opening = (partition, token);
+            match event {
+                QueueEvent::Opened(snapshot) => {
+                    self.lock_sets.insert(lock_set, token);
+                    self.on_opened(opening, &snapshot, now);
+                }
+                QueueEvent::Acquired(owner, ranges) => {
+                    self.on_acquired(opening, owner, &ranges, now.monotonic)
+                }
+                QueueEvent::Acknowledged(owner, acks, error) => {
+                    let applied = self.on_acknowledged(opening, owner, &acks, error.as_ref(), now.monotonic);
+                    confirmed = Some(Confirmed { token, applied });
+                }
+                QueueEvent::Released(owner) => self.on_closed(opening, owner, now.monotonic),
+            }
+        }
+        confirmed
     }
 
     pub(super) fn next_position(&mut self) -> u64 {
@@ -245,24 +275,18 @@ impl History {
         })
     }
 
-    pub(super) fn on_opened(&mut self, partition: TopicPartition, opened: &Opened, now: Now) {
-        for range in &opened.snapshot.ranges {
+    fn on_opened(&mut self, opening: Opening, snapshot: &Snapshot, now: Now) {
+        for range in &snapshot.ranges {
             self.counts.delays_resumed += u64::from(matches!(range.state, StoredState::Delayed { .. }));
             self.counts.archiving_resumed += u64::from(matches!(range.state, StoredState::Archiving(_)));
         }
-        self.record((partition, opened.token), |_, locks, _| {
-            *locks = Locks::load(&opened.snapshot, now);
+        self.record(opening, |_, locks, _| {
+            *locks = Locks::load(snapshot, now);
             Ok(())
         });
     }
 
-    pub(super) fn on_acquired(
-        &mut self,
-        opening: Opening,
-        owner: Owner,
-        ranges: &[AcquiredRange],
-        now: Monotonic,
-    ) {
+    fn on_acquired(&mut self, opening: Opening, owner: Owner, ranges: &[AcquiredRange], now: Monotonic) {
         for range in ranges {
             let count = range.delivery_count;
             for offset in offsets(range.first, range.last) {
@@ -276,7 +300,7 @@ impl History {
     }
 
     /// Takes the machine's result for some acknowledgements. Returns those that it has applied.
-    pub(super) fn on_acknowledged(
+    fn on_acknowledged(
         &mut self,
         opening: Opening,
         owner: Owner,
@@ -299,7 +323,7 @@ impl History {
         })
     }
 
-    pub(super) fn on_closed(&mut self, opening: Opening, owner: Owner, now: Monotonic) {
+    fn on_closed(&mut self, opening: Opening, owner: Owner, now: Monotonic) {
         self.record(opening, |_, locks, _| {
             locks.release_all(owner, now);
             Ok(())

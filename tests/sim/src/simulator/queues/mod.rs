@@ -1,19 +1,19 @@
 //! The queue workload. Workers of one share group consume two topics, while producers write plain batches and transactions.
-//! Brokers run the real coordinators and the real delivery machine, and `broker` replaces the service layer between them.
+//! Brokers run the real `Queues`.
 //!
 //! `history` checks Q1 to Q5. The clients and the brokers' coordinators are those of the transactional workload.
 
-mod broker;
 mod counts;
 mod history;
+mod listener;
 mod operator;
 mod producer;
 mod rpc;
 mod worker;
 
-pub(super) use broker::Queues;
 pub use counts::QueueCounts;
 pub(super) use history::SharedHistory;
+pub(super) use listener::QueueListener;
 pub(super) use rpc::{Request, Response};
 
 use super::{transactions::Port, world::World};
@@ -54,6 +54,11 @@ pub(super) struct Workload {
 }
 
 impl Workload {
+    /// The partitions that the group reads, once the clients run.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.layout.into_iter().flat_map(|layout| layout.queues)
+    }
+
     /// Returns the partition whose records the operator deletes, once the clients run.
     pub(super) fn deletable(&self) -> Option<TopicPartition> {
         self.layout.map(|layout| layout.queues[0])
@@ -83,9 +88,10 @@ impl World {
         history.borrow_mut().begin(layout, &latest);
         self.spawn(0, &Rc::default(), |port| Box::pin(producer::run_plain(port, layout)));
         self.spawn(1, &Rc::default(), |port| Box::pin(producer::run_transactional(port, layout)));
-        if self.env.random.random_bool(0.25) {
+        let skips_ahead = self.env.settings.stalled_metadata;
+        if skips_ahead || self.env.random.random_bool(0.25) {
             self.spawn(2, &Rc::default(), |port| {
-                Box::pin(operator::run_resets(port, layout, Rc::clone(&history)))
+                Box::pin(operator::run_resets(port, layout, Rc::clone(&history), skips_ahead))
             });
         }
         for client in 3..self.env.random.random_range(5..=7) {

@@ -43,6 +43,8 @@ impl World {
                 configs.insert("durability".into(), "fsync".into());
                 if name == DEAD_LETTERS {
                     configs.insert(topic_config::DEAD_LETTERS_ENABLE.into(), "true".into());
+                    // So small that some batches do not take all letters.
+                    configs.insert("max.message.bytes".into(), "800".into());
                 }
             }
             if self.env.quorum.commit(&command).is_err() {
@@ -83,17 +85,25 @@ fn sample_settings(random: &mut ChaCha8Rng) -> BTreeMap<String, String> {
     settings.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
 }
 
-/// Now and then stops the workers, and moves the group to a committed offset or deletes its state in one topic.
-pub(super) async fn run_resets(port: Port, layout: Layout, history: SharedHistory) -> Result<()> {
+/// Now and then stops the workers, and moves the group to a committed offset or deletes its state in one topic. With
+/// `skips_ahead`, it often moves the group to the end.
+pub(super) async fn run_resets(
+    port: Port,
+    layout: Layout,
+    history: SharedHistory,
+    skips_ahead: bool,
+) -> Result<()> {
     loop {
-        port.sleep_ms(2_000..7_000).await;
+        port.sleep_ms(if skips_ahead { 300..1_200 } else { 2_000..7_000 }).await;
         if port.history().is_ending() {
             return Ok(());
         }
         let partition = layout.any_queue(&port);
         let deadline = port.now() + RESET_TIMEOUT;
         let end = history.borrow_mut().log_end(partition)?.get().cast_unsigned();
-        let offset = port.chance(0.7).then(|| Offset(port.pick(0..end + 1).cast_signed()));
+        let first = if skips_ahead { end } else { 0 };
+        let offset =
+            (skips_ahead || port.chance(0.7)).then(|| Offset(port.pick(first..end + 1).cast_signed()));
         history.borrow_mut().wants_empty_group = true;
         while port.now() < deadline
             && !matches!(Request::Reset(partition, offset).send(&port).await, Response::Done)

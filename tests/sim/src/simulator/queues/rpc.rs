@@ -5,10 +5,10 @@ use crate::simulator::{
     transactions::{self, Port},
 };
 use bytes::Bytes;
-use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_base::ids::{Offset, TopicPartition};
 use cairn_coordinator::share::{
-    ShareHeartbeat, ShareUpdate, StateCall, StateError, StateReply, Token,
-    delivery::{Ack, AckKind, AcquiredRange, Owner},
+    ShareHeartbeat, ShareUpdate, Token,
+    delivery::{Ack, AckKind, AcquiredRange},
 };
 use std::{fmt, time::Duration};
 
@@ -17,29 +17,33 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(900);
 
 #[derive(Clone, Debug)]
 pub(in crate::simulator) enum Request {
-    /// Appends jobs or dead letters outside a transaction.
+    /// Appends jobs outside a transaction.
     Produce(Produce),
     Heartbeat(ShareHeartbeat),
     Fetch(Fetch),
     Acknowledge {
-        partition: TopicPartition,
-        owner: Owner,
-        leader_epoch: Option<LeaderEpoch>,
+        session: Session,
+        lock_set: Option<u64>,
         acks: Vec<Ack>,
     },
     /// Closes a session, which releases its locks.
-    Close(TopicPartition, Owner),
+    Close(Session),
     /// Moves the group to an offset, or else deletes its state.
     Reset(TopicPartition, Option<Offset>),
-    /// A leader's call to the coordinator.
-    State(StateCall),
+}
+
+/// A worker's session with the leader of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::simulator) struct Session {
+    pub(super) partition: TopicPartition,
+    pub(super) number: u64,
+    /// Whether its locks outlive it, like those of an HTTP worker.
+    pub(super) is_detached: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(in crate::simulator) struct Fetch {
-    pub(super) partition: TopicPartition,
-    pub(super) session: u64,
-    pub(super) owner: Owner,
+    pub(super) session: Session,
     pub(super) records_max: usize,
     pub(super) is_strict: bool,
     pub(super) bytes_max: usize,
@@ -55,16 +59,14 @@ pub(in crate::simulator) enum Response {
     Heartbeat(ShareUpdate),
     Delivered(Delivered),
     Confirmed(Confirmed),
-    State(Result<StateReply, StateError>),
 }
 
-/// Acquired records. Only the checks use `arrival` and `token`.
+/// Acquired records. Only the checks use `arrival`.
 #[derive(Clone)]
 pub(in crate::simulator) struct Delivered {
     /// When the fetch reached the leader, as a position in the history.
     pub(super) arrival: u64,
-    pub(super) token: Token,
-    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) lock_set: u64,
     pub(super) batches: Bytes,
     pub(super) ranges: Vec<AcquiredRange>,
 }
@@ -80,7 +82,7 @@ impl Delivered {
 
 impl fmt::Debug for Delivered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} under {:?}", self.ranges, self.token)
+        write!(f, "{:?} in {}", self.ranges, self.lock_set)
     }
 }
 
@@ -95,11 +97,11 @@ impl Request {
     /// Returns the partition whose leader handles the request, or `None` for the group's coordinator.
     pub(in crate::simulator) fn partition(&self) -> Option<TopicPartition> {
         match self {
-            Self::Produce(Produce { partition, .. })
-            | Self::Fetch(Fetch { partition, .. })
-            | Self::Acknowledge { partition, .. }
-            | Self::Close(partition, _) => Some(*partition),
-            Self::Heartbeat(_) | Self::Reset(..) | Self::State(_) => None,
+            Self::Produce(produce) => Some(produce.partition),
+            Self::Fetch(Fetch { session, .. }) | Self::Acknowledge { session, .. } | Self::Close(session) => {
+                Some(session.partition)
+            }
+            Self::Heartbeat(_) | Self::Reset(..) => None,
         }
     }
 

@@ -2,14 +2,14 @@
 
 use super::{
     JOBS, Layout, SharedHistory,
-    rpc::{Delivered, Fetch, Request, Response},
+    rpc::{Delivered, Fetch, Request, Response, Session},
 };
 use crate::simulator::transactions::Port;
 use anyhow::Result;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_coordinator::share::{
     ShareHeartbeat,
-    delivery::{Ack, AckKind, Owner},
+    delivery::{Ack, AckKind},
 };
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,7 +25,7 @@ struct Worker {
     heartbeat_at: Duration,
     assigned: Vec<TopicPartition>,
     session: u64,
-    owner: Owner,
+    is_detached: bool,
 }
 
 /// Runs one worker until the simulation ends.
@@ -34,9 +34,9 @@ pub(super) async fn run(port: Port, layout: Layout, history: SharedHistory, memb
     let heartbeat_at = Duration::ZERO;
     let assigned = Vec::new();
     let session = 0;
-    let owner = Owner::DETACHED;
+    let is_detached = true;
     let mut worker =
-        Worker { port, layout, history, member_id, epoch, heartbeat_at, assigned, session, owner };
+        Worker { port, layout, history, member_id, epoch, heartbeat_at, assigned, session, is_detached };
     loop {
         worker.run_session().await?;
         worker.pause_for_reset().await;
@@ -47,7 +47,7 @@ impl Worker {
     /// Opens a session and works for a while. The locks of a detached session outlive it, like those of an HTTP worker.
     async fn run_session(&mut self) -> Result<()> {
         self.session = self.port.history().next_number();
-        self.owner = if self.port.chance(0.25) { Owner::DETACHED } else { Owner(self.session) };
+        self.is_detached = self.port.chance(0.25);
         for _ in 0..self.port.pick(1..16) {
             self.heartbeat().await;
             if self.history.borrow().wants_empty_group {
@@ -56,12 +56,16 @@ impl Worker {
             self.work().await?;
         }
         // Otherwise the worker has crashed, and its locks expire.
-        if self.owner != Owner::DETACHED && self.port.chance(0.7) {
+        if !self.is_detached && self.port.chance(0.7) {
             for partition in self.layout.queues {
-                Request::Close(partition, self.owner).send(&self.port).await;
+                Request::Close(self.session_in(partition)).send(&self.port).await;
             }
         }
         Ok(())
+    }
+
+    fn session_in(&self, partition: TopicPartition) -> Session {
+        Session { partition, number: self.session, is_detached: self.is_detached }
     }
 
     /// Sends a heartbeat if one is due. After a failure the worker joins again, and keeps working meanwhile.
@@ -112,9 +116,7 @@ impl Worker {
             return Ok(());
         };
         let fetch = Fetch {
-            partition,
-            session: self.session,
-            owner: self.owner,
+            session: self.session_in(partition),
             records_max: usize::try_from(port.pick(1..8))?,
             is_strict: port.chance(0.5),
             bytes_max: if port.chance(0.3) { 1 } else { 1 << 10 },
@@ -159,7 +161,7 @@ impl Worker {
         decide: impl Fn(Offset) -> Option<AckKind>,
     ) -> Result<()> {
         // Kafka's clients name no delivery, and native ones do.
-        let names_delivery = self.owner == Owner::DETACHED || self.session.is_multiple_of(2);
+        let names_delivery = self.is_detached || self.session.is_multiple_of(2);
         let mut acks: Vec<Ack> = Vec::new();
         for (offset, count) in delivered.records() {
             let (Some(kind), delivery_count) = (decide(offset), names_delivery.then_some(count)) else {
@@ -175,9 +177,9 @@ impl Worker {
                 _ => acks.push(Ack { first: offset, last: offset, kind, delivery_count }),
             }
         }
-        let owner = self.owner;
-        let leader_epoch = names_delivery.then_some(delivered.leader_epoch);
-        match (Request::Acknowledge { partition, owner, leader_epoch, acks }).send(&self.port).await {
+        let session = self.session_in(partition);
+        let lock_set = names_delivery.then_some(delivered.lock_set);
+        match (Request::Acknowledge { session, lock_set, acks }).send(&self.port).await {
             Response::Confirmed(confirmed) => self.history.borrow_mut().on_confirmed(partition, &confirmed),
             _ => Ok(()),
         }

@@ -108,7 +108,7 @@ impl World {
             env.quorum.leader.and_then(|leader| self.machines.get(&leader)?.process.as_ref()?.tier.as_ref());
         oracle.tier.dropped_at.is_some_and(|at| stored.stored_at > at + options.empty_prefix_gap)
             && controller.is_some_and(|broker| {
-                broker.service.tier.status().unknown_prefixes.contains(&topic_prefix(name.id.cluster, topic))
+                broker.status().unknown_prefixes.contains(&topic_prefix(name.id.cluster, topic))
             })
     }
 

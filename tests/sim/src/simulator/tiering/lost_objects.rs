@@ -208,13 +208,13 @@ impl World {
             }
         }
         let lost = &self.env.tiering.bucket.lost;
-        let tiers = self.machines.values().filter_map(|machine| machine.process.as_ref()?.tier.as_ref());
+        let running = self.machines.values().filter_map(|machine| machine.process.as_ref());
         if lost.values().any(|lost| lost.is_corrupt)
-            && let Some(tier) =
-                tiers.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.3))
+            && let Some(process) =
+                running.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.3))
+            && let Some(tier) = process.registered_tier()
         {
-            let service = tier.service.clone();
-            tier.spawn(async move { drop(service.tier.verify(VerifyOptions::default(), &|_| {}).await) });
+            process.runtime.spawn(async move { drop(tier.verify(VerifyOptions::default(), &|_| {}).await) });
         }
         Ok(lost.is_empty())
     }

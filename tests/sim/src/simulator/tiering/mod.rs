@@ -3,11 +3,9 @@
 //!
 //! A run without tiering executes none of this code, and draws no random number for it.
 
-mod broker;
 mod coverage;
 mod data_loss;
 mod faults;
-mod host;
 mod liveness;
 mod lost_objects;
 mod objects;
@@ -17,16 +15,17 @@ mod ownership;
 mod pointers;
 mod settings;
 mod store;
+mod store_client;
 mod switches;
 
-pub(super) use broker::{BrokerTier, TierService};
 pub use coverage::{Coverage, Path};
 pub(super) use data_loss::{DataLoss, apply_loss};
 pub(super) use lost_objects::Losses;
 pub(super) use operator::configure_topic;
 pub(super) use ownership::Copies;
 pub(super) use pointers::TierOracle;
-pub(super) use store::StoreRequest;
+pub(super) use store::{Operation, Responder, StoreRequest, send};
+pub(super) use store_client::create_tier;
 pub(super) use switches::check_kept_start;
 
 use cairn_base::ids::BrokerId;

@@ -19,7 +19,7 @@ impl World {
         if let Some(broker) =
             affected.and_then(|broker| self.machines.get(&broker)?.process.as_ref()?.tier.as_ref())
         {
-            let peak = broker.service.tier.reader().stats().cache_bytes_peak;
+            let peak = broker.reader().stats().cache_bytes_peak;
             let budget = options.read.cache_bytes;
             ensure!(peak <= budget as u64, "R5: a cache has used {peak} bytes, and its budget is {budget}");
         }

@@ -1,6 +1,7 @@
 //! The operator's use of tiering: topic settings, their changes, deleted topics, and the adoption after a recovery.
 
 use super::objects::has_orphaned_manifest;
+use crate::simulator::host::Call;
 use crate::simulator::{
     env::Env,
     world::{World, partitions_of},
@@ -13,6 +14,7 @@ use rand::{
     seq::{IndexedRandom, IteratorRandom, SliceRandom},
 };
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub(super) const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -67,19 +69,21 @@ impl World {
         }
         if latest.tiering.is_recovered {
             // An adoption may begin before the elections, and several may run at once.
-            let tiers = self.machines.values().filter_map(|machine| machine.process.as_ref()?.tier.as_ref());
-            if let Some(tier) =
-                tiers.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.2))
+            let running = self.machines.values().filter_map(|machine| machine.process.as_ref());
+            if let Some(process) =
+                running.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.2))
+                && let Some(tier) = process.registered_tier()
             {
                 let force = self.env.random.random_bool(0.8);
                 // In no other case may the adoption need the operator's consent. The checks for lost records still apply.
                 let accept_data_loss =
                     self.env.settings.unclean_election || has_orphaned_manifest(&self.env.tiering.bucket);
-                tier.spawn(tier.service.clone().adopt(AdoptOptions {
-                    force,
-                    accept_data_loss,
-                    ..AdoptOptions::default()
-                }));
+                let options = AdoptOptions { force, accept_data_loss, ..AdoptOptions::default() };
+                let host = Arc::clone(&process.runtime.host);
+                process.runtime.spawn(async move {
+                    let result = tier.adopt(options, &|_| {}).await;
+                    host.0.lock().calls.push(Call::Trace(format!("adopts: {result:?}")));
+                });
             }
         } else if self.allows_interference()
             && let Some(command) = self.tiering_change(&latest)
@@ -94,14 +98,16 @@ impl World {
         for (&id, pointer) in &latest.tiering.pointers {
             let leader =
                 latest.partition(id).and_then(|record| self.machines.get(&record.leader?)?.process.as_ref());
-            let Some((tier, (_, local_start))) =
-                leader.and_then(|leader| leader.tier.as_ref().zip(leader.replicas.starts(id)))
+            let Some((leader, (_, local_start))) =
+                leader.and_then(|leader| Some((leader, leader.replicas.starts(id)?)))
             else {
                 continue;
             };
             if pointer.end < local_start && local_start <= self.env.oracle.partition(id).deleted_to() {
-                let service = tier.service.clone();
-                tier.spawn(async move { drop(service.delete_records(id, Some(local_start)).await) });
+                let listener = leader.listener.clone();
+                leader
+                    .runtime
+                    .spawn(async move { drop(listener.delete_records(id, Some(local_start)).await) });
             }
         }
     }

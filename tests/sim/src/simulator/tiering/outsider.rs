@@ -1,10 +1,8 @@
 //! A cluster of one broker beside the simulated one, with the same bucket. It runs the real tier and replicas, but has its
 //! own metadata and clock, and no network.
 
-use super::{
-    host::{Call, SimulatedHost},
-    store::{Operation, Reply},
-};
+use super::store::{Operation, Reply};
+use crate::simulator::host::{Call, SimulatedHost};
 use crate::{
     faulty_disk::FaultyDisk,
     simulator::{clock::WALL_START_MS, directories, env::Env, machine::Machine},

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_millis(700);
 const LATE_MS_MAX: u64 = 4_000;
 
 #[derive(Debug)]
-pub(super) enum Operation {
+pub(in crate::simulator) enum Operation {
     Put(String, Bytes),
     /// A PUT that fails if the name is taken.
     Create(String, Bytes),
@@ -37,13 +37,13 @@ pub(super) enum Operation {
 
 /// The body of a successful response.
 #[derive(Debug, Default)]
-pub(super) struct Reply {
+pub(in crate::simulator) struct Reply {
     pub(super) bytes: Bytes,
     pub(super) listing: Vec<Object>,
 }
 
 /// Takes a result, and the time that it needs to reach the caller.
-pub(super) type Responder = oneshot::Sender<(Result<Reply, Error>, Duration)>;
+pub(in crate::simulator) type Responder = oneshot::Sender<(Result<Reply, Error>, Duration)>;
 
 /// What happens to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Bucket {
 }
 
 /// Chooses a request's fault, and schedules its arrival.
-pub(super) fn send(
+pub(in crate::simulator) fn send(
     caller: (BrokerId, Incarnation),
     operation: Operation,
     responder: Responder,
@@ -156,7 +156,7 @@ pub(super) fn send(
         let request = StoreRequest { caller, operation, fault, responder: None };
         env.schedule_between(1, LATE_MS_MAX, Event::Store(Box::new(request)));
     }
-    env.schedule_between(1, 8, Event::Work { broker, incarnation, work: Work::Tier(None) });
+    env.schedule_between(1, 8, Event::Work { broker, incarnation, work: Work::Wake(None) });
 }
 
 impl World {
@@ -183,7 +183,7 @@ impl World {
         };
         let delay_ms = if fault == Some(StoreFault::Slow) { env.random.random_range(0..300) } else { 0 };
         let _ = responder.send((result, Duration::from_millis(delay_ms)));
-        Ok(self.with_process(broker, Event::Work { broker, incarnation, work: Work::Tier(None) }, |_, _| {}))
+        Ok(self.with_process(broker, Event::Work { broker, incarnation, work: Work::Wake(None) }, |_, _| {}))
     }
 }
 

@@ -1,18 +1,20 @@
-//! The transactional workload. Brokers run both real coordinators. Each *processor* is a group member that turns the offsets
+//! The transactional workload. Brokers run the real coordinators and service layer. Each *processor* is a group member that turns the offsets
 //! of its input partitions into output records, exactly once, while it pauses, crashes and fences others.
 //!
 //! Clients are futures that the simulator polls. `history` checks what they observe, and `model` checks the logs.
 
-mod broker;
+mod coordinators;
 mod full_disks;
 mod history;
+mod listener;
 mod member;
 mod model;
+mod peers;
 mod processor;
 mod rpc;
 mod stale_resolver;
 
-pub(super) use broker::Coordinators;
+pub(super) use coordinators::Coordinators;
 pub(super) use history::History;
 pub(super) use model::{Model, check_partition};
 pub(super) use rpc::{Packet, Port, Request, Response};
@@ -106,7 +108,7 @@ impl World {
             for output in layout.outputs {
                 let client = self.clients.len();
                 self.clients.push(Client::Consumer(Consumer::new(client, output, &self.env)));
-                self.env.schedule_between(0, 100, Event::Client(client));
+                self.env.schedule_start(Event::Client(client));
             }
         }
         self.transactional.has_late_member = self.env.random.random_bool(0.2).then_some(false);
@@ -140,7 +142,7 @@ impl World {
             Port::new(ChaCha8Rng::seed_from_u64(self.env.random.random()), Rc::clone(&self.env.history));
         let future = Some(start(port.clone()));
         let image = Rc::clone(image);
-        self.env.schedule_between(0, 100, Event::Task(self.transactional.tasks.len(), None));
+        self.env.schedule_start(Event::Task(self.transactional.tasks.len(), None));
         self.transactional.tasks.push(Task { client, port, future, image });
     }
 
@@ -203,7 +205,7 @@ impl World {
         // A real client forgets the newer leader when it reconnects, and may return to a broker that is cut off.
         let deposed = running
             .iter()
-            .find(|other| to != Some(other.id) && request.receiver(&other.image) == Some(other.id));
+            .find(|other| to != Some(other.id) && request.receiver(&other.applied_image()) == Some(other.id));
         if let Some(deposed) = deposed.filter(|_| self.env.random.random_bool(request.return_probability())) {
             to = Some(deposed.id);
         }

@@ -1,6 +1,9 @@
 //! The messages of the transactional workload, and a client's access to time and the network.
 
-use super::History;
+use super::{
+    History,
+    peers::{PeerRequest, PeerResponse},
+};
 use crate::simulator::{
     event::{Incarnation, Produce},
     queues,
@@ -14,9 +17,7 @@ use cairn_coordinator::{
     transaction::{self, Identity, TRANSACTION_TOPIC, TransactionError},
 };
 use cairn_metadata::ClusterState;
-use cairn_replication::{
-    FetchError, OffsetLookup, PeerCall, PeerResult, ProduceError, Produced, Read, TransactionalWriter,
-};
+use cairn_replication::{FetchError, OffsetLookup, ProduceError, Produced, Read, TransactionalWriter};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::{
@@ -44,12 +45,12 @@ pub(in crate::simulator) enum Packet {
     Call {
         incarnation: Incarnation,
         number: u64,
-        call: PeerCall,
+        call: PeerRequest,
     },
     Result {
         incarnation: Incarnation,
         number: u64,
-        result: PeerResult,
+        result: PeerResponse,
     },
 }
 
@@ -86,8 +87,6 @@ pub(in crate::simulator) enum Response {
     /// Also has the members that believed that they held the offsets' partitions when the request arrived.
     Committed(Result<Vec<String>, CoordinatorError>),
     StableOffsets(Result<StableOffsets, CoordinatorError>),
-    /// The group coordinator could not prove its leadership.
-    NotProved,
     Joined(Result<Joined, CoordinatorError>),
     Synced(Result<Synced, CoordinatorError>),
     ClassicHeartbeat(Result<(), CoordinatorError>),
@@ -106,19 +105,6 @@ impl Request {
             Self::Transaction(..) => 0.02,
             _ => 0.1,
         }
-    }
-
-    /// Whether the service layer has the group coordinator prove its leadership before it passes the request on.
-    pub(super) fn needs_group_proof(&self) -> bool {
-        matches!(
-            self,
-            Self::StableOffsets
-                | Self::Join(_)
-                | Self::Sync(_)
-                | Self::ClassicHeartbeat(_)
-                | Self::NativeHeartbeat(_)
-                | Self::ConsumerHeartbeat(_)
-        )
     }
 
     /// Returns the broker that handles the request, according to `image`.

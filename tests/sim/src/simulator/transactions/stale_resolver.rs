@@ -2,7 +2,10 @@
 //! transactions, and only with the coordinator in its image, so it rarely meets a coordinator that was replaced. Neither
 //! the age nor the receiver may matter for safety.
 
-use super::rpc::Packet;
+use super::{
+    peers::{PeerRequest, PeerResponse},
+    rpc::Packet,
+};
 use crate::simulator::{
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation},
@@ -25,8 +28,13 @@ pub(super) struct StaleResolver {
 
 impl StaleResolver {
     /// Sends the calls that are due.
-    pub(super) fn run(&mut self, process: (BrokerId, Incarnation), replicas: &Replicas, env: &mut Env) {
-        let (broker, incarnation) = process;
+    pub(super) fn run(
+        &mut self,
+        broker: BrokerId,
+        incarnation: Incarnation,
+        replicas: &Replicas,
+        env: &mut Env,
+    ) {
         if !env.settings.stale_resolvers || env.now() < self.due {
             return;
         }
@@ -36,6 +44,7 @@ impl StaleResolver {
                 let kind = CallKind::Resolve { epoch: open.epoch };
                 let call =
                     PeerCall { partition: found.partition, producer_id: ProducerId(open.producer_id), kind };
+                let call = PeerRequest::Transactions(vec![call]);
                 let packet =
                     Packet::Call { incarnation, number: FIRST_NUMBER + self.calls.len() as u64, call };
                 self.calls.push((found.partition, open));
@@ -45,10 +54,12 @@ impl StaleResolver {
     }
 
     /// Handles the result of any call.
-    pub(super) fn on_result(&self, number: u64, result: &PeerResult, replicas: &Replicas) {
+    pub(super) fn on_result(&self, number: u64, result: &PeerResponse, replicas: &Replicas) {
         let call =
             number.checked_sub(FIRST_NUMBER).and_then(|index| self.calls.get(usize::try_from(index).ok()?));
-        if let (Some((partition, open)), PeerResult::Abort) = (call, result) {
+        if let (Some((partition, open)), PeerResponse::Transactions(results)) = (call, result)
+            && matches!(results[..], [PeerResult::Abort])
+        {
             replicas.abort_hanging(*partition, *open);
         }
     }

@@ -3,6 +3,8 @@
 use super::{env_number, run};
 use cairn_coordinator::{CoordinatorBug, GroupOptions, Planted};
 use cairn_replication::{ReplicasOptions, ReplicationPlant};
+use cairn_service::ServiceBug;
+use cairn_sim::simulator::LastingFault;
 use cairn_sim::simulator::{Plants, QueueCounts, Scenario, simulate};
 use cairn_storage::options::StoreBug;
 
@@ -15,6 +17,10 @@ fn queues() -> Scenario {
 
 fn cut_off() -> Scenario {
     Scenario { stale_resolvers: true, ..queues() }
+}
+
+fn stalled() -> Scenario {
+    Scenario { stalled_metadata: true, ..queues() }
 }
 
 /// Runs the seeds, and requires that they reach every case that `wanted` counts.
@@ -53,6 +59,16 @@ fn queues_keep_their_invariants_while_a_broker_is_cut_off() {
 #[test]
 fn queues_keep_their_invariants_while_disks_stay_full() {
     run_reaching(Scenario { full_disks: true, ..queues() }, 6, |counts| [counts.lost, counts.dead_letters]);
+}
+
+#[test]
+fn queues_keep_their_invariants_while_a_leader_applies_no_metadata() {
+    run_reaching(stalled(), 10, |counts| [counts.unproved, counts.resets]);
+}
+
+#[test]
+fn queues_keep_their_invariants_while_a_link_stays_cut() {
+    run(Scenario { lasting_fault: Some(LastingFault::CutLink), ..queues() }, 4);
 }
 
 #[test]
@@ -126,4 +142,22 @@ fn finds_an_aborted_record_that_is_delivered() {
     let plant =
         |options: &mut ReplicasOptions| options.store.planted_bug = Some(StoreBug::AbortedNotCheckpointed);
     assert_found(queues(), Plants { replicas: Some(plant), ..Plants::default() }, "Q5");
+}
+
+fn in_service(bug: ServiceBug) -> Plants {
+    Plants { service: cairn_service::Planted::new(bug), ..Plants::default() }
+}
+
+#[test]
+fn finds_a_deposed_leader_that_lowers_the_stored_end() {
+    assert_found(stalled(), in_service(ServiceBug::ClampWithoutProof), "Q4: the stored state falls");
+}
+
+#[test]
+fn finds_dead_letters_that_did_not_fit_into_their_batch() {
+    assert_found(
+        queues(),
+        in_service(ServiceBug::AllLettersCounted),
+        "is archived before its dead letter is durable",
+    );
 }

@@ -1,0 +1,149 @@
+//! Passes the workers' requests to the real `Queues`, and what those observe to the history.
+
+use super::{
+    GROUP, SharedHistory,
+    rpc::{Delivered, Fetch, Request, Response, Session},
+};
+use crate::simulator::listener::{Listener, context};
+use cairn_base::clock::Monotonic;
+use cairn_coordinator::{
+    Planted,
+    share::{StateCall, StateError, StateReply, delivery::Ack},
+};
+use cairn_service::{
+    Context, Groups, NotLeader as _, Queues, Topics,
+    queues::{FetchLimits, Locks, Observation, QueueOptions, QueueSession},
+};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use tokio::sync::mpsc;
+
+/// A session ends this long after its last fetch, as if its connection had closed.
+const SESSION_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// The queues of one process.
+pub(in crate::simulator) struct QueueListener {
+    pub(in crate::simulator) service: Queues,
+    listener: Listener,
+    history: SharedHistory,
+    observations: RefCell<mpsc::UnboundedReceiver<Observation>>,
+    /// The sessions without a fetch in flight, each with the time of its last one.
+    sessions: RefCell<BTreeMap<Session, (QueueSession, Monotonic)>>,
+}
+
+impl QueueListener {
+    pub(in crate::simulator) fn new(
+        listener: &Listener,
+        groups: &Groups,
+        planted: Planted,
+        history: SharedHistory,
+    ) -> Self {
+        let (observer, observations) = mpsc::unbounded_channel();
+        // Every run reaches these limits.
+        let options = QueueOptions {
+            review_after: Duration::from_millis(1_500),
+            opens_fail_for: Duration::from_millis(400),
+            writes_fail_for: Duration::from_secs(3),
+            prepare_wait: Duration::from_millis(400),
+            serve_timeout: Duration::from_millis(600),
+            letters_max: 4,
+            letters_timeout: Duration::from_secs(1),
+            observer: Some(observer),
+            planted,
+        };
+        let topics = Topics::clone(&listener.topics);
+        Self {
+            service: Queues::new(topics, listener.partitions.clone(), groups.clone(), options),
+            listener: listener.clone(),
+            history,
+            observations: RefCell::new(observations),
+            sessions: RefCell::default(),
+        }
+    }
+
+    pub(in crate::simulator) async fn serve(&self, context: &Context, request: Request) -> Response {
+        let now = self.listener.now();
+        self.sessions.borrow_mut().retain(|_, (_, fetched_at)| now.since(*fetched_at) < SESSION_TIMEOUT);
+        let queues = &self.service;
+        let response = match request {
+            Request::Produce(produce) => {
+                self.listener.produce(produce.into(), None).await.ok().map(|_| Response::Done)
+            }
+            Request::Heartbeat(heartbeat) => {
+                queues.share_heartbeat(context, GROUP, heartbeat).await.ok().map(Response::Heartbeat)
+            }
+            Request::Fetch(fetch) => self.fetch(fetch).await,
+            Request::Acknowledge { session, lock_set, acks } => {
+                self.acknowledge(session, lock_set, &acks).await
+            }
+            Request::Close(session) => self.sessions.borrow_mut().remove(&session).map(|_| Response::Done),
+            Request::Reset(partition, Some(offset)) => {
+                let reset = queues.reset_share_offsets(context, GROUP, [(partition, offset)].into());
+                reset.await.ok().map(|()| Response::Done)
+            }
+            Request::Reset(partition, None) => {
+                let deleted = queues.delete_share_offsets(context, GROUP, [partition.topic].into());
+                deleted.await.ok().map(|_| Response::Done)
+            }
+        };
+        response.unwrap_or(Response::Failed)
+    }
+
+    /// Serves another broker's calls to the coordinator.
+    pub(in crate::simulator) async fn serve_calls(
+        &self,
+        calls: Vec<StateCall>,
+    ) -> Vec<Result<StateReply, StateError>> {
+        let results = self.service.serve_share_calls(calls).await;
+        let fenced = results.iter().filter(|result| matches!(result, Err(StateError::Fenced)));
+        self.history.borrow_mut().counts.fenced_writes += fenced.count() as u64;
+        results
+    }
+
+    /// Hands over the observations of an event that the process has survived.
+    pub(in crate::simulator) fn flush(&self) {
+        while let Ok(observation) = self.observations.borrow_mut().try_recv() {
+            self.history.borrow_mut().observations.push(observation);
+        }
+    }
+
+    fn open(&self, id: Session) -> Option<QueueSession> {
+        let locks = if id.is_detached { Locks::Detached } else { Locks::Session };
+        self.service.queue_session(&context(), GROUP, locks).ok()
+    }
+
+    async fn fetch(&self, fetch: Fetch) -> Option<Response> {
+        let Fetch { session: id, records_max, is_strict, bytes_max, wait } = fetch;
+        let arrival = self.history.borrow_mut().next_position();
+        let known = self.sessions.borrow_mut().remove(&id);
+        let mut session = known.map(|(session, _)| session).or_else(|| self.open(id))?;
+        session.add(&context(), id.partition).ok()?;
+        let fetched =
+            session.fetch(&context(), FetchLimits { records_max, is_strict, bytes_max }, wait).await;
+        self.sessions.borrow_mut().insert(id, (session, self.listener.now()));
+        match fetched.ok()?.pop().map(|fetched| fetched.outcome) {
+            None => Some(Response::Done),
+            Some(Ok(delivered)) => {
+                let cairn_service::queues::Delivered { lock_set, batches, ranges, .. } = delivered;
+                Some(Response::Delivered(Delivered { arrival, lock_set, batches, ranges }))
+            }
+            Some(Err(error)) => {
+                let is_leading = self.listener.topics.replicas.describe(id.partition)?.leading;
+                self.history.borrow_mut().counts.unproved += u64::from(is_leading && error.is_not_leader());
+                None
+            }
+        }
+    }
+
+    async fn acknowledge(&self, id: Session, lock_set: Option<u64>, acks: &[Ack]) -> Option<Response> {
+        let apply =
+            |session: &QueueSession| session.acknowledge(&context(), id.partition, lock_set, acks).ok();
+        let durable = match id.is_detached {
+            true => apply(&self.open(id)?)?,
+            false => apply(&self.sessions.borrow().get(&id)?.0)?,
+        };
+        self.flush();
+        let confirmed = self.history.borrow_mut().take_observations();
+        durable.wait().await.ok()?;
+        confirmed.map(Response::Confirmed)
+    }
+}
