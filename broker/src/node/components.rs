@@ -1,6 +1,6 @@
 //! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
-use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
+use super::{StartError, broker_settings, descriptors::FileBudget};
 use crate::config::Config;
 use cairn_base::{clock::SharedClock, ids::DirectoryId};
 use cairn_coordinator::{
@@ -18,8 +18,7 @@ use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use cairn_service::{
     Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
-    MaintenanceThread, Readiness, Security, WaitingBroker, accept::ConnectionLimits,
-    connection_memory::ConnectionMemory,
+    MaintenanceThread, Readiness, Security, accept::ConnectionLimits, connection_memory::ConnectionMemory,
 };
 use cairn_telemetry::{metrics::Metrics, spans::Tracer};
 use std::{sync::Arc, time::Duration};
@@ -126,27 +125,6 @@ fn proposer(metadata: Handle) -> Propose {
         let metadata = metadata.clone();
         Box::pin(async move { Ok(metadata.propose(command).await?.outcome) })
     })
-}
-
-/// Builds the part of the broker that is available before registration.
-pub(super) fn waiting_broker(
-    opened: &Stores,
-    directory: &DataDirectory,
-    directories: Directories,
-    clock: &SharedClock,
-    security: Security,
-    readiness: Readiness,
-) -> WaitingBroker {
-    WaitingBroker {
-        readiness,
-        id: directory.meta().broker,
-        clock: Arc::clone(clock),
-        since: clock.now(),
-        metadata: opened.metadata.clone(),
-        replicas: opened.replicas.clone(),
-        directories,
-        security,
-    }
 }
 
 /// Describes all data directories. One that could not be opened has the nil id.

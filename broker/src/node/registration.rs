@@ -22,8 +22,6 @@ pub(super) struct Registered {
     pub(super) directory: DataDirectory,
     pub(super) extra: Vec<ExtraDirectory>,
     pub(super) epoch: BrokerEpoch,
-    /// The data directory has never been registered before.
-    pub(super) is_first: bool,
     /// A metadata image that contains the registration.
     pub(super) image: Arc<ClusterState>,
 }
@@ -87,8 +85,7 @@ pub(super) async fn register(
             entered => break entered?,
         }
     }
-    let is_first = registration.disk_epoch.is_none();
-    Ok(Registered { directory, extra, epoch, is_first, image: opened.metadata.image() })
+    Ok(Registered { directory, extra, epoch, image: opened.metadata.image() })
 }
 
 /// Waits until a new cluster has left the feature level at which it formed, unless it will stay there. It tests the applied

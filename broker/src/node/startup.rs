@@ -62,7 +62,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     let registered = startup.register(&recovered, directory, extra, last_shutdown).await?;
     let defaults =
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
-    let joined = startup.join(&recovered.stores, &registered, defaults, bootstrap).await?;
+    let joined = startup.join(&recovered, &registered, defaults, bootstrap).await?;
     quorum_flag::log_difference(&startup.config, &recovered.stores.metadata);
     startup.serve(recovered, registered, joined, remote_store).await
 }
@@ -195,21 +195,15 @@ impl Startup {
     /// Starts the controller and obtains the broker epoch.
     async fn register(
         &mut self,
-        Recovered { stores, security, directories }: &Recovered,
+        recovered: &Recovered,
         directory: DataDirectory,
         extra: Vec<ExtraDirectory>,
         last_shutdown: LastShutdown,
     ) -> Result<Registered, StartError> {
+        let stores = &recovered.stores;
         self.report("registering the broker");
         self.cluster_tasks.spawn_controller(&mut self.tasks, &stores.metadata, &self.clock, &self.stop_tasks);
-        let waiting = components::waiting_broker(
-            stores,
-            &directory,
-            directories.clone(),
-            &self.clock,
-            security.clone(),
-            self.state.readiness.clone(),
-        );
+        let waiting = self.waiting_broker(recovered, &directory);
         let setup = RegistrationSetup {
             directory,
             extra,
@@ -226,14 +220,29 @@ impl Startup {
         }
     }
 
+    /// Builds the part of the broker that is available before it serves clients.
+    fn waiting_broker(&self, recovered: &Recovered, directory: &DataDirectory) -> WaitingBroker {
+        WaitingBroker {
+            readiness: self.state.readiness.clone(),
+            id: directory.meta().broker,
+            clock: Arc::clone(&self.clock),
+            since: self.clock.now(),
+            metadata: recovered.stores.metadata.clone(),
+            replicas: recovered.stores.replicas.clone(),
+            directories: recovered.directories.clone(),
+            security: recovered.security.clone(),
+        }
+    }
+
     /// Applies the metadata image, starts the cluster tasks, and waits until the controller has unfenced the broker.
     async fn join(
         &mut self,
-        Stores { metadata, replicas, .. }: &Stores,
+        recovered: &Recovered,
         registered: &Registered,
         defaults: DefaultsReporter,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Joined, StartError> {
+        let Stores { metadata, replicas, .. } = &recovered.stores;
         self.report("waiting for the controller to unfence the broker");
         let broker = registered.directory.meta().broker;
         let epoch = registered.epoch;
@@ -252,9 +261,12 @@ impl Startup {
         let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
         let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
         // This precedes `serve_clients`, so it covers every listener and the calls that other brokers forward.
-        if registered.is_first {
-            self.report("waiting for the new cluster's feature level");
-            registration::wait_for_level(metadata, registered, images.clone(), &heartbeats).await;
+        self.report("waiting for the new cluster's feature level");
+        let waiting = self.waiting_broker(recovered, &registered.directory);
+        let options = self.grpc_options.clone();
+        tokio::select! {
+            () = registration::wait_for_level(metadata, registered, images.clone(), &heartbeats) => {}
+            never = serve_status_while_waiting(&self.bound.grpc, waiting, options, &self.metrics) => match never {},
         }
         if announcement.bootstrap.is_some() {
             self.report("storing the first users");
@@ -270,20 +282,13 @@ impl Startup {
     /// Builds the broker, starts its background tasks, waits for any restore, and serves clients.
     async fn serve(
         mut self,
-        Recovered { stores, security, directories }: Recovered,
+        recovered: Recovered,
         Registered { directory, extra, epoch, .. }: Registered,
         Joined { images, heartbeats }: Joined,
         remote_store: Option<Backend>,
     ) -> Result<Node, StartError> {
-        let readiness = self.state.readiness.clone();
-        let waiting = components::waiting_broker(
-            &stores,
-            &directory,
-            directories.clone(),
-            &self.clock,
-            security.clone(),
-            readiness,
-        );
+        let waiting = self.waiting_broker(&recovered, &directory);
+        let Recovered { stores, security, directories } = recovered;
         let Stores { metadata, replicas, .. } = stores;
         let (broker, maintenance, coordinators) = components::broker(BrokerSetup {
             config: &self.config,
