@@ -38,6 +38,9 @@ pub(crate) struct Caller {
 pub(crate) struct MissingBroker {
     pub(crate) broker: u32,
     pub(crate) reason: String,
+    /// Whether the broker seems to lack the method.
+    #[serde(skip)]
+    pub(crate) may_be_older: bool,
 }
 
 /// The responses of several brokers.
@@ -124,9 +127,13 @@ impl Caller {
                 // gRPC gives no message for an unknown method.
                 Err(problem) if problem.detail.is_empty() => {
                     let reason = "it gave no reason, and may run an older version".into();
-                    gathered.missing.push(MissingBroker { broker, reason });
+                    gathered.missing.push(MissingBroker { broker, reason, may_be_older: true });
                 }
-                Err(problem) => gathered.missing.push(MissingBroker { broker, reason: problem.detail }),
+                Err(problem) => gathered.missing.push(MissingBroker {
+                    broker,
+                    reason: problem.detail,
+                    may_be_older: false,
+                }),
             }
         }
         Ok(gathered)

@@ -92,9 +92,11 @@ pub(crate) async fn get_history(caller: Caller) -> Result<Json<History>> {
     // Unlike its groups, a fenced broker's history does not move to another broker.
     let topology = caller.backend.topology()?;
     let fenced = topology.brokers.iter().filter(|(id, is_up)| !**is_up && **id != topology.local);
-    gathered
-        .missing
-        .extend(fenced.map(|(id, _)| MissingBroker { broker: *id, reason: "it is fenced".into() }));
+    gathered.missing.extend(fenced.map(|(id, _)| MissingBroker {
+        broker: *id,
+        reason: "it is fenced".into(),
+        may_be_older: false,
+    }));
     let brokers: Vec<_> = gathered.responses.into_iter().map(|(_, history)| history.samples).collect();
     Ok(Json(History {
         points: combine(&brokers, caller.backend.now_ms()),

@@ -195,7 +195,7 @@ pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
                     "The data of " (if brokers.len() == 1 { "broker " } else { "brokers " })
                     (list(brokers.iter().map(|missing| missing.broker))) " is missing."
                 }
-                @for MissingBroker { broker, reason } in brokers { p { "Broker " (broker) ": " (reason) } }
+                @for MissingBroker { broker, reason, .. } in brokers { p { "Broker " (broker) ": " (reason) } }
             }
         }
     }
