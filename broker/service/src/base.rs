@@ -2,7 +2,11 @@
 
 use crate::{Access, Admission, AdmissionError, Context, Host, Limits, Planted, Security};
 use cairn_access::Operation;
-use cairn_base::{clock::SharedClock, ids::BrokerId, levels::FeatureLevel};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::BrokerId,
+    levels::FeatureLevel,
+};
 use cairn_metadata::ClusterState;
 use cairn_tier::Tier;
 use std::{
@@ -72,6 +76,11 @@ impl Base {
     /// Creates the timer at the first poll.
     pub(crate) async fn sleep(&self, duration: Duration) {
         self.host.sleep(duration).await;
+    }
+
+    /// Creates the timer at the first poll.
+    pub(crate) async fn sleep_until(&self, deadline: Monotonic) {
+        self.host.sleep(deadline.since(self.clock.now())).await;
     }
 
     /// Returns the future's output, or `None` on timeout.

@@ -9,7 +9,7 @@
 use super::{BLOCKED_RETRY, ready_queue::ReadyQueue, remote::still_loading};
 use crate::{Access, AdmissionError, Context, ListenerKind, Partitions};
 use bytes::Bytes;
-use cairn_base::ids::Offset;
+use cairn_base::{clock::Monotonic, ids::Offset};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
 use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -250,15 +250,15 @@ impl<'a> Fetch<'a> {
     async fn wait(&mut self, mut access_changes: watch::Receiver<()>) {
         let partitions = self.partitions;
         let base = &partitions.base;
-        let mut deadline = base.clock.now().0.saturating_add(self.wait_max);
-        let mut end = pin!(base.sleep(self.wait_max));
+        let mut deadline = Monotonic(base.clock.now().0.saturating_add(self.wait_max));
+        let mut end = pin!(base.sleep_until(deadline));
         (0..self.entries.len()).for_each(|index| self.park(index));
         while !self.is_satisfied() {
             if std::mem::take(&mut self.remote.has_failed) {
-                let shortened = base.clock.now().0 + REMOTE_FAILURE_WAIT;
+                let shortened = Monotonic(base.clock.now().0 + REMOTE_FAILURE_WAIT);
                 if shortened < deadline {
                     deadline = shortened;
-                    end.set(base.sleep(REMOTE_FAILURE_WAIT));
+                    end.set(base.sleep_until(deadline));
                 }
             }
             let ready = Arc::clone(&self.ready);
