@@ -45,16 +45,17 @@ async fn every_consumer_finishes_within_any_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn prefetch_hides_the_delay_and_consumers_share_each_download() {
+    let started = tokio::time::sleep(Duration::ZERO).deadline();
     let fixture = Fixture::new(AMPLE);
     let log = batches(1024);
     let prefix = fixture.upload(0, &log, 128).await;
     join_all((0..4).map(|offset| fixture.read_at(prefix, offset).map(Result::unwrap))).await;
-    assert!(fixture.world.started.elapsed() < 5 * DELAY, "the manifest, a page, an index and a chunk");
+    assert!(started.elapsed() < 5 * DELAY, "the manifest, a page, an index and a chunk");
     assert!(
         join_all((0..3).map(|_| fixture.consume(prefix))).await.iter().all(|bytes| *bytes == log.concat())
     );
     assert_eq!(fixture.world.requests.load(Relaxed), 2 + 8 + 512);
-    let chunks_per_second = 512.0 / fixture.world.started.elapsed().as_secs_f64();
+    let chunks_per_second = 512.0 / started.elapsed().as_secs_f64();
     assert!(chunks_per_second > 200.0, "{chunks_per_second}");
 }
 
