@@ -41,6 +41,8 @@ pub mod security;
 pub mod socket;
 mod status;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod tiering;
 mod topic_patterns;
 mod topics;

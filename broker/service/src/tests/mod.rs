@@ -1,0 +1,12 @@
+//! Tests the permission checks and the partial results of each part, on one broker without sockets.
+
+mod admin;
+mod fixture;
+mod groups;
+mod partitions;
+mod permissions;
+mod queues;
+mod requests;
+mod schemas;
+mod status;
+mod transactions;
