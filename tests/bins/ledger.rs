@@ -125,6 +125,8 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("conditional-cut-off", Scenario { conditional: true, stale_resolvers: true, ..plain }),
         ("queues", queues(transactions)),
         ("queues-cut-off", queues(cut_off)),
+        ("queues-stalled", queues(Scenario { stalled_metadata: true, ..transactions })),
+        ("queues-cut-link", queues(Scenario { lasting_fault: Some(LastingFault::CutLink), ..transactions })),
         ("queues-full-disks", queues(full_disks)),
         ("directories", directories),
         ("rebalance", Scenario { after_rebuild: Some(AfterRebuild::Rebalance), ..plain }),
