@@ -141,8 +141,9 @@ pub(crate) struct Context<M: Machine> {
     events: UnboundedSender<Event<M>>,
     /// Wakes the worker when the next deadline has moved earlier.
     wake_worker: Notify,
-    /// Signals that the set of shards changed or that a shard finished loading.
-    shard_events: watch::Sender<()>,
+    /// Signals that the set of shards changed or that a shard finished loading. A `watch` channel would wake the callers in random
+    /// order, and a simulation would then not repeat.
+    shard_events: Notify,
 }
 
 struct Shards<M> {
@@ -178,17 +179,15 @@ impl<M: Machine> Context<M> {
 
     /// Waits until the topic exists and this broker has loaded the name's shard. Returns `false` if it does not lead it.
     pub(crate) async fn ready(&self, name: &str) -> bool {
-        let mut shard_events = self.shard_events.subscribe();
         loop {
-            shard_events.borrow_and_update();
+            // This precedes the check, so that no event after the check is missed.
+            let event = self.shard_events.notified();
             match self.partition_of(name).map(|partition| self.serving_shard(partition)) {
                 Some(Some(shard)) if shard.state.lock().is_loaded => return true,
                 Some(None) => return false,
                 _ => {}
             }
-            if shard_events.changed().await.is_err() {
-                return false;
-            }
+            event.await;
         }
     }
 

@@ -48,7 +48,7 @@ impl<M: Machine> ShardWorker<M> {
         images.mark_changed();
         let shards = RwLock::new(Shards { partitions: 0, led: BTreeMap::new() });
         let wake_worker = Notify::new();
-        let shard_events = watch::Sender::new(());
+        let shard_events = Notify::new();
         let context = Arc::new(Context { host, options, shards, events: sender, wake_worker, shard_events });
         Self { context, images, events, loads: Vec::new(), unloaded: BTreeMap::new(), expire_at }
     }
@@ -59,7 +59,7 @@ impl<M: Machine> ShardWorker<M> {
         resign.run_until_cancelled(self.coordinate()).await;
         let shards = std::mem::take(&mut self.context.shards.write().led);
         shards.values().for_each(|shard| shard.resign());
-        self.context.shard_events.send_replace(());
+        self.context.shard_events.notify_waiters();
         while let Some(Some(event)) = stop.run_until_cancelled(self.events.recv()).await {
             self.deliver(event);
         }
@@ -155,7 +155,7 @@ impl<M: Machine> ShardWorker<M> {
             state.finish_loading(shard, &self.context);
             state.is_loaded = true;
         }
-        self.context.shard_events.send_replace(());
+        self.context.shard_events.notify_waiters();
     }
 
     /// Stops serving from a shard, and schedules loading its partition again. Until then requests find it loading.
@@ -202,7 +202,7 @@ impl<M: Machine> ShardWorker<M> {
             });
         }
         drop(shards);
-        self.context.shard_events.send_replace(());
+        self.context.shard_events.notify_waiters();
     }
 
     fn tick(&mut self) {
