@@ -11,15 +11,14 @@ use super::{
 };
 use cairn_base::ids::BrokerId;
 use cairn_metadata::Command;
-use futures_util::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
+use futures_util::future::LocalBoxFuture;
+use parking_lot::Mutex;
 use rand::Rng;
 use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, Wake, Waker},
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    task::{Context, Wake, Waker},
     time::Duration,
 };
 use tokio::sync::oneshot;
@@ -27,12 +26,17 @@ use tokio::sync::oneshot;
 /// Far more polls than one event needs.
 const POLLS_MAX: u32 = 10_000;
 
-#[derive(Default)]
-struct Woken(AtomicBool);
+/// The numbers of the tasks to poll. They run in the order of their numbers, because a `watch` channel wakes them in random order.
+type Ready = Arc<Mutex<BTreeSet<u64>>>;
 
-impl Wake for Woken {
+struct TaskWaker {
+    number: u64,
+    ready: Ready,
+}
+
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        self.ready.lock().insert(self.number);
     }
 }
 
@@ -40,8 +44,10 @@ impl Wake for Woken {
 pub(super) struct Runtime {
     pub(super) host: Arc<SimulatedHost>,
     id: (BrokerId, Incarnation),
-    tasks: FuturesUnordered<LocalBoxFuture<'static, ()>>,
-    woken: Arc<Woken>,
+    /// The tasks that have yet to start.
+    spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
+    tasks: BTreeMap<u64, (LocalBoxFuture<'static, ()>, Waker)>,
+    ready: Ready,
     last_number: u64,
     timers: BTreeMap<u64, Callback>,
     proposals: BTreeMap<u64, oneshot::Sender<ProposalResult>>,
@@ -54,8 +60,9 @@ impl Runtime {
         Self {
             host,
             id: (machine.id, machine.incarnation),
-            tasks: FuturesUnordered::new(),
-            woken: Arc::default(),
+            spawned: RefCell::default(),
+            tasks: BTreeMap::new(),
+            ready: Ready::default(),
             last_number: 0,
             timers: BTreeMap::new(),
             proposals: BTreeMap::new(),
@@ -63,21 +70,34 @@ impl Runtime {
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.tasks.push(Box::pin(task));
-        self.woken.wake_by_ref();
+        self.spawned.borrow_mut().push(Box::pin(task));
     }
 
     /// Polls the tasks until none is ready.
     pub(super) fn run(&mut self) {
-        let mut polls = 0;
-        while self.woken.0.swap(false, Ordering::Relaxed) {
-            polls += 1;
-            assert!(polls < POLLS_MAX, "a task never waits");
-            let waker = Waker::from(Arc::clone(&self.woken));
-            while self.tasks.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {}
-            let spawned = std::mem::take(&mut self.host.0.lock().spawned);
-            spawned.into_iter().for_each(|task| self.spawn(task));
+        for _ in 0..POLLS_MAX {
+            let of_host = std::mem::take(&mut self.host.0.lock().spawned);
+            for task in self
+                .spawned
+                .take()
+                .into_iter()
+                .chain(of_host.into_iter().map(|task| task as LocalBoxFuture<'_, ()>))
+            {
+                self.last_number += 1;
+                let waker = Waker::from(Arc::new(TaskWaker {
+                    number: self.last_number,
+                    ready: Arc::clone(&self.ready),
+                }));
+                waker.wake_by_ref();
+                self.tasks.insert(self.last_number, (task, waker));
+            }
+            let Some(number) = self.ready.lock().pop_first() else { return };
+            let Some((task, waker)) = self.tasks.get_mut(&number) else { continue };
+            if task.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+                self.tasks.remove(&number);
+            }
         }
+        panic!("a task never waits");
     }
 
     pub(super) fn on_timer(&mut self, number: u64) {

@@ -120,7 +120,7 @@ impl Settings {
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             apply_ms_max: 400,
             // The other scenarios need records by a fixed time.
-            start_ms_max: if scenario.is_scripted() { 100 } else { 8_000 },
+            start_ms_max: if scenario.is_scripted() { 100 } else { 5_000 },
             fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),
             recovery_timeout: Duration::from_secs(60),
             level_held_until: Duration::from_secs(if random.random_bool(0.3) && !scenario.transactions {

@@ -73,8 +73,10 @@ fn queues_keep_their_invariants_while_a_link_stays_cut() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let run = || simulate(1, &queues()).unwrap_or_else(|failure| panic!("{failure}"));
-    assert_eq!(run(), run());
+    for seed in 1..=5 {
+        let run = || simulate(seed, &queues()).unwrap_or_else(|failure| panic!("{failure}"));
+        assert_eq!(run(), run(), "seed {seed}");
+    }
 }
 
 /// Requires a seed that fails with `finding`, and that passes without the bug.
