@@ -14,10 +14,9 @@ use crate::{
     methods::{GET_BACKUP_REPORT, GET_TIER_REPORT},
     problem::Result,
 };
-use cairn_proto::v1::{BackupReport, TierReportRequest};
 use cairn_proto::{
     tiering::{TierBroker, TierStatus, TierTopic},
-    v1::{BackupHealthRequest, PendingAdoption, StoreCondition},
+    v1::{BackupHealthRequest, BackupReport, PendingAdoption, StoreCondition, TierReportRequest},
 };
 use cairn_values::format::{bytes, duration};
 use maud::{Markup, html};

@@ -1,8 +1,8 @@
 //! The operator's requests to the balancer, and the last step of decommissioning a broker.
 
-use crate::audit::Audit;
 use crate::{
     Access, Admin, AdmissionError, BalancerProgress, Context, TopicError,
+    audit::Audit,
     balancer::{cluster_view, partitions_by_log},
     with_timeout,
 };

@@ -1,8 +1,7 @@
 //! Describes settings for all listeners: each setting's value, source and default. The `topic_config` module of
 //! `cairn-metadata` defines the valid values.
 
-use crate::topics::normalized;
-use crate::{Access, Admin, Context, TopicError};
+use crate::{Access, Admin, Context, TopicError, topics::normalized};
 use cairn_access::Operation;
 use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{

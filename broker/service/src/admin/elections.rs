@@ -1,7 +1,6 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
-use crate::audit::Audit;
-use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
+use crate::{Access, Admin, AdmissionError, Context, TopicError, audit::Audit, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command, PartitionRecord, ProposeError, Rejection};

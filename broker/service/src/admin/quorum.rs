@@ -1,7 +1,8 @@
 //! Describes and changes the voters of the metadata quorum.
 
-use crate::audit::Audit;
-use crate::{Access, Admin, AdmissionError, Context, status::quorum::quorum_view, with_timeout};
+use crate::{
+    Access, Admin, AdmissionError, Context, audit::Audit, status::quorum::quorum_view, with_timeout,
+};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_quorum::{MembershipError, QuorumView, Voter};

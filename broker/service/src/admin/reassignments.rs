@@ -4,9 +4,10 @@
 //! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
 //! since, the change is computed again instead of overwriting the newer state.
 
-use crate::audit::Audit;
-use crate::status::quorum::quorum_view;
-use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
+use crate::{
+    Access, Admin, AdmissionError, Context, TopicError, audit::Audit, status::quorum::quorum_view,
+    with_timeout,
+};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
 use cairn_metadata::{

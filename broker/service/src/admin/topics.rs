@@ -4,9 +4,9 @@
 pub(crate) mod consent;
 
 use crate::{
-    Access, Admin, AdmissionError, Consent, Context, RecordDeletion, TopicAccessError, with_timeout,
+    Access, Admin, AdmissionError, Consent, Context, CreatedTopic, NewTopic, RecordDeletion,
+    TopicAccessError, TopicError, topics::normalized, with_timeout,
 };
-use crate::{CreatedTopic, NewTopic, TopicError, topics::normalized};
 use cairn_access::Operation;
 use cairn_base::ids::{TopicId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};

@@ -20,11 +20,10 @@ pub use traffic::Produced;
 
 use super::{AdmissionError, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
 use crate::{
-    Access, Availability,
+    Access, Availability, Broker, Schemas, Status,
     security::{ClientProblem, Occurrences},
     status::{availability::REJECTION_WINDOW, tiering::local_retention},
 };
-use crate::{Broker, Schemas, Status};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,

@@ -7,10 +7,9 @@
 mod consumers;
 mod stable_offsets;
 
-use crate::Access;
 use crate::{
-    AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics, audit::Audit, part::part,
-    topic_patterns::TopicPatterns,
+    Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics, audit::Audit,
+    part::part, topic_patterns::TopicPatterns,
 };
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;

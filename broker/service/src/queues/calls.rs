@@ -11,8 +11,11 @@ use cairn_coordinator::{
     share::{Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Write},
 };
 use cairn_quorum::PeerAddress;
-use futures_util::future::{BoxFuture, join_all};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, oneshot};

@@ -2,8 +2,7 @@
 //! attempt is repeated, so a dead letter may be written twice.
 
 use super::{own_context, queue::Queue, read::leader_read};
-use crate::Queues;
-use crate::ServiceBug;
+use crate::{Queues, ServiceBug};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch};

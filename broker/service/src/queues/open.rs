@@ -1,14 +1,13 @@
 //! Opens a queue: gets its state and a token from the coordinator, and fits that state to this leader's log.
 
-use super::observation::QueueEvent;
 use super::{
     error::QueueError,
+    observation::QueueEvent,
     own_context,
     queue::{Open, Phase, Queue, SlowRead},
     schedule::AT_ONCE,
 };
-use crate::ServiceBug;
-use crate::{EpochRequest, ListOffsetsError, OffsetRequest, Queues};
+use crate::{EpochRequest, ListOffsetsError, OffsetRequest, Queues, ServiceBug};
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset, TopicPartition},

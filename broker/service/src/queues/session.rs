@@ -3,11 +3,11 @@
 //! Invariant: records leave a fetch only after this broker has shown that it led their partition when the fetch arrived.
 //! A deposed leader would otherwise deliver records whose accept its successor has confirmed (Q2).
 
-use super::observation::QueueEvent;
 use super::{
     Delivered, FetchLimits, Fetched,
     durable::{Durable, Proof},
     error::QueueError,
+    observation::QueueEvent,
     queue::Queue,
     subscription::{Status, Subscription, Taken, UNKNOWN_END},
     waiter::Waiter,

@@ -1,9 +1,9 @@
 //! One session's use of one queue: waiting until it has something, and acquiring from it.
 
-use super::observation::QueueEvent;
 use super::{
     Delivered, FetchLimits,
     error::QueueError,
+    observation::QueueEvent,
     queue::{Phase, Queue, SlowRead, State},
     read::leader_read,
     schedule::AT_ONCE,

@@ -18,20 +18,21 @@ pub(super) mod waiting;
 pub(super) mod watch;
 
 use super::{AdmissionError, Context};
-use crate::{Access, ListenerPolicy};
 use crate::{
-    Balancer, Directories, DirectoryInfo, DirectoryUsage, LagSource, Queues, Readiness, Transactions,
+    Access, Balancer, Directories, DirectoryInfo, DirectoryUsage, LagSource, ListenerPolicy, Queues,
+    Readiness, Transactions,
     base::{Base, TierSlot},
     image_cache::ImageCache,
     part::part,
 };
 use cairn_access::AclMode;
-use cairn_base::clock::Monotonic;
-use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerId, TopicPartition},
+};
 use cairn_coordinator::{Coordinator, schemas::SchemaRegistry};
 use cairn_metadata::ClusterState;
-use cairn_quorum::Handle;
-use cairn_quorum::{QuorumLoss, QuorumView, Voter};
+use cairn_quorum::{Handle, QuorumLoss, QuorumView, Voter};
 use cairn_replication::Replicas;
 use cairn_telemetry::metrics::{Metrics, PartitionChanges, RequestMeters};
 use group_lag::LagTracker;

@@ -1,8 +1,8 @@
 //! Collects the values of a metrics scrape from the broker's components.
 
-use super::quorum::quorum_view;
 use super::{
     cluster_metrics::cluster_values, group_lag::GroupStats, milliseconds, queue_metrics::queue_by_topic,
+    quorum::quorum_view,
 };
 use crate::Status;
 use cairn_base::ids::{TopicId, TopicPartition};

@@ -1,7 +1,6 @@
 //! A group's offsets in transactions: committing them, and fetching only those that are final.
 
-use crate::ServiceBug;
-use crate::{Access, Context, GroupCallError, Transactions, groups::timeout_error};
+use crate::{Access, Context, GroupCallError, ServiceBug, Transactions, groups::timeout_error};
 use cairn_access::Operation;
 use cairn_base::ids::TopicPartition;
 use cairn_coordinator::{

@@ -1,8 +1,7 @@
 //! Tracks a broker's proposals to the metadata quorum. A command may commit even if its response never arrives, so the
 //! proposer must decide whether a retry is safe.
 
-use cairn_metadata::ProposeError;
-use cairn_metadata::{Command, Committed};
+use cairn_metadata::{Command, Committed, ProposeError};
 use cairn_replication::{QuorumProof, stream::IsrChange};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,8 +1,7 @@
 //! The one path by which a client's change of settings is committed. It counts the records that the change deletes, and
 //! rejects a deletion that is a side effect unless the request consents to it (decision 078).
 
-use crate::Admin;
-use crate::{ConfigChangeError, TopicError};
+use crate::{Admin, ConfigChangeError, TopicError};
 use cairn_base::ids::TopicPartition;
 use cairn_metadata::{Command, DeletionRisk, ProposeError, Rejection, Topic};
 use cairn_values::setting::describe_deletion;

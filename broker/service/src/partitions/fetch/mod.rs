@@ -10,9 +10,7 @@ pub(crate) mod once;
 pub(crate) mod ready_queue;
 mod remote;
 
-use crate::Access;
-use crate::Partitions;
-use crate::{AdmissionError, Context};
+use crate::{Access, AdmissionError, Context, Partitions};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest, Residency};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};

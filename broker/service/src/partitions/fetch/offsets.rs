@@ -2,8 +2,7 @@
 //! of a request run on one blocking thread, under one read permit. Searches of the remote store follow, without a permit.
 
 use super::remote::still_loading;
-use crate::ServiceBug;
-use crate::{Access, AdmissionError, Context, ListenerKind, Partitions};
+use crate::{Access, AdmissionError, Context, ListenerKind, Partitions, ServiceBug};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery, Residency};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};

@@ -1,7 +1,6 @@
 //! Conditional appends on the partition's leader.
 
-use crate::ServiceBug;
-use crate::{Access, AdmissionError, Context, Partitions};
+use crate::{Access, AdmissionError, Context, Partitions, ServiceBug};
 use bytes::Bytes;
 use cairn_base::{
     ids::{Offset, TopicPartition},

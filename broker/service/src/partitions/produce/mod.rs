@@ -9,10 +9,10 @@ mod conditional;
 pub(crate) mod once;
 pub(crate) mod producer_ids;
 
-use crate::Maintenance;
-use crate::Partitions;
-use crate::{Access, security::ClientProblem};
-use crate::{AdmissionError, AppliedImages, Context, MemoryPermit, admission::acquire_bytes};
+use crate::{
+    Access, AdmissionError, AppliedImages, Context, Maintenance, MemoryPermit, Partitions,
+    admission::acquire_bytes, security::ClientProblem,
+};
 use cairn_access::Operation;
 use cairn_base::{
     clock::{Monotonic, SharedClock},

@@ -3,12 +3,11 @@
 //!
 //! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
-use crate::Host;
-use crate::{Access, AdmissionError, Context, Partitions};
+use crate::{Access, AdmissionError, Context, Host, Partitions};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
-use std::fmt;
 use std::{
+    fmt,
     future::poll_fn,
     sync::Arc,
     task::{Poll, Waker},

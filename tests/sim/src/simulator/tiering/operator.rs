@@ -1,9 +1,9 @@
 //! The operator's use of tiering: topic settings, their changes, deleted topics, and the adoption after a recovery.
 
 use super::objects::has_orphaned_manifest;
-use crate::simulator::host::Call;
 use crate::simulator::{
     env::Env,
+    host::Call,
     world::{World, partitions_of},
 };
 use cairn_base::levels::Feature;
@@ -13,8 +13,7 @@ use rand::{
     Rng,
     seq::{IndexedRandom, IteratorRandom, SliceRandom},
 };
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(super) const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";

@@ -2,10 +2,15 @@
 //! own metadata and clock, and no network.
 
 use super::store::{Operation, Reply};
-use crate::simulator::host::{Call, SimulatedHost};
 use crate::{
     faulty_disk::FaultyDisk,
-    simulator::{clock::WALL_START_MS, directories, env::Env, machine::Machine},
+    simulator::{
+        clock::WALL_START_MS,
+        directories,
+        env::Env,
+        host::{Call, SimulatedHost},
+        machine::Machine,
+    },
 };
 use anyhow::{Context as _, Result, bail};
 use cairn_base::{

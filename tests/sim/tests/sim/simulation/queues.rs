@@ -4,8 +4,7 @@ use super::{env_number, run};
 use cairn_coordinator::{CoordinatorBug, GroupOptions, Planted};
 use cairn_replication::{ReplicasOptions, ReplicationPlant};
 use cairn_service::ServiceBug;
-use cairn_sim::simulator::LastingFault;
-use cairn_sim::simulator::{Plants, QueueCounts, Scenario, simulate};
+use cairn_sim::simulator::{LastingFault, Plants, QueueCounts, Scenario, simulate};
 use cairn_storage::options::StoreBug;
 
 /// The seeds after which a bug counts as not found.
