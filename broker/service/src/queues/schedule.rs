@@ -36,6 +36,10 @@ impl<T> Schedule<T> {
         }
     }
 
+    pub(super) fn clear(&self) {
+        self.entries.lock().clear();
+    }
+
     /// Waits for the first item that is due, and removes it. Cancel-safe. Only one task may call this.
     pub(super) async fn next(&self, base: &Base) -> T {
         loop {

@@ -59,3 +59,10 @@ impl Table {
         }
     }
 }
+
+impl Drop for Table {
+    /// A scheduled queue and the schedule hold each other.
+    fn drop(&mut self) {
+        self.schedule.clear();
+    }
+}
