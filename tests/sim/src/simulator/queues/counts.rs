@@ -21,9 +21,9 @@ pub struct QueueCounts {
     pub lost: u64,
     /// Resets and deletions of the group's offsets.
     pub resets: u64,
-    /// Calls of other brokers that the coordinator rejected for their token or epoch.
+    /// Writes of other brokers that the coordinator rejected for their token.
     pub fenced_writes: u64,
-    /// Fetches that a leader failed because it could not prove its leadership.
+    /// Acquisitions that a leader undid because it could not prove its leadership.
     pub unproved: u64,
 }
 

@@ -8,11 +8,11 @@ use crate::simulator::listener::{Listener, context};
 use cairn_base::clock::Monotonic;
 use cairn_coordinator::{
     Planted,
-    share::{StateCall, StateError, StateReply, delivery::Ack},
+    share::{StateCall, StateCallKind, StateError, StateReply, delivery::Ack},
 };
 use cairn_service::{
-    Context, Groups, NotLeader as _, Queues, Topics,
-    queues::{FetchLimits, Locks, Observation, QueueOptions, QueueSession},
+    Context, Groups, Queues, Topics,
+    queues::{FetchLimits, Locks, Observation, QueueEvent, QueueOptions, QueueSession},
 };
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 use tokio::sync::mpsc;
@@ -93,17 +93,32 @@ impl QueueListener {
         &self,
         calls: Vec<StateCall>,
     ) -> Vec<Result<StateReply, StateError>> {
+        let is_write: Vec<_> =
+            calls.iter().map(|call| matches!(call.kind, StateCallKind::Write { .. })).collect();
         let results = self.service.serve_share_calls(calls).await;
-        let fenced = results.iter().filter(|result| matches!(result, Err(StateError::Fenced)));
+        let fenced = results
+            .iter()
+            .zip(is_write)
+            .filter(|(result, is_write)| *is_write && matches!(result, Err(StateError::Fenced)));
         self.history.borrow_mut().counts.fenced_writes += fenced.count() as u64;
         results
     }
 
     /// Hands over the observations of an event that the process has survived.
     pub(in crate::simulator) fn flush(&self) {
+        // A worker's acknowledgements have been taken by now. The others return the records of a failed proof.
+        let undone = self.hand_over();
+        self.history.borrow_mut().counts.unproved += undone;
+    }
+
+    /// Returns the number of acknowledgements among the observations.
+    fn hand_over(&self) -> u64 {
+        let mut count = 0;
         while let Ok(observation) = self.observations.borrow_mut().try_recv() {
+            count += u64::from(matches!(observation.event, QueueEvent::Acknowledged(..)));
             self.history.borrow_mut().observations.push(observation);
         }
+        count
     }
 
     fn open(&self, id: Session) -> Option<QueueSession> {
@@ -126,11 +141,7 @@ impl QueueListener {
                 let cairn_service::queues::Delivered { lock_set, batches, ranges, .. } = delivered;
                 Some(Response::Delivered(Delivered { arrival, lock_set, batches, ranges }))
             }
-            Some(Err(error)) => {
-                let is_leading = self.listener.topics.replicas.describe(id.partition)?.leading;
-                self.history.borrow_mut().counts.unproved += u64::from(is_leading && error.is_not_leader());
-                None
-            }
+            Some(Err(_)) => None,
         }
     }
 
@@ -138,12 +149,12 @@ impl QueueListener {
         let apply =
             |session: &QueueSession| session.acknowledge(&context(), id.partition, lock_set, acks).ok();
         let durable = match id.is_detached {
-            true => apply(&self.open(id)?)?,
-            false => apply(&self.sessions.borrow().get(&id)?.0)?,
+            true => self.open(id).and_then(|session| apply(&session)),
+            false => self.sessions.borrow().get(&id).and_then(|(session, _)| apply(session)),
         };
-        self.flush();
+        self.hand_over();
         let confirmed = self.history.borrow_mut().take_observations();
-        durable.wait().await.ok()?;
+        durable?.wait().await.ok()?;
         confirmed.map(Response::Confirmed)
     }
 }

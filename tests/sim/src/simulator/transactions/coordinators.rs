@@ -58,7 +58,7 @@ impl Coordinators {
             plant(&mut options);
         }
         let planted = options.planted;
-        let topics = Topics::clone(&listener.topics);
+        let mut topics = Topics::clone(&listener.topics);
         let parts = CoordinatorParts {
             broker: machine.id,
             replicas: topics.replicas.clone(),
@@ -71,6 +71,11 @@ impl Coordinators {
         let (transactions, transaction_worker, outgoing) = TransactionCoordinator::new(&parts);
         let (coordinator, group_worker) = Coordinator::new(parts);
         let groups = Groups::new(topics.clone(), coordinator.clone());
+        // The history sees only the results that cross the network, and the service serves its own broker's calls directly.
+        // Under an id that no broker has, it sends those too. Every other incarnation does so.
+        if (machine.incarnation + machine.id.get()).is_multiple_of(2) {
+            topics.base.id = BrokerId(0);
+        }
         let transactions =
             Transactions::new(topics, listener.partitions.clone(), groups.clone(), transactions);
         let queues = QueueListener::new(listener, &groups, planted, Rc::clone(&env.queue_history));

@@ -62,7 +62,7 @@ fn queues_keep_their_invariants_while_disks_stay_full() {
 
 #[test]
 fn queues_keep_their_invariants_while_a_leader_applies_no_metadata() {
-    run_reaching(stalled(), 10, |counts| [counts.unproved, counts.resets]);
+    run_reaching(stalled(), 10, |counts| [counts.fenced_writes, counts.resets]);
 }
 
 #[test]
