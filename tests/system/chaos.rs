@@ -229,7 +229,11 @@ async fn running_cluster_is_disturbed_only_while_safe_and_is_always_healed() -> 
     chaos.stop(Signal::INT)?.expect_code(130)?;
     ensure!(fs::read_to_string(&log)? == expected);
     fs::remove_file(&log)?;
-    ensure!(admin.list_topics().await?.iter().all(|topic| topic.internal), "the test topic was left behind");
+    // The command may have deleted its topic through another broker than the one that lists them.
+    eventually("the test topic is deleted", async || {
+        Ok(admin.list_topics().await?.iter().all(|topic| topic.internal).then_some(()))
+    })
+    .await?;
 
     cluster.kill(3)?;
     expect_rejection("")
