@@ -230,10 +230,13 @@ impl World {
     pub(super) fn possible_states(&self) -> Vec<Arc<ClusterState>> {
         let Env { queue: agenda, quorum, .. } = &self.env;
         let in_flight = agenda.scheduled().filter_map(|event| match event {
-            Event::Datagram { datagram: Datagram::Propose { command, .. }, .. } => Some(command),
+            Event::Datagram { datagram: Datagram::Propose { command, .. }, .. } => Some(&**command),
             _ => None,
         });
-        let previewed = in_flight.filter_map(|command| quorum.preview(command).ok());
+        // A leader whose proposal was dropped sends it again.
+        let running = self.machines.values().filter_map(|machine| machine.process.as_ref());
+        let repeated = running.flat_map(|process| process.proposals.isr_changes());
+        let previewed = in_flight.chain(repeated).filter_map(|command| quorum.preview(command).ok());
         iter::once(quorum.latest()).chain(previewed.map(|(state, _)| state)).collect()
     }
 

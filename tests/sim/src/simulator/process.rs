@@ -57,7 +57,7 @@ pub(super) struct Process {
     /// When the quorum's leader last sent its commit index.
     quorum_contact_at: Duration,
     outbox: Outbox,
-    proposals: Proposals,
+    pub(super) proposals: Proposals,
     /// Outgoing datagrams.
     datagrams: Vec<(BrokerId, Datagram)>,
     streams: Streams,

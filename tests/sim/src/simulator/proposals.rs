@@ -58,6 +58,12 @@ impl Proposals {
         self.pending.values().any(|pending| pending.purpose == *purpose)
     }
 
+    /// The ISR changes without a response. The leader repeats each until it gets one.
+    pub(super) fn isr_changes(&self) -> impl Iterator<Item = &Command> {
+        let pending = self.pending.values().filter(|pending| matches!(pending.purpose, Purpose::Isr(_)));
+        pending.map(|pending| &pending.command)
+    }
+
     /// Records a response. Ignores duplicates.
     pub(super) fn on_response(&mut self, number: u64, response: ProposalResult) {
         if let Some(pending) = self.pending.get_mut(&number).filter(|pending| pending.response.is_none()) {
