@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long a controller runs before it stops expecting a missing broker. Its own pauses do not count.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Whether a broker that starts for the first time must keep its clients waiting. `applied` is the image that it has applied,
+/// Whether a broker that starts must keep its clients waiting. `applied` is the image that it has applied,
 /// and `limit` its configured limit. `is_expected` is the controller's latest [`expects_higher_level`], or `true` before the
 /// first report.
 pub fn must_wait_for_level(applied: &ClusterState, limit: FeatureLevel, is_expected: bool) -> bool {

@@ -49,8 +49,10 @@ fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<Broker
         state.eligibility(*broker) >= Eligibility::LastResort && !record.unfit.contains(*broker)
     };
     let rank = |broker: &BrokerId| {
-        let mut reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
-        let log_end = reported.find(|end| end.broker == *broker).map(|end| (end.last_epoch, end.end));
+        let reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
+        let rivals = reported.filter(|end| can_lead(&end.broker));
+        let own = rivals.clone().find(|end| end.broker == *broker);
+        let log_end = own.map(|end| end.recency(rivals, !record.loss_events.is_empty()));
         (log_end, !record.suspects.contains(*broker), !record.adding.contains(*broker))
     };
     // `max_by_key` returns the last of equal elements, so iterate in reverse.

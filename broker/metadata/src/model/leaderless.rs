@@ -61,3 +61,17 @@ pub struct Leaderless {
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub intact: BrokerSet,
 }
+
+impl ReportedLogEnd {
+    /// Orders this log among `rivals`. A log whose records were all deleted has no last epoch. Its end was committed, so it
+    /// competes by that alone, unless an earlier loss may have reused its offsets.
+    pub(crate) fn recency<'a>(
+        &self,
+        rivals: impl Iterator<Item = &'a Self>,
+        has_losses: bool,
+    ) -> (LeaderEpoch, Offset) {
+        let was_emptied = self.last_epoch == LeaderEpoch(-1) && self.end > Offset::ZERO && !has_losses;
+        let latest = rivals.map(|rival| rival.last_epoch).max().filter(|_| was_emptied);
+        (latest.unwrap_or(self.last_epoch), self.end)
+    }
+}

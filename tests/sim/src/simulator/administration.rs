@@ -15,7 +15,7 @@ use cairn_base::{
     ids::{BrokerId, TopicId},
     levels::FeatureLevel,
 };
-use cairn_metadata::{ClusterState, Command, Durability};
+use cairn_metadata::{ClusterState, Command, Durability, Reason, explain};
 use rand::{
     Rng,
     seq::{IndexedRandom, SliceRandom},
@@ -246,7 +246,12 @@ impl World {
                 let is_intact = !end.suspect && !record.suspects.contains(end.broker);
                 (is_intact, end.last_epoch, end.end)
             })?;
-            let replica = best.broker;
+            // The operator takes the advice of `cairn cluster status`, if it has any.
+            let advised = explain(latest, partition).into_iter().find_map(|reason| match reason {
+                Reason::NoCompleteReplica { best, .. } => best,
+                _ => None,
+            });
+            let replica = advised.unwrap_or(best.broker);
             let partition_epoch = record.partition_epoch;
             Some(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
         })

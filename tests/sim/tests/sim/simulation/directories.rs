@@ -21,6 +21,12 @@ fn no_seed_breaks_an_invariant_while_directories_change() {
     run(scenario(), 30);
 }
 
+/// The complete replicas have deleted all their records, and an outdated one still has some.
+#[test]
+fn advised_election_does_not_reuse_deleted_offsets() {
+    simulate(85, &scenario()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let run = || simulate(1, &scenario()).unwrap_or_else(|failure| panic!("{failure}"));
