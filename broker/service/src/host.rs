@@ -40,7 +40,7 @@ impl dyn Host {
         result
     }
 
-    /// Starts a task that continues while nobody polls its result. Dropping the receiver ends it.
+    /// Starts a task that runs even while the caller does not poll the receiver. Dropping the receiver cancels it.
     pub(crate) fn run_task<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,

@@ -259,9 +259,8 @@ impl Status {
         };
         let Some(tier) = self.tier.get() else { return values };
         for id in self.replicas.uploaded_partitions() {
-            let (Some(log), pointer) = (self.replicas.describe(id), image.tier_pointer(id)) else {
-                continue;
-            };
+            let Some(log) = self.replicas.describe(id) else { continue };
+            let pointer = image.tier_pointer(id);
             let uploaded = pointer.map_or(log.log_start, |pointer| pointer.end.max(log.log_start));
             values.pending_records += u64::try_from(log.high_watermark.get() - uploaded.get()).unwrap_or(0);
             values.stored_bytes += pointer.map_or(0, |pointer| pointer.bytes);
