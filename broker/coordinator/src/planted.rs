@@ -34,6 +34,12 @@ pub enum CoordinatorBug {
     OldTimerReleasesLock,
     /// The coordinator accepts a share group's state from a leader whose token is void.
     StaleTokenAccepted,
+    /// A share group redelivers failed records together, however often they have failed.
+    RedeliveriesNotNarrowed,
+    /// A share group locks the offsets that compaction has removed from inside a batch.
+    RemovedOffsetsLocked,
+    /// Every member of a share group gets all partitions.
+    AllPartitionsAssigned,
 }
 
 /// The planted bug that a coordinator has enabled, if any.

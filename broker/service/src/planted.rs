@@ -13,6 +13,16 @@ pub enum ServiceBug {
     ClampWithoutProof,
     /// `Queues` counts all dead letters as written when only some fit into the batch.
     AllLettersCounted,
+    /// `Queues` chooses a start by the settings in the image that the broker happens to have.
+    StartByStaleSettings,
+    /// `Queues` confirms a join before the start is stored, and leaves the start to the first fetch.
+    JoinBeforeStart,
+    /// `Queues` applies the setting for a new topic to a partition that was added later.
+    AddedPartitionStartsAtEnd,
+    /// `Queues` searches for a start by time before every open, although the state is stored.
+    StartSearchedOnEveryOpen,
+    /// A broker never routes its calls around a link that is down.
+    NoRelay,
     /// `Transactions` commits a group's offsets at once, outside the transaction.
     OffsetsOutsideTransaction,
     /// `Transactions` counts a marker as written when its call has failed.

@@ -1,30 +1,20 @@
-//! Carries the calls from partition leaders to the coordinators of share groups. Calls that are waiting together and go to
-//! the same broker share one request, and calls to this broker need none. Nothing here retries.
+//! Carries the calls between partition leaders and the coordinators of share groups. Calls that are waiting together and go
+//! to the same broker share one request. Nothing here retries.
 
-use crate::{Queues, groups::timeout_error};
-use cairn_base::{
-    ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
-use cairn_coordinator::{
-    CoordinatorError,
-    share::{Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Write},
-};
+use crate::Queues;
+use cairn_base::ids::BrokerId;
+use cairn_coordinator::share::{StateCall, StateError, StateReply};
 use cairn_quorum::PeerAddress;
-use futures_util::{
-    StreamExt as _,
-    future::{BoxFuture, join_all},
-    stream::FuturesUnordered,
-};
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of calls in one request. With the largest snapshots, it and its response stay below 64 MiB.
 const CALLS_MAX: usize = 128;
 
-type CallResult = Result<StateReply, StateError>;
+pub(super) type CallResult = Result<StateReply, StateError>;
 
 /// One result per call, or why the request failed.
 pub type ShareResults = BoxFuture<'static, Result<Vec<CallResult>, String>>;
@@ -36,7 +26,7 @@ pub trait SharePeers: Send + Sync {
 }
 
 struct Outgoing {
-    coordinator: BrokerId,
+    broker: BrokerId,
     call: StateCall,
     responder: oneshot::Sender<CallResult>,
 }
@@ -56,75 +46,12 @@ impl Default for ShareCalls {
 }
 
 impl Queues {
-    /// Opens a share group's state in a partition that this broker leads. `start` applies only if there is no state.
-    pub(crate) async fn open_share_state(
-        &self,
-        group: &str,
-        partition: TopicPartition,
-        leader_epoch: LeaderEpoch,
-        start: Offset,
-    ) -> Result<Opened, StateError> {
-        match self.call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start }).await? {
-            StateReply::Opened(opened) => Ok(opened),
-            StateReply::Written => Err(StateError::Unavailable("the coordinator returned no state".into())),
-        }
-    }
-
-    /// Stores a share group's state in a partition, or only checks the token. The state is durable when this returns.
-    pub(crate) async fn write_share_state(
-        &self,
-        group: &str,
-        partition: TopicPartition,
-        token: Token,
-        write: Write,
-    ) -> Result<(), StateError> {
-        let kind =
-            StateCallKind::Write { token, sequence: write.sequence, snapshot: write.snapshot.map(Arc::new) };
-        self.call_coordinator(group, partition, kind).await.map(drop)
-    }
-
-    async fn call_coordinator(
-        &self,
-        group: &str,
-        partition: TopicPartition,
-        kind: StateCallKind,
-    ) -> CallResult {
-        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
-            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
-        }
-        if self.coordinator.partition_of(group)?.is_none() {
-            let created = self.topics.ensure_offsets_topic(self.options.serve_timeout).await;
-            created.map_err(|error| {
-                StateError::Unavailable(format!("cannot create the offsets topic: {error}"))
-            })?;
-            let _ = self.base.with_timeout(self.options.serve_timeout, self.coordinator.ready(group)).await;
-        }
-        let coordinator = self.groups.coordinator_of(group)?;
-        let call = StateCall { group: group.into(), partition, kind };
-        if coordinator == self.base.id {
-            return self.serve_share_call(call).await;
-        }
+    /// Sends a call to another broker.
+    pub(super) async fn call_broker(&self, broker: BrokerId, call: StateCall) -> CallResult {
         let (responder, receiver) = oneshot::channel();
         // The sender has stopped if either channel is closed.
-        let _ = self.share_calls.sender.send(Outgoing { coordinator, call, responder });
+        let _ = self.share_calls.sender.send(Outgoing { broker, call, responder });
         receiver.await.unwrap_or_else(|_closed| Err(StateError::Unavailable("the broker is stopping".into())))
-    }
-
-    /// Serves the calls of another broker. Returns one result per call.
-    #[doc(hidden)]
-    pub async fn serve_share_calls(&self, calls: Vec<StateCall>) -> Vec<CallResult> {
-        join_all(calls.into_iter().map(|call| self.serve_share_call(call)).collect::<Vec<_>>()).await
-    }
-
-    async fn serve_share_call(&self, call: StateCall) -> CallResult {
-        let serve = async {
-            self.coordinator.ready(&call.group).await?;
-            self.coordinator.share_state(call).await
-        };
-        self.base
-            .with_timeout(self.options.serve_timeout, serve)
-            .await
-            .unwrap_or_else(|| Err(timeout_error().into()))
     }
 
     /// Sends this broker's calls and passes their results back, until `stop` is cancelled.
@@ -140,8 +67,8 @@ impl Queues {
                     _ = queue.recv_many(&mut waiting, CALLS_MAX) => {}
                 }
                 let mut requests: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
-                for Outgoing { coordinator, call, responder } in waiting.drain(..) {
-                    requests.entry(coordinator).or_default().extend([(call, responder)]);
+                for Outgoing { broker, call, responder } in waiting.drain(..) {
+                    requests.entry(broker).or_default().extend([(call, responder)]);
                 }
                 for (broker, (calls, responders)) in requests {
                     let results = match PeerAddress::of(&self.base.image(), broker) {
@@ -161,8 +88,7 @@ async fn respond(broker: BrokerId, results: ShareResults, responders: Vec<onesho
         Ok(results) => (results, "its response is incomplete".to_owned()),
         Err(problem) => (Vec::new(), problem),
     };
-    let failure =
-        || Err(StateError::Unavailable(format!("cannot reach the coordinator, broker {broker}: {problem}")));
+    let failure = || Err(StateError::Unavailable(format!("cannot reach broker {broker}: {problem}")));
     let mut results = results.into_iter();
     for responder in responders {
         let _ = responder.send(results.next().unwrap_or_else(failure));

@@ -20,6 +20,7 @@ mod queue;
 mod read;
 mod schedule;
 mod session;
+mod state_calls;
 mod subscription;
 mod table;
 mod waiter;

@@ -1,0 +1,84 @@
+//! Makes and serves the calls about a share group's state. A call to this broker needs no request.
+
+use super::calls::CallResult;
+use crate::{Queues, groups::timeout_error};
+use cairn_base::{
+    ids::{LeaderEpoch, Offset, TopicPartition},
+    levels::Feature,
+};
+use cairn_coordinator::{
+    CoordinatorError,
+    share::{Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Write},
+};
+use futures_util::future::join_all;
+use std::sync::Arc;
+
+impl Queues {
+    /// Opens a share group's state in a partition that this broker leads. `start` applies only if there is no state.
+    pub(crate) async fn open_share_state(
+        &self,
+        group: &str,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<Opened, StateError> {
+        match self.call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start }).await? {
+            StateReply::Opened(opened) => Ok(opened),
+            StateReply::Written => Err(StateError::Unavailable("the coordinator returned no state".into())),
+        }
+    }
+
+    /// Stores a share group's state in a partition, or only checks the token. The state is durable when this returns.
+    pub(crate) async fn write_share_state(
+        &self,
+        group: &str,
+        partition: TopicPartition,
+        token: Token,
+        write: Write,
+    ) -> Result<(), StateError> {
+        let kind =
+            StateCallKind::Write { token, sequence: write.sequence, snapshot: write.snapshot.map(Arc::new) };
+        self.call_coordinator(group, partition, kind).await.map(drop)
+    }
+
+    async fn call_coordinator(
+        &self,
+        group: &str,
+        partition: TopicPartition,
+        kind: StateCallKind,
+    ) -> CallResult {
+        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
+            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
+        }
+        if self.coordinator.partition_of(group)?.is_none() {
+            let created = self.topics.ensure_offsets_topic(self.options.serve_timeout).await;
+            created.map_err(|error| {
+                StateError::Unavailable(format!("cannot create the offsets topic: {error}"))
+            })?;
+            let _ = self.base.with_timeout(self.options.serve_timeout, self.coordinator.ready(group)).await;
+        }
+        let coordinator = self.groups.coordinator_of(group)?;
+        let call = StateCall { group: group.into(), partition, kind };
+        if coordinator == self.base.id {
+            return self.serve_share_call(call).await;
+        }
+        self.call_broker(coordinator, call).await
+    }
+
+    /// Serves the calls of another broker. Returns one result per call.
+    #[doc(hidden)]
+    pub async fn serve_share_calls(&self, calls: Vec<StateCall>) -> Vec<CallResult> {
+        join_all(calls.into_iter().map(|call| self.serve_share_call(call)).collect::<Vec<_>>()).await
+    }
+
+    async fn serve_share_call(&self, call: StateCall) -> CallResult {
+        let serve = async {
+            self.coordinator.ready(&call.group).await?;
+            self.coordinator.share_state(call).await
+        };
+        self.base
+            .with_timeout(self.options.serve_timeout, serve)
+            .await
+            .unwrap_or_else(|| Err(timeout_error().into()))
+    }
+}
