@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use serde::de::IgnoredAny;
 
-use crate::SchemaError;
 use crate::error::excerpt;
 use crate::limits::{MAX_DEPTH, MAX_JSON_BYTES, MAX_JSON_VALUES};
+use crate::numbers::is_non_finite;
 use crate::output::Output;
+use crate::{Numbers, RecordError, SchemaError};
 
 /// A value and its position. `{}` formats it as compact JSON, and `{:#}` indents it.
 #[derive(Clone, Debug)]
@@ -33,12 +34,18 @@ pub(crate) enum Value {
 pub(crate) type Member = (Box<str>, Node);
 
 pub(crate) fn parse(text: &str) -> Result<Node, SchemaError> {
-    Parser { text, rest: text, allows_comments: false, values: 0 }.document()
+    Parser::new(text).document()
+}
+
+/// Parses a record. With [`Numbers::Bare`], the words for NaN and the infinities are numbers.
+pub(crate) fn parse_record(text: &str, numbers: Numbers) -> Result<Node, RecordError> {
+    let parser = Parser { numbers, ..Parser::new(text) };
+    parser.document().map_err(|error| RecordError::new(error.to_string()))
 }
 
 /// Also accepts `//` and `/* */` comments, as Apache Avro's Java parser does.
 pub(crate) fn parse_with_comments(text: &str) -> Result<Node, SchemaError> {
-    Parser { text, rest: text, allows_comments: true, values: 0 }.document()
+    Parser { allows_comments: true, ..Parser::new(text) }.document()
 }
 
 /// Indents JSON, keeping the order of its keys and the digits of its numbers. Returns the text unchanged if it is
@@ -151,10 +158,15 @@ struct Parser<'a> {
     text: &'a str,
     rest: &'a str,
     allows_comments: bool,
+    numbers: Numbers,
     values: usize,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(text: &'a str) -> Self {
+        Self { text, rest: text, allows_comments: false, numbers: Numbers::Quoted, values: 0 }
+    }
+
     fn document(mut self) -> Result<Node, SchemaError> {
         let node = self.node(0)?;
         self.skip_space();
@@ -230,6 +242,7 @@ impl Parser<'_> {
             "false" => Value::Bool(false),
             "" => return Err(self.expected("a value")),
             _ if serde_json::from_str::<IgnoredAny>(word).is_ok() => Value::Number(word.into()),
+            _ if self.numbers == Numbers::Bare && is_non_finite(word) => Value::Number(word.into()),
             _ => return Err(self.error(format!("invalid JSON: expected a value, found `{}`", excerpt(word)))),
         };
         self.rest = rest;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::compatibility::Check;
 use crate::output::Output;
-use crate::{RecordError, SchemaError, UnknownName};
+use crate::{Numbers, RecordError, SchemaError, UnknownName};
 
 /// A schema that another one refers to, directly or indirectly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,5 +78,11 @@ pub(crate) trait Language: Sized + Send + Sync {
 
     /// Appends the bytes after the schema id. The caller has checked the size of `json`, but not its syntax or
     /// nesting. `message` is `None` except for Protobuf.
-    fn encode(&self, json: &str, message: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError>;
+    fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        numbers: Numbers,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RecordError>;
 }

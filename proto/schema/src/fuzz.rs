@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use crate::limits::MAX_JSON_BYTES;
-use crate::{Dependency, Format, Level, Schema, wire};
+use crate::{Dependency, Format, Level, Numbers, Schema, wire};
 
 /// Separates the parts of an input. UTF-8 never contains it.
 const SEPARATOR: u8 = 0xff;
@@ -81,6 +81,10 @@ fn convert(schema: &Schema, data: &[u8]) -> bool {
     let body = encoded.as_deref().unwrap_or(data);
     let Ok(json) = schema.decode(body, DECODED_BYTES) else { return false };
     let message = schema.message_name(body);
+    // This form must only not panic: a `big-decimal` need not be valid, and need not fit once its zeros are appended.
+    if let Ok(bare) = schema.decode_with(body, DECODED_BYTES, Numbers::Bare) {
+        drop(schema.encode_with(1, &bare, message.as_deref(), Numbers::Bare));
+    }
     match encode(&json, message.as_deref()) {
         Ok(again) => assert_eq!(schema.decode(&again, MAX_JSON_BYTES), Ok(json)),
         // Decoding does not validate a document against its JSON Schema.

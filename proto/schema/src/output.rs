@@ -4,16 +4,33 @@ use std::io;
 
 use serde::Serialize;
 
-use crate::RecordError;
+use crate::{Numbers, RecordError};
 
 pub(crate) struct Output {
     bytes: Vec<u8>,
     limit: usize,
+    numbers: Numbers,
 }
 
 impl Output {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { bytes: Vec::new(), limit }
+        Self::with_numbers(limit, Numbers::Quoted)
+    }
+
+    pub(crate) fn with_numbers(limit: usize, numbers: Numbers) -> Self {
+        Self { bytes: Vec::new(), limit, numbers }
+    }
+
+    pub(crate) fn numbers(&self) -> Numbers {
+        self.numbers
+    }
+
+    /// Appends a number whose form depends on [`Numbers`].
+    pub(crate) fn number(&mut self, text: &str) -> Result<(), RecordError> {
+        match self.numbers {
+            Numbers::Quoted => self.value(text),
+            Numbers::Bare => self.raw(text),
+        }
     }
 
     /// Appends text that is already JSON.

@@ -9,7 +9,7 @@ use crate::json::JsonSchema;
 use crate::limits::{MAX_JSON_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
 use crate::output::Output;
 use crate::protobuf::Protobuf;
-use crate::{Dependency, Format, Incompatibility, Level, RecordError, SchemaError, wire};
+use crate::{Dependency, Format, Incompatibility, Level, Numbers, RecordError, SchemaError, wire};
 
 /// A valid schema with its references resolved.
 pub struct Schema {
@@ -106,7 +106,17 @@ impl Schema {
     /// Decodes the body that [`wire::split`] returns into one line of JSON, which [`encode`](Self::encode)
     /// accepts. Fails if the JSON would exceed `max_bytes` or [`MAX_JSON_BYTES`].
     pub fn decode(&self, body: &[u8], max_bytes: usize) -> Result<String, RecordError> {
-        let mut out = Output::new(max_bytes.min(MAX_JSON_BYTES));
+        self.decode_with(body, max_bytes, Numbers::Quoted)
+    }
+
+    /// Like [`decode`](Self::decode), with a choice of the form of numbers.
+    pub fn decode_with(
+        &self,
+        body: &[u8],
+        max_bytes: usize,
+        numbers: Numbers,
+    ) -> Result<String, RecordError> {
+        let mut out = Output::with_numbers(max_bytes.min(MAX_JSON_BYTES), numbers);
         dispatch!(self.parsed, decode(body, &mut out))?;
         out.finish()
     }
@@ -123,6 +133,18 @@ impl Schema {
     /// Encodes JSON as a key or value, including the header with `id`. `message` selects a Protobuf message type;
     /// the default is the first one in the file.
     pub fn encode(&self, id: i32, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordError> {
+        self.encode_with(id, json, message, Numbers::Quoted)
+    }
+
+    /// Like [`encode`](Self::encode), for the text that [`decode_with`](Self::decode_with) returns. A string of digits
+    /// is valid for a 64-bit Protobuf integer and for an Avro decimal in either form.
+    pub fn encode_with(
+        &self,
+        id: i32,
+        json: &str,
+        message: Option<&str>,
+        numbers: Numbers,
+    ) -> Result<Vec<u8>, RecordError> {
         if json.len() > MAX_JSON_BYTES {
             return Err(RecordError::new(format!("the JSON is larger than {MAX_JSON_BYTES} bytes")));
         }
@@ -130,7 +152,7 @@ impl Schema {
             return Err(RecordError::new("only Protobuf schemas have message types: omit the message name"));
         }
         let mut out = wire::header(id).to_vec();
-        dispatch!(self.parsed, encode(without_bom(json), message, &mut out))?;
+        dispatch!(self.parsed, encode(without_bom(json), message, numbers, &mut out))?;
         Ok(out)
     }
 }

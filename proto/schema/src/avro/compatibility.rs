@@ -57,7 +57,9 @@ impl<'a> Resolver<'a> {
                 (Some(Type::Array(reader) | Type::Map(reader)), Type::Array(writer) | Type::Map(writer)) => {
                     self.types(reader, writer);
                 }
-                (Some(Type::Bytes(reader)), Type::Bytes(writer)) => self.decimals(*reader, *writer),
+                (Some(Type::Bytes(reader)), Type::Bytes(writer)) => {
+                    self.decimals(reader.decimal(), writer.decimal())
+                }
                 (Some(&Type::Named(reader)), &Type::Named(writer)) if self.seen.insert((reader, writer)) => {
                     self.queue.push_back((
                         self.reader.definition(reader),

@@ -1,4 +1,4 @@
-//! Converts the `decimal` logical type between text and its unscaled big-endian two's complement form.
+//! Converts the logical types `decimal` and `big-decimal` between text and their unscaled big-endian two's complement form.
 
 use std::{fmt, iter};
 
@@ -7,7 +7,61 @@ use crate::document::Node;
 use crate::error::excerpt;
 
 /// The conversion takes quadratic time, so it rejects longer values, whatever the declared precision.
-const MAX_DIGITS: usize = 200;
+const MAX_DIGITS: u8 = 200;
+
+/// What a value of the type `bytes` or `fixed` means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Raw,
+    Decimal(Decimal),
+    /// The unscaled number as Avro's `bytes`, and then its scale as an `int`.
+    BigDecimal,
+}
+
+impl Content {
+    pub(super) fn from_attributes(node: &Node) -> Self {
+        match node.get("logicalType").and_then(Node::as_str) {
+            Some("big-decimal") => Self::BigDecimal,
+            _ => Decimal::from_attributes(node).into(),
+        }
+    }
+
+    pub(super) fn decimal(self) -> Option<Decimal> {
+        match self {
+            Self::Decimal(decimal) => Some(decimal),
+            Self::Raw | Self::BigDecimal => None,
+        }
+    }
+}
+
+impl From<Option<Decimal>> for Content {
+    fn from(decimal: Option<Decimal>) -> Self {
+        decimal.map_or(Self::Raw, Self::Decimal)
+    }
+}
+
+/// Returns the text of a `big-decimal`. A negative scale appends zeros.
+pub(super) fn big_to_text(unscaled: &[u8], scale: i64) -> Result<String, RecordError> {
+    let places = check_big_scale(scale.unsigned_abs())?;
+    if scale >= 0 {
+        return Decimal::widest(places).to_text(unscaled);
+    }
+    let digits = Decimal::widest(0).to_text(unscaled)?;
+    let zeros = if digits == "0" { 0 } else { usize::from(places) };
+    Ok(format!("{digits}{}", "0".repeat(zeros)))
+}
+
+/// Returns the unscaled number and the scale of a `big-decimal`. The scale counts trailing zeros too.
+pub(super) fn big_from_text(text: &str) -> Result<(Vec<u8>, u8), RecordError> {
+    let places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    let scale = check_big_scale(places as u64)?;
+    Ok((Decimal::widest(scale).to_bytes(text)?, scale))
+}
+
+fn check_big_scale(places: u64) -> Result<u8, RecordError> {
+    let places = u8::try_from(places).ok().filter(|&places| places <= MAX_DIGITS);
+    places.ok_or_else(|| RecordError::new(format!("the scale of a big-decimal exceeds {MAX_DIGITS}")))
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Decimal {
@@ -22,6 +76,10 @@ impl fmt::Display for Decimal {
 }
 
 impl Decimal {
+    fn widest(scale: u8) -> Self {
+        Self { precision: MAX_DIGITS.into(), scale }
+    }
+
     /// Returns `None` also for invalid attributes: the specification then applies the underlying type.
     pub(super) fn from_attributes(node: &Node) -> Option<Self> {
         node.get("logicalType")?.as_str().filter(|&name| name == "decimal")?;
@@ -84,7 +142,7 @@ impl Decimal {
     }
 
     fn check_digits(self, count: usize) -> Result<(), RecordError> {
-        let limit = MAX_DIGITS.min(self.precision as usize);
+        let limit = usize::from(MAX_DIGITS).min(self.precision as usize);
         if count > limit {
             return Err(RecordError::new(format!("the value of {self} has more than {limit} digits")));
         }

@@ -5,17 +5,17 @@
 
 use serde::Serialize;
 
-use super::decimal::Decimal;
+use super::decimal::{self, Content};
 use super::model::{Body, Field, Model, Table, Type, is_optional};
-use crate::RecordError;
 use crate::limits::MAX_DEPTH;
 use crate::output::Output;
+use crate::{Numbers, RecordError};
 
 pub(super) fn decode(model: &Model, body: &[u8], out: &mut Output) -> Result<(), RecordError> {
     let mut decoder = Decoder { model, input: Input(body), out, depth: 0 };
     match &model.root {
         // Confluent's serializers omit the length when the whole schema is `bytes`.
-        Type::Bytes(decimal) => decoder.bytes(body.len(), *decimal)?,
+        Type::Bytes(content) => decoder.bytes(body.len(), *content)?,
         root => decoder.value(root)?,
     }
     match decoder.input.0.len() {
@@ -47,7 +47,7 @@ impl Decoder<'_> {
             Type::Long => self.out.value(&self.input.long()?),
             Type::Float => write_float(self.out, f32::from_le_bytes(self.input.array()?)),
             Type::Double => write_float(self.out, f64::from_le_bytes(self.input.array()?)),
-            Type::Bytes(decimal) => self.input.number("length").and_then(|size| self.bytes(size, *decimal)),
+            Type::Bytes(content) => self.input.number("length").and_then(|size| self.bytes(size, *content)),
             Type::String => self.out.value(self.input.string()?),
             Type::Array(items) => self.nested("[", "]", |this| {
                 this.blocks(|this, index| this.value(items).map_err(|error| error.in_item(index)))
@@ -64,7 +64,7 @@ impl Decoder<'_> {
                 Body::Enum { symbols, .. } => {
                     self.out.value(&self.input.select(symbols.entries(), "enum")?.0)
                 }
-                Body::Fixed { size, decimal } => self.bytes(*size, *decimal),
+                Body::Fixed { size, decimal } => self.bytes(*size, Content::from(*decimal)),
             },
         }
     }
@@ -125,10 +125,12 @@ impl Decoder<'_> {
     }
 
     /// Writes one character for each byte, and escapes all but printable ASCII.
-    fn bytes(&mut self, size: usize, decimal: Option<Decimal>) -> Result<(), RecordError> {
+    fn bytes(&mut self, size: usize, content: Content) -> Result<(), RecordError> {
         let bytes = self.input.take(size)?;
-        if let Some(decimal) = decimal {
-            return self.out.value(&decimal.to_text(bytes)?);
+        match (content, self.out.numbers()) {
+            (Content::Decimal(decimal), _) => return self.out.number(&decimal.to_text(bytes)?),
+            (Content::BigDecimal, Numbers::Bare) => return self.out.number(&big_decimal(bytes)?),
+            (Content::BigDecimal, Numbers::Quoted) | (Content::Raw, _) => {}
         }
         self.out.raw("\"")?;
         let hex = |digit: u8| if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
@@ -143,11 +145,22 @@ impl Decoder<'_> {
     }
 }
 
+fn big_decimal(bytes: &[u8]) -> Result<String, RecordError> {
+    let mut input = Input(bytes);
+    let size = input.number("length")?;
+    let unscaled = input.take(size)?;
+    let scale = input.long()?;
+    if !input.0.is_empty() {
+        return Err(RecordError::new("the big-decimal has bytes after its scale"));
+    }
+    decimal::big_to_text(unscaled, scale)
+}
+
 fn write_float<T: Serialize + Into<f64> + Copy>(out: &mut Output, value: T) -> Result<(), RecordError> {
     match value.into() {
-        f64::INFINITY => out.value("Infinity"),
-        f64::NEG_INFINITY => out.value("-Infinity"),
-        wide if wide.is_nan() => out.value("NaN"),
+        f64::INFINITY => out.number("Infinity"),
+        f64::NEG_INFINITY => out.number("-Infinity"),
+        wide if wide.is_nan() => out.number("NaN"),
         _ => out.value(&value),
     }
 }

@@ -3,39 +3,48 @@
 //! Trying a union's branches and filling in nested defaults can both take exponential time, so the encoder has a
 //! step budget that grows with the size of its input.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::{iter, mem};
 
-use super::decimal::{self, Decimal};
+use super::decimal::{self, Content, Decimal};
 use super::model::{Body, Field, Model, Table, Type, is_optional, list};
-use crate::RecordError;
 use crate::document::{self, Member, Node, Value};
 use crate::limits::{MAX_DEPTH, MAX_JSON_BYTES, MAX_STEPS};
+use crate::numbers::{DOUBLE_DIGITS, FLOAT_DIGITS, is_non_finite, significant_digits, without_exponent};
+use crate::{Numbers, RecordError};
 
 /// The amount of text or output that counts as one step.
 const BYTES_PER_STEP: usize = 8;
 /// The cost of the error from a union branch that does not match.
 const STEPS_PER_MISMATCH: usize = 8;
 
-pub(super) fn encode(model: &Model, json: &str, out: &mut Vec<u8>) -> Result<(), RecordError> {
-    let node = document::parse(json).map_err(|error| RecordError::new(error.to_string()))?;
-    let mut encoder = Encoder { model, out, steps: MAX_STEPS + 4 * json.len(), in_default: false };
+pub(super) fn encode(
+    model: &Model,
+    json: &str,
+    numbers: Numbers,
+    out: &mut Vec<u8>,
+) -> Result<(), RecordError> {
+    let node = document::parse_record(json, numbers)?;
+    let mut encoder = Encoder { model, out, numbers, steps: MAX_STEPS + 4 * json.len(), in_default: false };
     match &model.root {
         // Confluent's deserializers expect no length when the whole schema is `bytes`.
-        Type::Bytes(decimal) => encoder.bytes(&node, *decimal).map(|bytes| encoder.out.extend(bytes)),
+        Type::Bytes(content) => encoder.bytes(&node, *content).map(|bytes| encoder.out.extend(bytes)),
         root => encoder.value(root, &node, 0),
     }
 }
 
 /// Checks that a default is a value of its type. Also returns the number of steps used.
 pub(super) fn check_default(model: &Model, ty: &Type, default: &Node) -> (Result<(), RecordError>, usize) {
-    let mut encoder = Encoder { model, out: &mut Vec::new(), steps: MAX_STEPS, in_default: true };
+    let mut encoder =
+        Encoder { model, out: &mut Vec::new(), numbers: Numbers::Quoted, steps: MAX_STEPS, in_default: true };
     (encoder.value(ty, default, 0), MAX_STEPS - encoder.steps)
 }
 
 struct Encoder<'a> {
     model: &'a Model,
     out: &'a mut Vec<u8>,
+    numbers: Numbers,
     steps: usize,
     /// In a schema's default, a union is never wrapped, a decimal is raw bytes, and unknown fields are ignored.
     in_default: bool,
@@ -58,7 +67,7 @@ impl Encoder<'_> {
             (Type::Long, Value::Number(text)) => self.long(self.integer(text, node)?),
             (Type::Float, _) => self.out.extend(float::<f32>(node).ok_or_else(mismatch)?.to_le_bytes()),
             (Type::Double, _) => self.out.extend(float::<f64>(node).ok_or_else(mismatch)?.to_le_bytes()),
-            (Type::Bytes(decimal), _) => self.bytes(node, *decimal).map(|bytes| self.with_length(&bytes))?,
+            (Type::Bytes(content), _) => self.bytes(node, *content).map(|bytes| self.with_length(&bytes))?,
             (Type::String, Value::String(text)) => self.with_length(text.as_bytes()),
             (Type::Array(ty), Value::Array(items)) => self.block(items, |this, index, item| {
                 this.value(ty, item, depth + 1).map_err(|error| error.in_item(index))
@@ -124,7 +133,8 @@ impl Encoder<'_> {
     }
 
     /// Accepts both `{"branch": value}` and a bare value, which selects the first branch that it matches. If the
-    /// JSON can be read either way, the form that the decoder writes takes precedence.
+    /// JSON can be read either way, the form that the decoder writes takes precedence. With [`Numbers::Bare`], a branch
+    /// that would round a number comes last.
     fn union(
         &mut self,
         union: &Type,
@@ -144,11 +154,22 @@ impl Encoder<'_> {
             None
         };
         let tries_bare = wrapped.is_none() || is_optional(branches);
-        let bare = indexed().filter(|(_, ty)| tries_bare && has_json_type(model, ty, node));
+        let mut bare: Vec<_> =
+            indexed().filter(|(_, ty)| tries_bare && has_json_type(model, ty, node)).collect();
+        if let Value::Number(text) = &node.value
+            && self.has_bare_numbers()
+        {
+            let digits = significant_digits(text);
+            bare.sort_by_key(|(_, ty)| match ty {
+                Type::Float => digits.saturating_sub(FLOAT_DIGITS),
+                Type::Double => digits.saturating_sub(DOUBLE_DIGITS),
+                _ => 0,
+            });
+        }
         let start = self.out.len();
         let mut attempts = 0;
         let mut last_error = None;
-        for ((index, ty), value) in bare.map(|branch| (branch, node)).chain(wrapped) {
+        for ((index, ty), value) in bare.into_iter().map(|branch| (branch, node)).chain(wrapped) {
             let depth = depth + usize::from(*ty != Type::Null && !is_optional(branches));
             if depth > MAX_DEPTH {
                 return Err(RecordError::too_deep());
@@ -185,7 +206,7 @@ impl Encoder<'_> {
     }
 
     fn fixed(&mut self, node: &Node, size: usize, decimal: Option<Decimal>) -> Result<(), RecordError> {
-        let bytes = self.bytes(node, decimal)?;
+        let bytes = self.bytes(node, decimal.into())?;
         if decimal.is_some() && !self.in_default && bytes.len() < size {
             self.spend_bytes(size)?;
             let sign = if decimal::is_negative(&bytes) { 0xff } else { 0 };
@@ -197,22 +218,48 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn bytes(&mut self, node: &Node, decimal: Option<Decimal>) -> Result<Vec<u8>, RecordError> {
-        match (decimal.filter(|_| !self.in_default), &node.value) {
-            (Some(decimal), Value::String(text) | Value::Number(text)) => {
-                let bytes = decimal.to_bytes(text)?;
+    fn bytes(&mut self, node: &Node, content: Content) -> Result<Vec<u8>, RecordError> {
+        let content = match content {
+            _ if self.in_default => Content::Raw,
+            Content::BigDecimal if self.numbers == Numbers::Quoted => Content::Raw,
+            other => other,
+        };
+        match (content, &node.value) {
+            (Content::Decimal(decimal), Value::String(text) | Value::Number(text)) => {
+                let bytes = decimal.to_bytes(&self.plain(text))?;
                 self.spend(bytes.len()).map(|()| bytes)
             }
-            (Some(decimal), _) => Err(expected(&decimal.to_string(), node)),
-            (None, _) => node
+            (Content::Decimal(decimal), _) => Err(expected(&decimal.to_string(), node)),
+            (Content::BigDecimal, Value::String(text) | Value::Number(text)) => {
+                let (unscaled, scale) = decimal::big_from_text(&self.plain(text))?;
+                let mut bytes = Vec::new();
+                write_long(unscaled.len() as i64, &mut bytes);
+                bytes.extend(unscaled);
+                write_long(scale.into(), &mut bytes);
+                self.spend(bytes.len()).map(|()| bytes)
+            }
+            (Content::BigDecimal, _) => Err(expected("a big-decimal", node)),
+            (Content::Raw, _) => node
                 .as_str()
                 .and_then(|text| text.chars().map(|c| u8::try_from(c).ok()).collect())
                 .ok_or_else(|| expected("bytes as a string of the characters \\u0000 to \\u00ff", node)),
         }
     }
 
+    /// A schema's default means the same in either form.
+    fn has_bare_numbers(&self) -> bool {
+        self.numbers == Numbers::Bare && !self.in_default
+    }
+
+    /// With [`Numbers::Bare`], removes the exponent that a computed number such as `1e-5` has.
+    fn plain<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let plain = if self.has_bare_numbers() { without_exponent(text) } else { None };
+        plain.map_or(Cow::Borrowed(text), Cow::Owned)
+    }
+
     /// Accepts `12.0` in a record, because some tools export a column with nulls as floats.
     fn integer<T: FromStr>(&self, text: &str, node: &Node) -> Result<T, RecordError> {
+        let text: &str = &self.plain(text);
         let whole = text.trim_end_matches('0').strip_suffix('.').filter(|_| !self.in_default);
         let number = whole.unwrap_or(text).parse().ok();
         number.ok_or_else(|| expected(&format!("a {}-bit integer", 8 * size_of::<T>()), node))
@@ -227,9 +274,8 @@ impl Encoder<'_> {
         self.long(count as i64);
     }
 
-    /// Writes a zigzag varint.
     fn long(&mut self, value: i64) {
-        prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), self.out);
+        write_long(value, self.out);
     }
 
     /// Charges for reading or writing `bytes`, and limits the size of the output.
@@ -248,6 +294,11 @@ impl Encoder<'_> {
     }
 }
 
+/// Writes a zigzag varint.
+fn write_long(value: i64, out: &mut Vec<u8>) {
+    prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), out);
+}
+
 /// Returns whether some values of `ty` have the JSON type of `node`.
 fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
     match (ty, &node.value) {
@@ -260,7 +311,8 @@ fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
         ),
         (Type::Null, Value::Null)
         | (Type::Boolean, Value::Bool(_))
-        | (Type::Int | Type::Long | Type::Float | Type::Double | Type::Bytes(Some(_)), Value::Number(_))
+        | (Type::Int | Type::Long | Type::Float | Type::Double, Value::Number(_))
+        | (Type::Bytes(Content::Decimal(_) | Content::BigDecimal), Value::Number(_))
         | (Type::String | Type::Bytes(_), Value::String(_))
         | (Type::Array(_), Value::Array(_))
         | (Type::Map(_), Value::Object(_)) => true,
@@ -269,14 +321,10 @@ fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
 }
 
 fn float<T: FromStr + Into<f64> + Copy>(node: &Node) -> Option<T> {
-    match node.as_str() {
-        Some(text) if is_non_finite(text) => text.parse().ok(),
+    match &node.value {
+        Value::String(text) | Value::Number(text) if is_non_finite(text) => text.parse().ok(),
         _ => node.as_number().filter(|&value: &T| value.into().is_finite()),
     }
-}
-
-fn is_non_finite(text: &str) -> bool {
-    matches!(text, "NaN" | "Infinity" | "-Infinity")
 }
 
 fn expected(wanted: &str, node: &Node) -> RecordError {

@@ -1,7 +1,7 @@
 //! Apache Avro. The compatibility check and both codecs share one model of the schema.
 //!
 //! A record's JSON form is Avro's JSON encoding, with two changes for readability: a union with only one branch
-//! other than `null` is not wrapped in an object, and a decimal is a string of digits.
+//! other than `null` is not wrapped in an object, and a decimal has its digits instead of its bytes.
 
 mod canonical;
 mod compatibility;
@@ -17,7 +17,7 @@ use self::model::Model;
 use crate::compatibility::Check;
 use crate::format::Language;
 use crate::output::Output;
-use crate::{Dependency, RecordError, SchemaError, document};
+use crate::{Dependency, Numbers, RecordError, SchemaError, document};
 
 pub(crate) struct Avro {
     model: Model,
@@ -50,7 +50,13 @@ impl Language for Avro {
         decode::decode(&self.model, body, out)
     }
 
-    fn encode(&self, json: &str, _message: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError> {
-        encode::encode(&self.model, json, out)
+    fn encode(
+        &self,
+        json: &str,
+        _message: Option<&str>,
+        numbers: Numbers,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RecordError> {
+        encode::encode(&self.model, json, numbers, out)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decimal::Decimal;
+use super::decimal::{Content, Decimal};
 use crate::document::Node;
 use crate::error::excerpt;
 
@@ -19,7 +19,7 @@ pub(super) enum Type {
     Long,
     Float,
     Double,
-    Bytes(Option<Decimal>),
+    Bytes(Content),
     String,
     Array(Box<Type>),
     Map(Box<Type>),
@@ -96,7 +96,7 @@ impl Type {
             "long" => Self::Long,
             "float" => Self::Float,
             "double" => Self::Double,
-            "bytes" => Self::Bytes(None),
+            "bytes" => Self::Bytes(Content::Raw),
             "string" => Self::String,
             _ => return None,
         })

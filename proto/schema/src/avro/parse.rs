@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use super::decimal::Decimal;
+use super::decimal::{Content, Decimal};
 use super::model::{Body, Definition, Field, Model, Table, Type, is_complex, split_name};
 use crate::document::{self, Node, Value};
 use crate::error::excerpt;
@@ -59,7 +59,7 @@ impl<'a> Parser<'a> {
         Ok(match self.string(kind)? {
             "array" => Type::Array(Box::new(self.ty(self.required(node, "items")?, namespace)?)),
             "map" => Type::Map(Box::new(self.ty(self.required(node, "values")?, namespace)?)),
-            "bytes" => Type::Bytes(Decimal::from_attributes(node)),
+            "bytes" => Type::Bytes(Content::from_attributes(node)),
             name if is_complex(name) => self.define(node, name, namespace)?,
             name => self.resolve(kind, name, namespace)?,
         })

@@ -19,7 +19,7 @@ use crate::document::{self, Node};
 use crate::format::Language;
 use crate::limits::MAX_STEPS;
 use crate::output::Output;
-use crate::{Dependency, RecordError, SchemaError};
+use crate::{Dependency, Numbers, RecordError, SchemaError};
 
 pub(crate) struct JsonSchema {
     source: Node,
@@ -62,7 +62,7 @@ impl Language for JsonSchema {
     }
 
     /// Rejects a value that is certainly invalid.
-    fn encode(&self, json: &str, _: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError> {
+    fn encode(&self, json: &str, _: Option<&str>, _: Numbers, out: &mut Vec<u8>) -> Result<(), RecordError> {
         let value = parse_record(json)?;
         value::check_unique_names(&value)?;
         let mut budget = Budget::new((8 * json.len()).clamp(MAX_STEPS, 20 * MAX_STEPS));
@@ -76,5 +76,5 @@ impl Language for JsonSchema {
 }
 
 fn parse_record(text: &str) -> Result<Node, RecordError> {
-    document::parse(text).map_err(|error| RecordError::new(error.to_string()))
+    document::parse_record(text, Numbers::Quoted)
 }

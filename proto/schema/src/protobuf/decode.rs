@@ -86,6 +86,7 @@ impl Decoder<'_> {
     fn scalar(&mut self, kind: &Kind, bytes: &[u8]) -> Decoded {
         match scalar::decode(kind, bytes)? {
             Scalar::Bare(text) => self.out.raw(&text),
+            Scalar::Number(text) => self.out.number(&text),
             Scalar::Quoted(text) => self.out.value(&*text),
         }
     }
@@ -218,7 +219,7 @@ impl Decoder<'_> {
             let keys = self.entry_part(entry, key)?;
             check_wire_type(key, &keys)?;
             let name = match scalar::decode(&key.kind(), last(&keys))? {
-                Scalar::Bare(text) => text.into(),
+                Scalar::Bare(text) | Scalar::Number(text) => text.into(),
                 Scalar::Quoted(text) => text,
             };
             latest.insert(name, (position, entry));

@@ -11,15 +11,20 @@ use super::binary::Raw;
 use super::field::{Field, Steps};
 use super::scalar::{self, mismatch};
 use super::well_known::{self, BYTES_KEY, Form, TYPE_KEY};
-use crate::RecordError;
 use crate::document::{self, Node, Value};
 use crate::error::excerpt;
+use crate::{Numbers, RecordError};
 
 type Encoded = Result<(), RecordError>;
 type Member = (Box<str>, Node);
 
-pub(super) fn record(message: &MessageDescriptor, json: &str, out: &mut Vec<u8>) -> Encoded {
-    let node = document::parse(json).map_err(|error| RecordError::new(error.to_string()))?;
+pub(super) fn record(
+    message: &MessageDescriptor,
+    json: &str,
+    numbers: Numbers,
+    out: &mut Vec<u8>,
+) -> Encoded {
+    let node = document::parse_record(json, numbers)?;
     Encoder { steps: Steps::default() }.message(message, &node.value, out)
 }
 

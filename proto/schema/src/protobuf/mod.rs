@@ -27,7 +27,7 @@ use prost_reflect::FileDescriptor;
 use crate::compatibility::Check;
 use crate::format::Language;
 use crate::output::Output;
-use crate::{Dependency, RecordError, SchemaError};
+use crate::{Dependency, Numbers, RecordError, SchemaError};
 use link::{Linked, Linker};
 use print::Order;
 
@@ -87,9 +87,15 @@ impl Language for Protobuf {
         decode::record(&message, bytes, out)
     }
 
-    fn encode(&self, json: &str, message: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError> {
+    fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        numbers: Numbers,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RecordError> {
         let message = indexes::find(self.file(), message)?;
         indexes::write(&message, out);
-        encode::record(&message, json, out)
+        encode::record(&message, json, numbers, out)
     }
 }

@@ -13,11 +13,14 @@ use super::source::BASE64;
 use crate::RecordError;
 use crate::document::Value;
 use crate::error::excerpt;
+use crate::numbers::{is_non_finite, without_exponent};
 
 /// A scalar in JSON.
 pub(super) enum Scalar<'a> {
     /// A number or Boolean.
     Bare(String),
+    /// A number whose form depends on [`Numbers`](crate::Numbers).
+    Number(String),
     /// The content of a string.
     Quoted(Cow<'a, str>),
 }
@@ -33,7 +36,7 @@ pub(super) fn decode<'a>(kind: &Kind, bytes: &'a [u8]) -> Result<Scalar<'a>, Rec
     let short = (long & 0xffff_ffff) as u32;
     let quoted = |text: String| Scalar::Quoted(text.into());
     let float = |text: String| match text.as_str() {
-        "NaN" | "inf" | "-inf" => quoted(text.replace("inf", "Infinity")),
+        "NaN" | "inf" | "-inf" => Scalar::Number(text.replace("inf", "Infinity")),
         _ => Scalar::Bare(text),
     };
     Ok(match kind {
@@ -41,9 +44,9 @@ pub(super) fn decode<'a>(kind: &Kind, bytes: &'a [u8]) -> Result<Scalar<'a>, Rec
         Kind::Int32 | Kind::Sfixed32 => Scalar::Bare(short.cast_signed().to_string()),
         Kind::Uint32 | Kind::Fixed32 => Scalar::Bare(short.to_string()),
         Kind::Sint32 => Scalar::Bare(unzigzag(short.into()).to_string()),
-        Kind::Int64 | Kind::Sfixed64 => quoted(long.cast_signed().to_string()),
-        Kind::Uint64 | Kind::Fixed64 => quoted(long.to_string()),
-        Kind::Sint64 => quoted(unzigzag(long).to_string()),
+        Kind::Int64 | Kind::Sfixed64 => Scalar::Number(long.cast_signed().to_string()),
+        Kind::Uint64 | Kind::Fixed64 => Scalar::Number(long.to_string()),
+        Kind::Sint64 => Scalar::Number(unzigzag(long).to_string()),
         Kind::Float => float(format!("{:?}", f32::from_bits(short))),
         Kind::Double => float(format!("{:?}", f64::from_bits(long))),
         Kind::String => Scalar::Quoted(utf8(bytes)?.into()),
@@ -102,7 +105,7 @@ fn try_encode(kind: &Kind, value: &Value, out: &mut Vec<u8>) -> Option<()> {
 }
 
 fn number(kind: &Kind, text: &str, out: &mut Vec<u8>) -> Option<()> {
-    let special = matches!(text, "NaN" | "Infinity" | "-Infinity");
+    let special = is_non_finite(text);
     match kind {
         Kind::Int32 | Kind::Enum(_) => encode_varint(i64::from(integer::<i32>(text)?).cast_unsigned(), out),
         Kind::Int64 => encode_varint(integer::<i64>(text)?.cast_unsigned(), out),
@@ -125,7 +128,10 @@ fn number(kind: &Kind, text: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Also accepts `5.0` and `1e3`, in the range where a double holds every integer.
+/// Also accepts `5.0` and `1e3`. Never rounds.
 fn integer<T: FromStr>(text: &str) -> Option<T> {
-    text.parse().ok().or_else(|| text.parse().ok().filter(|x: &f64| x.abs() < 1e15)?.to_string().parse().ok())
+    let plain = without_exponent(text);
+    let text = plain.as_deref().unwrap_or(text);
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))
 }

@@ -1,7 +1,7 @@
 //! Decoding and encoding of records.
 
 use super::*;
-use crate::{RecordError, wire};
+use crate::{Numbers, RecordError, wire};
 
 fn encode(text: &str, value: &str) -> Result<Vec<u8>, RecordError> {
     let payload = schema(text).encode(258, &json(value), None)?;
@@ -82,6 +82,56 @@ fn decimals_are_exact() {
     assert_mentions(encode(&money, "0.001").unwrap_err(), "too many decimal places");
     assert_mentions(encode(&money, "1000").unwrap_err(), "more than 5 digits");
     assert_mentions(decode(&decimal(1_000_000, 0), &[1; 100_000]).unwrap_err(), "more than 200 digits");
+}
+
+const BIG_DECIMAL: &str = "{'type':'bytes','logicalType':'big-decimal'}";
+
+fn encode_bare(text: &str, value: &str) -> Result<Vec<u8>, RecordError> {
+    Ok(schema(text).encode_with(1, &json(value), None, Numbers::Bare)?.split_off(wire::HEADER_BYTES))
+}
+
+fn decode_bare(text: &str, body: &[u8]) -> Result<String, RecordError> {
+    schema(text).decode_with(body, 10_000, Numbers::Bare)
+}
+
+#[test]
+fn bare_numbers_convert_both_ways_with_all_their_digits() {
+    let money = decimal(5, 2);
+    for (text, value, body) in [
+        (money.clone(), "-1.28", &b"\x80"[..]),
+        (money.replace("'bytes'", "'fixed','name':'F','size':2"), "0.10", b"\0\x0a"),
+        (decimal(39, 9), "-170141183460469231731687303715.884105728", &i128::MIN.to_be_bytes()),
+        (format!("['null',{money}]"), "0.10", b"\x02\x02\x0a"),
+        (format!("['string',{money}]"), "{'bytes':0.10}", b"\x02\x02\x0a"),
+        (format!("['null',{BIG_DECIMAL}]"), "12.50", b"\x02\x08\x04\x04\xe2\x04"),
+        ("'float'".to_owned(), "NaN", &f32::NAN.to_le_bytes()),
+        ("'double'".to_owned(), "-Infinity", &f64::NEG_INFINITY.to_le_bytes()),
+        ("'string'".to_owned(), "'NaN'", b"\x06NaN"),
+    ] {
+        assert_eq!(encode_bare(&text, value).unwrap(), body, "{text}");
+        assert_eq!(decode_bare(&text, body).unwrap(), json(value));
+    }
+    assert_mentions(encode("'double'", "NaN").unwrap_err(), "invalid JSON");
+    assert_mentions(encode_bare(&money, "NaN").unwrap_err(), "expected a decimal");
+}
+
+#[test]
+fn big_decimal_is_bytes_unless_numbers_are_bare() {
+    assert_both_ways(BIG_DECIMAL, r"'\u0002\u0005\u0005'", b"\x02\x05\x05");
+    assert_eq!(decode_bare(BIG_DECIMAL, b"\x02\x05\x05").unwrap(), "5000");
+    assert_eq!(decode_bare(BIG_DECIMAL, b"\x02\0\x05").unwrap(), "0");
+    assert_mentions(decode_bare(BIG_DECIMAL, b"\x02\x05\xff\xff\x7f").unwrap_err(), "exceeds 200");
+    assert_mentions(decode_bare(BIG_DECIMAL, b"\x02\x05\0\0").unwrap_err(), "after its scale");
+}
+
+#[test]
+fn bare_number_may_have_an_exponent_and_avoids_a_branch_that_would_round_it() {
+    assert_eq!(encode_bare(&decimal(9, 6), "1e-5").unwrap(), [10]);
+    assert_eq!(encode_bare("'long'", "1e1").unwrap(), [20]);
+    assert_mentions(encode_bare(&decimal(38, 0), "1.2345678901234568e22").unwrap_err(), "expected a decimal");
+    let branch = |value| encode_bare("['float','double','long']", value).unwrap()[0] / 2;
+    assert_eq!(["1.5", "0.1234567", "0.30000000000000004", "9007199254740993"].map(branch), [0, 1, 1, 2]);
+    assert_eq!(encode("['double','long']", "9007199254740993").unwrap()[0], 0);
 }
 
 #[test]

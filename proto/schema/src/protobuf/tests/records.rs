@@ -1,6 +1,7 @@
 //! Conversion between records and JSON.
 
 use super::*;
+use crate::Numbers;
 
 fn with_field(kind: &str) -> Schema {
     let imports = ["any", "duration", "field_mask", "struct", "timestamp", "wrappers"];
@@ -35,6 +36,46 @@ fn values_convert_in_both_directions() {
         let body = [&[0], bytes].concat();
         assert_eq!(schema.encode(1, &json, None).unwrap()[5..], body, "{kind}");
         assert_eq!(schema.decode(&body, 99).unwrap(), json);
+    }
+}
+
+#[test]
+fn bare_numbers_convert_in_both_directions_with_all_their_digits() {
+    for (kind, value) in [
+        ("int64", "-9223372036854775808"),
+        ("sint64", "9223372036854775807"),
+        ("sfixed64", "-9007199254740993"),
+        ("uint64", "18446744073709551615"),
+        ("fixed64", "0"),
+        ("Int64Value", "9007199254740993"),
+        ("UInt64Value", "18446744073709551615"),
+        ("repeated int64", "[1,9007199254740993]"),
+        ("map<int64,uint64>", r#"{"5":9007199254740993}"#),
+        ("repeated double", "[NaN,Infinity,-Infinity,0.1]"),
+        ("FloatValue", "NaN"),
+        ("Any", r#"{"@type":"/google.protobuf.Int64Value","value":5}"#),
+        ("string", r#""5""#),
+    ] {
+        let schema = with_field(kind);
+        let json = format!(r#"{{"a":{value}}}"#);
+        let payload = schema.encode_with(1, &json, None, Numbers::Bare).unwrap();
+        assert_eq!(schema.decode_with(&payload[5..], 99, Numbers::Bare).unwrap(), json);
+        let quoted = schema.decode(&payload[5..], 99).unwrap();
+        assert_eq!(schema.encode(1, &quoted, None).unwrap(), payload, "{kind}");
+    }
+}
+
+#[test]
+fn integer_is_never_rounded() {
+    let schema = with_field("int64");
+    let convert = |value: &str| {
+        let payload = schema.encode(1, &format!(r#"{{"a":{value}}}"#), None).ok()?;
+        schema.decode_with(&payload[5..], 99, Numbers::Bare).ok()
+    };
+    assert_eq!(convert("9007199254740993.00").unwrap(), r#"{"a":9007199254740993}"#);
+    assert_eq!(convert("1.5e3").unwrap(), r#"{"a":1500}"#);
+    for value in ["5.00000000000000000001", "1e-400", "1.2345678901234567e18", "9223372036854775808"] {
+        assert_eq!(convert(value), None, "{value}");
     }
 }
 
