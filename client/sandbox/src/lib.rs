@@ -5,6 +5,7 @@
 //! tenants.
 
 mod child;
+mod denial;
 mod host;
 mod jq;
 mod outbox;

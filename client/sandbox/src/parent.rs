@@ -1,10 +1,11 @@
 //! The parent's handle: it sends records to a child, validates what returns, and replaces a child that dies.
 
 use crate::{
+    denial::RecordSchema,
     process::{Death, Launcher, Process},
     protocol::{self, CHUNK_BYTES, Malformed, Start, kind},
     recovery::Recovery,
-    registry::{Call, REQUEST_BYTES_MAX},
+    registry::{Call, Origin, REQUEST_BYTES_MAX, Request},
     spec::{Error, Input, Outcome, Spec},
 };
 use bytes::Bytes;
@@ -33,6 +34,8 @@ pub struct Sandbox {
     pending: VecDeque<Input>,
     /// The size of those that the current child was sent.
     in_flight_bytes: usize,
+    /// The last record with an outcome.
+    previous: Option<Input>,
     logs: VecDeque<String>,
     restarts: u64,
 }
@@ -61,6 +64,7 @@ impl Sandbox {
             request: None,
             pending: VecDeque::new(),
             in_flight_bytes: 0,
+            previous: None,
             logs: VecDeque::new(),
             restarts: 0,
         };
@@ -81,7 +85,8 @@ impl Sandbox {
     pub async fn next(&mut self) -> Result<Option<Outcome>, Error> {
         while !self.pending.is_empty() {
             if let Some(outcome) = self.step().await? {
-                let size = self.pending.pop_front().map_or(0, |input| protocol::input_bytes(&input));
+                self.previous = self.pending.pop_front();
+                let size = self.previous.as_ref().map_or(0, protocol::input_bytes);
                 self.in_flight_bytes = self.in_flight_bytes.saturating_sub(size);
                 return Ok(Some(outcome));
             }
@@ -161,6 +166,17 @@ impl Sandbox {
         }
     }
 
+    /// The child sends its frames in order, so a request belongs to the oldest record in flight.
+    fn origin(&self, request: &Request) -> Option<Origin> {
+        let record = self.pending.front().filter(|_| self.recovery.in_flight > 0)?;
+        let others = self.previous.iter().chain(self.pending.iter().skip(1));
+        let schema = match request {
+            Request::ById { id } => RecordSchema::find(*id, &self.spec.input, record, others),
+            Request::ByVersion { .. } | Request::Register { .. } => None,
+        };
+        Some(Origin { partition: record.partition, offset: record.offset, schema })
+    }
+
     fn handle(&mut self, kind: u8, body: Bytes) -> Result<Event, Death> {
         let is_busy = self.recovery.in_flight > 0;
         match kind {
@@ -172,8 +188,9 @@ impl Sandbox {
             kind::INVALID => return Ok(Event::Invalid(protocol::text(&body))),
             kind::READY => self.recovery.is_ready = true,
             kind::REQUEST if self.process.as_ref().is_some_and(Process::has_responded) => {
-                let request = serde_json::from_slice(&body).map_err(Malformed::from)?;
-                self.request = Some(Call::new(self.registry.clone(), request));
+                let request: Request = serde_json::from_slice(&body).map_err(Malformed::from)?;
+                let origin = self.origin(&request);
+                self.request = Some(Call::new(self.registry.clone(), request, origin));
             }
             kind::LOG => {
                 if self.logs.len() == LOG_LINES_MAX {

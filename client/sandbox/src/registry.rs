@@ -1,7 +1,8 @@
 //! The child's requests to the schema registry, and the parent's responses to them.
 
-use crate::{schemas::Resolver, spec::Error};
+use crate::{denial::RecordSchema, schemas::Resolver, spec::Error};
 use cairn_client::{Schema, SchemaError, SchemaRegistry};
+use cairn_proto::schemas::code;
 use serde::{Deserialize, Serialize};
 use std::{fmt, pin::Pin};
 
@@ -46,16 +47,24 @@ pub(crate) struct Found {
     pub(crate) dependencies: Vec<(String, String)>,
 }
 
-/// The inner result goes to the child. An outage or a missing permission is the outer error, for the parent's caller,
-/// because it must not fail a record.
+/// The record for which the child has made a request.
+pub(crate) struct Origin {
+    pub(crate) partition: u32,
+    pub(crate) offset: i64,
+    /// Present if the request is for the record's own schema id.
+    pub(crate) schema: Option<RecordSchema>,
+}
+
+/// The inner result goes to the child. An outage or a permission that the function needs is the outer error, for the
+/// parent's caller, because it must not fail a record.
 type Response = Result<Result<Found, String>, Error>;
 
 /// A request in flight. It outlives a cancelled wait, so it finishes or times out however often the caller cancels.
 pub(crate) struct Call(Pin<Box<dyn Future<Output = Response> + Send>>);
 
 impl Call {
-    pub(crate) fn new(registry: Option<SchemaRegistry>, request: Request) -> Self {
-        Self(Box::pin(async move { respond(registry.as_ref(), &request).await }))
+    pub(crate) fn new(registry: Option<SchemaRegistry>, request: Request, origin: Option<Origin>) -> Self {
+        Self(Box::pin(async move { respond(registry.as_ref(), &request, origin).await }))
     }
 
     /// Waits for the response. Drop the call once this returns.
@@ -70,7 +79,7 @@ impl fmt::Debug for Call {
     }
 }
 
-async fn respond(registry: Option<&SchemaRegistry>, request: &Request) -> Response {
+async fn respond(registry: Option<&SchemaRegistry>, request: &Request, origin: Option<Origin>) -> Response {
     let Some(registry) = registry else { return Ok(Err("no schema registry is connected".into())) };
     match send(registry, request).await {
         Ok(response) => Ok(response),
@@ -78,8 +87,54 @@ async fn respond(registry: Option<&SchemaRegistry>, request: &Request) -> Respon
         Err(SchemaError::Rejected { code: 40400..40500 | 40901 | 42201 | 42202 | 42208, message }) => {
             Ok(Err(message))
         }
-        Err(error) => Err(Error::Unavailable(format!("cannot use the schema registry: {error}"))),
+        Err(error) => match origin {
+            Some(origin) if error.code() == Some(code::DENIED) => {
+                respond_to_denial(registry, &error, origin).await
+            }
+            _ => Err(unavailable(&error)),
+        },
     }
+}
+
+fn unavailable(error: &SchemaError) -> Error {
+    Error::Unavailable(format!("cannot use the schema registry: {error}"))
+}
+
+/// Passes the denial of a foreign schema to the child, like an unknown id. Any other denial blocks the function.
+async fn respond_to_denial(registry: &SchemaRegistry, denial: &SchemaError, origin: Origin) -> Response {
+    let Origin { partition, offset, schema } = origin;
+    if let Some(schema) = &schema
+        && is_foreign(registry, schema).await.map_err(|error| unavailable(&error))?
+    {
+        return Ok(Err(denial.to_string()));
+    }
+    let message = format!(
+        "cannot use the schema registry: {denial}; grant that with `cairn acl allow`, where the subjects T-key and \
+         T-value count as the topic T"
+    );
+    Err(Error::Denied { message, partition, offset })
+}
+
+/// A schema of the input topic's own subject is never foreign. The registry denies it if it has a denied reference.
+async fn is_foreign(registry: &SchemaRegistry, schema: &RecordSchema) -> Result<bool, SchemaError> {
+    let may_be_own = match registry.versions(&schema.own_subject, true).await {
+        Ok(versions) => versions.iter().any(|version| version.id == schema.id),
+        Err(error) if error.is_not_found() => false,
+        Err(error) if error.code() == Some(code::DENIED) => true,
+        Err(error) => return Err(error),
+    };
+    if may_be_own {
+        return Ok(false);
+    }
+    let mut readable_ids = Vec::new();
+    for id in schema.other_ids() {
+        match registry.schema(id).await {
+            Ok(_) => readable_ids.push(id),
+            Err(SchemaError::Rejected { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(schema.is_exception(&readable_ids))
 }
 
 async fn send(registry: &SchemaRegistry, request: &Request) -> Result<Result<Found, String>, SchemaError> {

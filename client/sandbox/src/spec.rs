@@ -122,7 +122,7 @@ pub struct Output {
 /// The outputs of one record, or the reason why the function failed on it. The reason may contain users' text.
 pub type Outcome = Result<Vec<Output>, String>;
 
-/// A sandbox cannot run. No record is at fault, so the caller keeps its position and may start another sandbox.
+/// A sandbox cannot run. No record has failed, so the caller keeps its position and may start another sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -132,4 +132,25 @@ pub enum Error {
     /// The child process or the schema registry is unavailable.
     #[error("{0}")]
     Unavailable(String),
+    /// The registry denies a request that a record needs, and the caller probably lacks an ACL for its own schemas.
+    #[error("{message}")]
+    Denied {
+        /// Names the missing permission.
+        message: String,
+        /// The record's partition.
+        partition: u32,
+        /// The record's offset.
+        offset: i64,
+    },
+}
+
+impl Error {
+    /// Returns the partition and offset of the record that the function cannot pass, if there is one.
+    #[must_use]
+    pub fn position(&self) -> Option<(u32, i64)> {
+        match self {
+            Self::Denied { partition, offset, .. } => Some((*partition, *offset)),
+            Self::Invalid(_) | Self::Unavailable(_) => None,
+        }
+    }
 }
