@@ -111,6 +111,7 @@ fn jq_reads_and_writes_all_three_schema_formats() -> Result<()> {
     for (name, text) in [
         ("a.avsc", r#"{"type":"record","name":"A","fields":[{"name":"n","type":"long"}]}"#),
         ("b.json", r#"{"type":"object","properties":{"n":{"type":"integer"}}}"#),
+        ("wide.proto", r#"syntax = "proto3"; message Wide { int64 n = 1; }"#),
         ("item.proto", r#"syntax = "proto3"; message Item { int32 n = 1; }"#),
         (
             "c.proto",
@@ -139,6 +140,15 @@ fn jq_reads_and_writes_all_three_schema_formats() -> Result<()> {
     );
     let decoded = run("cairn function test --input json --jq . --registry <records", 0)?;
     assert_eq!(decoded.text()?, "{\"n\":1}\n{\"n\":1}\n{\"n\":1,\"item\":{\"n\":7}}\n");
+
+    run(
+        r#"cairn schema register wide-value wide.proto
+        printf '%s\n' 5 9007199254740993 | cairn --output json function test --jq '{n: .}' --schema wide-value >wide"#,
+        0,
+    )?;
+    let filter = "cairn function test --input json --registry --jq 'select(.n > 100) | .n' <wide";
+    assert_eq!(run(filter, 0)?.text()?, "9007199254740993\n");
+    assert_eq!(run(&format!("{filter} --numbers strings"), 0)?.text()?, "\"5\"\n\"9007199254740993\"\n");
 
     for (script, code, expected) in [
         ("cairn function test --input json --jq . <records", 1, "add --registry"),

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_client::{Admin, Client, GroupError, SchemaRegistry, TopicSummary};
-use cairn_pool::{Definition, Spec, check_function_name, check_pool_name};
+use cairn_pool::{Code, Definition, Spec, check_function_name, check_pool_name};
 use cairn_sandbox::{Launcher, Sandbox};
 use cairn_values::Position;
 
@@ -25,6 +25,9 @@ pub struct Deployment {
     pub name: String,
     /// What the function does.
     pub spec: Spec,
+    /// Whether a new version of a jq function keeps the form of its numbers, whatever `spec` says. Set it unless the user has
+    /// chosen a form, so that repeating a deployment never changes a function's outputs.
+    pub keeps_numbers: bool,
     /// The module that `spec` identifies, if it has one.
     pub module: Option<Bytes>,
     /// Where a new function starts. Without it, the function continues at its group's offsets if there are any, and else starts
@@ -53,6 +56,8 @@ pub struct Deployed {
     pub version: u64,
     /// Whether the function is paused. A deployment does not resume it.
     pub paused: bool,
+    /// The stored function's [`Spec::numbers_as_strings`].
+    pub numbers_as_strings: Option<bool>,
     /// The topics that the deployment created.
     pub created_topics: Vec<String>,
     /// Whether a new function continues at offsets that its group already had.
@@ -70,6 +75,19 @@ impl Deployment {
         check_pool_name(&self.pool)?;
         check_function_name(&self.name)?;
         self.spec.validate()
+    }
+
+    /// Returns the spec that the deployment stores in place of `current`.
+    #[must_use]
+    pub fn spec_replacing(&self, current: &Spec) -> Spec {
+        let mut spec = self.spec.clone();
+        if self.keeps_numbers
+            && let Code::Jq(new) = &mut spec.code
+            && let Code::Jq(old) = &current.code
+        {
+            new.numbers_as_strings = old.numbers_as_strings;
+        }
+        spec
     }
 
     /// Compiles and starts the code in a sandbox. Without a registry, the sandbox looks up no schema.
@@ -118,6 +136,7 @@ impl Deployment {
             effect,
             version: definition.version,
             paused: definition.paused,
+            numbers_as_strings: definition.spec.numbers_as_strings(),
             created_topics,
             kept_offsets: had_offsets && effect == Effect::Created,
             has_restored_input,
@@ -145,7 +164,7 @@ impl Deployment {
         let (effect, definition) = match stored {
             Some(Ok(current)) => {
                 has_module = self.is_module_stored(client, current).await?;
-                if has_module && current.spec == self.spec {
+                if has_module && current.spec == self.spec_replacing(&current.spec) {
                     return Ok((Effect::Unchanged, current.clone()));
                 }
                 let module_offset = current.module_offset.filter(|_| has_module);
@@ -209,7 +228,7 @@ impl Deployment {
             version: current.version.saturating_add(1),
             revision: current.revision.saturating_add(1),
             deployed_ms: now_ms,
-            spec: self.spec.clone(),
+            spec: self.spec_replacing(&current.spec),
             ..current.clone()
         }
     }

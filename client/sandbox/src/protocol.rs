@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The environment variable that marks a child. Its value is the parent's [`VERSION`].
 pub(crate) const VARIABLE: &str = "CAIRN_SANDBOX_PROTOCOL";
-pub(crate) const VERSION: &str = "1";
+pub(crate) const VERSION: &str = "2";
 /// The size of a frame's length and kind.
 pub(crate) const HEADER_BYTES: usize = 5;
 /// The size of one read or write. It equals the default capacity of a pipe on Linux.

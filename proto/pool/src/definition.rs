@@ -30,10 +30,13 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Returns the record's value.
+    /// Returns the record's value, in the oldest format whose readers run the function correctly.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        format::encode(self)
+        match self.spec.numbers_as_strings() {
+            Some(false) => format::encode_as(format::TYPED_NUMBERS, self),
+            Some(true) | None => format::encode(self),
+        }
     }
 
     /// Parses and validates a record's value.
@@ -41,7 +44,7 @@ impl Definition {
     /// # Errors
     /// See [`Unreadable`].
     pub fn decode(value: &[u8]) -> Result<Self, Unreadable> {
-        let definition: Self = format::decode(value)?;
+        let definition: Self = format::decode_up_to(format::TYPED_NUMBERS, value)?;
         definition.spec.validate().map_err(|invalid| Unreadable::Invalid(invalid.0))?;
         Ok(definition)
     }
@@ -98,6 +101,15 @@ impl Spec {
         self.outputs.iter().map(String::as_str).chain(self.dead_letters())
     }
 
+    /// Returns [`Jq::numbers_as_strings`], or `None` for a module.
+    #[must_use]
+    pub fn numbers_as_strings(&self) -> Option<bool> {
+        match &self.code {
+            Code::Jq(jq) => Some(jq.numbers_as_strings),
+            Code::Wasm(_) => None,
+        }
+    }
+
     /// Returns the WebAssembly module, if the function has one.
     #[must_use]
     pub fn module(&self) -> Option<&Module> {
@@ -142,6 +154,14 @@ pub struct Jq {
     pub schema: Option<String>,
     /// The Protobuf message type of the output values. `None` selects the first in the schema.
     pub message: Option<String>,
+    /// Whether Protobuf's 64-bit integers, Avro's decimals, NaN and the infinities reach the expressions as strings. The
+    /// definitions of release 0.1.1 lack the field, and their code may rely on the strings.
+    #[serde(default = "always")]
+    pub numbers_as_strings: bool,
+}
+
+fn always() -> bool {
+    true
 }
 
 /// Identifies a WebAssembly module.
@@ -210,5 +230,47 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self { timeout_ms: 5000, fuel: 1_000_000_000, output_bytes: 16 << 20, memory_bytes: 64 << 20 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+
+    fn definition(code: Code) -> Definition {
+        Definition {
+            incarnation: 7,
+            version: 1,
+            revision: 1,
+            deployed_ms: 7,
+            paused: false,
+            input_topic_id: "id".to_owned(),
+            input_partitions: 1,
+            module_offset: None,
+            spec: Spec::new("f", "a".to_owned(), vec!["b".to_owned()], code),
+        }
+    }
+
+    fn jq(numbers_as_strings: bool) -> Definition {
+        definition(Code::Jq(Jq { expression: ".".to_owned(), numbers_as_strings, ..Jq::default() }))
+    }
+
+    #[test]
+    fn reader_of_format_1_rejects_only_typed_numbers() {
+        let module = definition(Code::Wasm(Module { sha256: "0".repeat(64), bytes: 1 }));
+        for (written, rejection) in
+            [(jq(false), Some(Unreadable::Newer(2))), (jq(true), None), (module, None)]
+        {
+            assert_eq!(format::decode::<Definition>(&written.encode()).err(), rejection);
+            assert_eq!(Definition::decode(&written.encode()), Ok(written));
+        }
+    }
+
+    #[test]
+    fn definition_without_the_field_reads_numbers_as_strings() {
+        let mut stored: Value = serde_json::from_slice(&jq(true).encode()).unwrap();
+        stored["spec"]["code"]["jq"].as_object_mut().unwrap().remove("numbers_as_strings").unwrap();
+        assert_eq!(Definition::decode(stored.to_string().as_bytes()), Ok(jq(true)));
     }
 }

@@ -4,7 +4,10 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-const FORMAT: u32 = 1;
+/// The format of every record that needs no later one.
+pub(crate) const FIRST: u32 = 1;
+/// A definition whose jq code reads the numbers of schemas as numbers. A reader of [`FIRST`] would give it strings.
+pub(crate) const TYPED_NUMBERS: u32 = 2;
 
 /// Why a record of a pool's topic cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,16 +34,24 @@ struct Header {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_as(FIRST, value)
+}
+
+pub(crate) fn encode_as<T: Serialize>(format: u32, value: &T) -> Vec<u8> {
     // Serializing cannot fail: every stored type is a struct, and every map has string keys.
-    serde_json::to_vec(&Stored { format: FORMAT, value }).unwrap_or_default()
+    serde_json::to_vec(&Stored { format, value }).unwrap_or_default()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
+    decode_up_to(FIRST, bytes)
+}
+
+pub(crate) fn decode_up_to<T: DeserializeOwned>(format_max: u32, bytes: &[u8]) -> Result<T, Unreadable> {
     // The parser's message can quote a string of any length.
     let invalid =
         |error: serde_json::Error| Unreadable::Invalid(error.to_string().chars().take(200).collect());
     match serde_json::from_slice::<Header>(bytes).map_err(invalid)?.format {
-        format if format > FORMAT => Err(Unreadable::Newer(format)),
+        format if format > format_max => Err(Unreadable::Newer(format)),
         _ => serde_json::from_slice(bytes).map_err(invalid),
     }
 }

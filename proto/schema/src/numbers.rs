@@ -26,14 +26,15 @@ pub(crate) fn significant_digits(text: &str) -> usize {
     mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count()
 }
 
-/// Rewrites a number that has an exponent, such as `1.5e-3`, as `0.0015`. Returns `None` for any other text, and from
-/// 10^15, because a writer of floats has probably rounded such a number.
+/// Rewrites a number that has an exponent, such as `1.5e-3`, as `0.0015`. Returns `None` for any other text.
+/// So it does from 10^15 and above 15 significant digits, because a float has probably rounded such a number.
 pub(crate) fn without_exponent(text: &str) -> Option<String> {
     let (sign, unsigned) = text.split_at(usize::from(text.starts_with(['-', '+'])));
     let (mantissa, exponent) = unsigned.split_once(['e', 'E'])?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = [whole, fraction].concat();
-    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+    let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
+    if !is_number || significant_digits(&digits) > DOUBLE_DIGITS {
         return None;
     }
     // The limit bounds the result's size, and leaves room for every double.
@@ -70,11 +71,11 @@ mod tests {
             ("1.250e+1", "12.50"),
             ("12e0", "12"),
             ("0.0e99", "0"),
-            ("1.00000000000000000001e14", "100000000000000.000001"),
+            ("1.00000000000001e13", "10000000000000.1"),
         ] {
             assert_eq!(without_exponent(text).as_deref(), Some(expected), "{text}");
         }
-        for text in ["12.5", "1e15", "1e-99999", "e1", "1e", "1.2.3e1", "ée1", ""] {
+        for text in ["12.5", "1e15", "3.0000000000000004e-1", "1e-99999", "e1", "1e", "1.2.3e1", "ée1", ""] {
             assert_eq!(without_exponent(text), None, "{text}");
         }
     }

@@ -81,9 +81,17 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
     }
     assert_eq!((json(cairn, "topic list")?, json(cairn, "function list")?), (topics, functions));
 
+    // Only the option changes the form of a function's numbers.
+    let deploy = "cairn function deploy g --from a --to c --jq .";
+    run(cairn, &format!("{deploy} --numbers strings"))?;
+    let repeated = run(cairn, deploy)?;
+    ensure!(repeated.contains("unchanged at version 1") && repeated.contains("as strings"), "{repeated}");
+    expect(cairn, &format!("{deploy} --on-error skip"), 0, "as strings")?;
+    expect(cairn, "cairn export --only functions", 0, r#"numbers = "strings""#)?;
+    expect(cairn, &format!("{deploy} --on-error skip --numbers typed"), 0, "deployed version 3")?;
+
     // Stray records harm only the function whose definition they overwrite, and that one keeps its position.
-    run(cairn, "cairn function deploy g --from a --to c --jq .")?;
-    let strays = r#"printf '%s\n' 'f=junk' 'new={"format":2}' 'no name=x'"#;
+    let strays = r#"printf '%s\n' 'f=junk' 'new={"format":99}' 'no name=x'"#;
     run(cairn, &format!("{strays} | cairn produce cairn-functions-default --partition 0 -K ="))?;
     run(cairn, "echo g/w=junk | cairn produce cairn-function-status-default -K =")?;
     let states: Vec<_> = json(cairn, "function list")?.iter().map(|row| row["state"].clone()).collect();

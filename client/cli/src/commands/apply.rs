@@ -154,7 +154,7 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
         }
         Box::pin(execute(&plan, session)).await?
     };
-    notes.extend(plan.schemas.notes.iter().cloned());
+    notes.extend(plan.schemas.notes.iter().chain(&plan.functions.notes).cloned());
     let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept, "data_loss": plan.data_loss, "deletions": deletions });
     session.output.print_with_notes(value, &notes, || {
         let changes = counted(differences.len() as u64, "change");

@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_pool::Jq;
-use cairn_schema::{Dependency, Format, Schema, limits::MAX_JSON_BYTES, wire};
+use cairn_schema::{Dependency, Format, Numbers, Schema, limits::MAX_JSON_BYTES, wire};
 use jaq_json::Val;
 use std::{collections::HashMap, rc::Rc};
 
@@ -20,6 +20,14 @@ const CACHED_MAX: usize = 256;
 struct Registered {
     id: i32,
     schema: Schema,
+}
+
+impl Registered {
+    fn decode(&self, body: &[u8], numbers: Numbers) -> Result<Val, String> {
+        let json =
+            self.schema.decode_with(body, MAX_JSON_BYTES, numbers).map_err(|error| error.to_string())?;
+        read::with_numbers(&json.into(), numbers)
+    }
 }
 
 /// The format of the outputs.
@@ -41,6 +49,7 @@ pub(super) struct Source<'a> {
 pub(super) struct Codec {
     target: Target,
     message: Option<String>,
+    numbers: Numbers,
     cache: HashMap<i32, Rc<Registered>>,
     bytes_max: usize,
     buffer: Vec<u8>,
@@ -61,12 +70,16 @@ impl Codec {
             }
         };
         let bytes_max = protocol::output_bytes_max(&start.spec.limits);
-        Ok(Self { target, message, cache: HashMap::new(), bytes_max, buffer: Vec::new() })
+        let numbers = if code.numbers_as_strings { Numbers::Quoted } else { Numbers::Bare };
+        Ok(Self { target, message, numbers, cache: HashMap::new(), bytes_max, buffer: Vec::new() })
     }
 
     /// JSON never starts with a zero byte, so the value shows its format.
     pub(super) fn decode<'a>(&mut self, payload: &'a Bytes, host: &mut Host) -> Result<Source<'a>, String> {
         let Ok((id, body)) = wire::split(payload) else {
+            if payload.starts_with(b"\xff\xfe") || payload.starts_with(b"\xfe\xff") {
+                return Err("the value is not JSON in UTF-8: it starts with a UTF-16 byte order mark".into());
+            }
             let value = read::json(payload).map_err(|error| format!("the value is not JSON: {error}"))?;
             return Ok(Source { value, payload, schema: None });
         };
@@ -82,9 +95,8 @@ impl Codec {
                 registered
             }
         };
-        let json =
-            registered.schema.decode(body, MAX_JSON_BYTES).map_err(|error| failed(error.to_string()))?;
-        Ok(Source { value: read::json(&json.into()).map_err(failed)?, payload, schema: Some(registered) })
+        let value = registered.decode(body, self.numbers).map_err(failed)?;
+        Ok(Source { value, payload, schema: Some(registered) })
     }
 
     /// Returns the value of the output. A result that is the unmodified input keeps its bytes, if the format is the same.
@@ -104,12 +116,15 @@ impl Codec {
             return Ok(source.payload);
         }
         self.buffer.clear();
-        write::json(result, &mut self.buffer, self.bytes_max)?;
+        // JSON has no NaN and no infinities, with or without a schema.
+        let is_json = schema.is_none_or(|to| to.schema.format() == Format::Json);
+        let numbers = if is_json { Numbers::Quoted } else { self.numbers };
+        write::with_numbers(result, &mut self.buffer, self.bytes_max, numbers)?;
         if let Some(Registered { id, schema }) = schema {
             let body = source.payload.get(wire::HEADER_BYTES..).filter(|_| has_input_schema);
             let message = self.message.clone().or_else(|| schema.message_name(body?));
             self.buffer = schema
-                .encode(*id, &String::from_utf8_lossy(&self.buffer), message.as_deref())
+                .encode_with(*id, &String::from_utf8_lossy(&self.buffer), message.as_deref(), numbers)
                 .map_err(|error| format!("cannot encode the result with schema {id}: {error}"))?;
         }
         Ok(&self.buffer)
@@ -155,4 +170,79 @@ fn fetch(request: &Request, host: &mut Host) -> Result<Rc<Registered>, String> {
     let schema =
         Schema::parse(format, &found.schema.text, &dependencies).map_err(|error| error.to_string())?;
     Ok(Rc::new(Registered { id: found.id, schema }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jaq_json::Num;
+
+    const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":38,"scale":20}"#;
+
+    fn registered(format: Format, text: &str) -> Rc<Registered> {
+        Rc::new(Registered { id: 1, schema: Schema::parse(format, text, &[]).unwrap() })
+    }
+
+    fn encode(result: &Val, target: Target) -> Result<Vec<u8>, String> {
+        let numbers = Numbers::Bare;
+        let mut codec = Codec {
+            target,
+            message: None,
+            numbers,
+            cache: HashMap::new(),
+            bytes_max: 999,
+            buffer: Vec::new(),
+        };
+        let source = Source { value: Val::Null, payload: b"null", schema: None };
+        codec.encode(result, &source, 0).map(<[u8]>::to_vec)
+    }
+
+    fn float(value: f64) -> Val {
+        Val::Num(Num::Float(value))
+    }
+
+    #[test]
+    fn numbers_of_schemas_are_numbers_and_leave_unchanged() {
+        let message = |kind: &str| format!("syntax = 'proto3'; message M {{ repeated {kind} n = 1; }}");
+        for (schema, input, as_json) in [
+            (
+                registered(Format::Protobuf, &message("uint64")),
+                r#"{"n":["5","18446744073709551615"]}"#,
+                r#"{"n":[5,18446744073709551615]}"#,
+            ),
+            (
+                registered(Format::Protobuf, &message("double")),
+                r#"{"n":["NaN","-Infinity",0.1]}"#,
+                r#"{"n":[null,-1.7976931348623157e+308,0.1]}"#,
+            ),
+            (registered(Format::Avro, DECIMAL), r#""1.00000000000000000001""#, "1.00000000000000000001"),
+        ] {
+            let payload = schema.schema.encode(1, input, None).unwrap();
+            let body = &payload[wire::HEADER_BYTES..];
+            assert_eq!(schema.decode(body, Numbers::Quoted), read::json(&Bytes::from(input)));
+            let value = schema.decode(body, Numbers::Bare).unwrap();
+            assert_eq!(encode(&value, Target::Json).unwrap(), as_json.as_bytes());
+            assert_eq!(encode(&value, Target::Schemas(vec![schema])).unwrap(), payload);
+        }
+    }
+
+    #[test]
+    fn rounded_float_is_rejected_for_a_decimal_or_an_integer() {
+        let convert = |text: &str, value: f64| {
+            let schema = registered(Format::Avro, text);
+            let payload = encode(&float(value), Target::Schemas(vec![Rc::clone(&schema)]))?;
+            schema.decode(&payload[wire::HEADER_BYTES..], Numbers::Bare).map(|decoded| decoded.to_string())
+        };
+        assert_eq!(convert(DECIMAL, 59.97).unwrap(), "59.97000000000000000000");
+        assert_eq!(convert(r#""long""#, 1.7e15).unwrap(), "1700000000000000");
+        assert_eq!(convert(r#""double""#, 0.1 + 0.2).unwrap(), "0.30000000000000004");
+        assert!(convert(DECIMAL, 0.1 + 0.2).unwrap_err().contains("expected an exact number"));
+        assert!(convert(r#""long""#, 1.2345e16).unwrap_err().contains("expected an exact number"));
+    }
+
+    #[test]
+    fn nan_stays_out_of_json() {
+        let target = Target::Schemas(vec![registered(Format::Json, "{}")]);
+        assert_eq!(&encode(&float(f64::NAN), target).unwrap()[wire::HEADER_BYTES..], b"null");
+    }
 }

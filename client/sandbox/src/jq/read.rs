@@ -3,15 +3,21 @@
 //! Numbers keep their digits, and strings without escapes are slices of the input.
 
 use bytes::Bytes;
+use cairn_schema::Numbers;
 use jaq_json::{Map, Num, Val};
 
 const DEPTH_MAX: usize = 512;
 
 /// Parses one value. It may start with a byte order mark.
 pub(super) fn json(bytes: &Bytes) -> Result<Val, String> {
+    with_numbers(bytes, Numbers::Quoted)
+}
+
+/// Like [`json`]. With [`Numbers::Bare`], it also accepts `NaN`, `Infinity` and `-Infinity`.
+pub(super) fn with_numbers(bytes: &Bytes, numbers: Numbers) -> Result<Val, String> {
     let text =
         str::from_utf8(bytes).map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))?;
-    let mut parser = Parser { bytes, rest: text.strip_prefix('\u{feff}').unwrap_or(text) };
+    let mut parser = Parser { bytes, numbers, rest: text.strip_prefix('\u{feff}').unwrap_or(text) };
     let value =
         parser.value(0).and_then(|value| parser.peek().map_or(Ok(value), |_| Err("expected the end")));
     value.map_err(|problem| format!("{problem} at byte {}", bytes.len() - parser.rest.len()))
@@ -39,6 +45,7 @@ type Parsed<T> = Result<T, &'static str>;
 
 struct Parser<'a> {
     bytes: &'a Bytes,
+    numbers: Numbers,
     rest: &'a str,
 }
 
@@ -63,6 +70,10 @@ impl<'a> Parser<'a> {
         self.rest.strip_prefix(token).map(|rest| self.rest = rest).is_some()
     }
 
+    fn skip_bare(&mut self, word: &str) -> bool {
+        self.numbers == Numbers::Bare && self.skip(word)
+    }
+
     fn skip_after_space(&mut self, token: &str) -> bool {
         self.peek();
         self.skip(token)
@@ -71,6 +82,9 @@ impl<'a> Parser<'a> {
     fn value(&mut self, depth: usize) -> Parsed<Val> {
         match self.peek() {
             Some(b'"') => self.string(),
+            Some(b'N') if self.skip_bare("NaN") => Ok(Val::Num(Num::Float(f64::NAN))),
+            Some(b'I') if self.skip_bare("Infinity") => Ok(Val::Num(Num::Float(f64::INFINITY))),
+            Some(b'-') if self.skip_bare("-Infinity") => Ok(Val::Num(Num::Float(f64::NEG_INFINITY))),
             Some(b'-' | b'0'..=b'9') => self.number(),
             Some(b'{' | b'[') if depth == DEPTH_MAX => Err("more than 512 levels of nesting"),
             Some(b'{') => self.object(depth + 1),

@@ -10,6 +10,7 @@ use std::{iter, mem};
 use super::decimal::{self, Content, Decimal};
 use super::model::{Body, Field, Model, Table, Type, is_optional, list};
 use crate::document::{self, Member, Node, Value};
+use crate::error::excerpt;
 use crate::limits::{MAX_DEPTH, MAX_JSON_BYTES, MAX_STEPS};
 use crate::numbers::{DOUBLE_DIGITS, FLOAT_DIGITS, is_non_finite, significant_digits, without_exponent};
 use crate::{Numbers, RecordError};
@@ -226,12 +227,12 @@ impl Encoder<'_> {
         };
         match (content, &node.value) {
             (Content::Decimal(decimal), Value::String(text) | Value::Number(text)) => {
-                let bytes = decimal.to_bytes(&self.plain(text))?;
+                let bytes = decimal.to_bytes(&self.plain(text)?)?;
                 self.spend(bytes.len()).map(|()| bytes)
             }
             (Content::Decimal(decimal), _) => Err(expected(&decimal.to_string(), node)),
             (Content::BigDecimal, Value::String(text) | Value::Number(text)) => {
-                let (unscaled, scale) = decimal::big_from_text(&self.plain(text))?;
+                let (unscaled, scale) = decimal::big_from_text(&self.plain(text)?)?;
                 let mut bytes = Vec::new();
                 write_long(unscaled.len() as i64, &mut bytes);
                 bytes.extend(unscaled);
@@ -252,14 +253,22 @@ impl Encoder<'_> {
     }
 
     /// With [`Numbers::Bare`], removes the exponent that a computed number such as `1e-5` has.
-    fn plain<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        let plain = if self.has_bare_numbers() { without_exponent(text) } else { None };
-        plain.map_or(Cow::Borrowed(text), Cow::Owned)
+    fn plain<'t>(&self, text: &'t str) -> Result<Cow<'t, str>, RecordError> {
+        if !self.has_bare_numbers() || !text.contains(['e', 'E']) {
+            return Ok(Cow::Borrowed(text));
+        }
+        without_exponent(text).map(Cow::Owned).ok_or_else(|| {
+            RecordError::new(format!(
+                "expected an exact number, found {}: round a float to at most {DOUBLE_DIGITS} digits, or compute with integers",
+                excerpt(text)
+            ))
+        })
     }
 
     /// Accepts `12.0` in a record, because some tools export a column with nulls as floats.
     fn integer<T: FromStr>(&self, text: &str, node: &Node) -> Result<T, RecordError> {
-        let text: &str = &self.plain(text);
+        let plain = self.plain(text)?;
+        let text = &*plain;
         let whole = text.trim_end_matches('0').strip_suffix('.').filter(|_| !self.in_default);
         let number = whole.unwrap_or(text).parse().ok();
         number.ok_or_else(|| expected(&format!("a {}-bit integer", 8 * size_of::<T>()), node))

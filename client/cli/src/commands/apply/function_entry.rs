@@ -3,7 +3,7 @@
 use super::value::{is_default, text};
 use crate::{
     commands::function::{
-        code::CodeArgs,
+        code::{CodeArgs, Numbers},
         deploy::{DeployArgs, parse_on_error},
         target::PoolArg,
     },
@@ -11,6 +11,7 @@ use crate::{
 };
 use cairn_pool::{Code, DEFAULT_POOL, Jq, Spec};
 use cairn_values::setting::with_exact_unit;
+use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
@@ -45,6 +46,8 @@ pub(super) struct FunctionEntry {
     schema: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     message: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    numbers: Option<Value>,
     #[serde(skip_serializing)]
     start: Option<Value>,
     #[serde(skip_serializing_if = "is_default")]
@@ -66,7 +69,8 @@ pub(super) struct FunctionEntry {
 }
 
 impl FunctionEntry {
-    /// Returns the entry that declares a deployed function. It omits every default.
+    /// Returns the entry that declares a deployed function. It omits every default, but not `numbers`, without which an
+    /// entry would mean something else in a cluster that has the function in the other form.
     pub(super) fn of(pool: &str, name: &str, spec: &Spec) -> Self {
         fn unless<T: PartialEq>(value: T, default: T) -> Option<T> {
             (value != default).then_some(value)
@@ -80,7 +84,8 @@ impl FunctionEntry {
             Code::Jq(jq) => Some(jq),
             Code::Wasm(_) => None,
         };
-        let Jq { expression, key, route, schema, message } = jq.cloned().unwrap_or_default();
+        let Jq { expression, key, route, schema, message, numbers_as_strings } =
+            jq.cloned().unwrap_or_default();
         Self {
             name: name.to_owned(),
             pool: unless(pool, DEFAULT_POOL).map(str::to_owned),
@@ -92,6 +97,7 @@ impl FunctionEntry {
             route,
             schema,
             message,
+            numbers: jq.map(|_| Value::from(if numbers_as_strings { "strings" } else { "typed" })),
             on_error: unless(spec.on_error, default.on_error).map(|action| action.name().into()),
             dead_letter_topic: unless(&spec.dead_letter_topic, &default.dead_letter_topic).cloned(),
             max_consecutive_failures: unless(spec.max_consecutive_failures, default.max_consecutive_failures)
@@ -148,6 +154,9 @@ impl FunctionEntry {
         if modules > 0 && [&self.key, &self.route, &self.schema].into_iter().any(Option::is_some) {
             return Err("key, route and schema apply only to jq".into());
         }
+        if modules > 0 && self.numbers.is_some() {
+            return Err("numbers applies only to jq".into());
+        }
         if self.message.is_some() && self.schema.is_none() {
             return Err("message needs schema".into());
         }
@@ -160,6 +169,9 @@ impl FunctionEntry {
             route: self.route.clone(),
             schema: self.schema.clone(),
             message: self.message.clone(),
+            numbers: parsed("numbers", self.numbers.as_ref(), |text| {
+                Numbers::from_str(text, true).or(Err("expected typed or strings"))
+            })?,
             env: self.env.iter().map(variable).collect::<Result<_, String>>()?,
             record_timeout: parsed("record-timeout", self.record_timeout.as_ref(), str::parse)?,
             fuel: parsed("fuel", self.fuel.as_ref(), str::parse)?,

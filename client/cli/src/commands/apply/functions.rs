@@ -7,7 +7,12 @@ use super::{
     function_entry::{FunctionEntry, label},
 };
 use crate::{
-    commands::function::{code::read_module, deploy::position_note, manage, target::PoolArg},
+    commands::function::{
+        code::read_module,
+        deploy::{numbers_note, position_note, strings_note},
+        manage,
+        target::PoolArg,
+    },
     support::{failure::Failure, session::Session, values},
 };
 use cairn_client::{Client, SchemaRegistry};
@@ -40,7 +45,9 @@ impl FunctionStep {
                 let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
                 let pool = PoolArg { pool: deployment.pool.clone() };
                 let workers = pool.no_worker_note(pool.count_workers_after(&deployed, session).await);
-                let notes = position_note(deployment, &deployed).into_iter().chain(workers);
+                // The plan has the note for a function that keeps its strings.
+                let numbers = numbers_note(deployment, &deployed).filter(|_| deployed.kept_offsets);
+                let notes = position_note(deployment, &deployed).into_iter().chain(numbers).chain(workers);
                 Ok(notes.reduce(|first, second| format!("{first}; {second}")))
             }
         }
@@ -53,6 +60,7 @@ pub(super) struct FunctionPlan {
     /// The functions that the file lacks, and only pruning would delete.
     pub(super) kept: Vec<String>,
     pub(super) problems: Vec<String>,
+    pub(super) notes: Vec<String>,
     /// The spec of each declared function, by its label.
     declared: BTreeMap<String, Spec>,
 }
@@ -114,6 +122,14 @@ async fn deployment(
 impl FunctionPlan {
     /// Deletes first, and then deploys in an order in which no intermediate state has a cycle. Does no I/O.
     fn add_pool(&mut self, pool: &str, mut state: Pool, mut waiting: Vec<Deployment>, prune: bool) {
+        for new in &mut waiting {
+            if let Some(Ok(current)) = state.definitions.get(&new.name) {
+                new.spec = new.spec_replacing(&current.spec);
+            }
+            if new.keeps_numbers && new.spec.numbers_as_strings() == Some(true) {
+                self.notes.push(strings_note(&label(pool, &new.name)));
+            }
+        }
         self.declared.extend(waiting.iter().map(|new| (label(pool, &new.name), new.spec.clone())));
         state.definitions.retain(|name, _| {
             if waiting.iter().any(|new| new.name == *name) {
@@ -246,7 +262,10 @@ mod tests {
             planned(&format!("{back}, {{name = 'f', from = 'a', to = 'c', jq = '.'}}"), forward, false);
         assert_eq!(
             steps,
-            ["~ function f\n    to: b -> c\n", "+ function back\n    from: b\n    jq: .\n    to: a\n"]
+            [
+                "~ function f\n    to: b -> c\n",
+                "+ function back\n    from: b\n    jq: .\n    numbers: typed\n    to: a\n"
+            ]
         );
         assert_eq!(problems, [""; 0]);
         assert!(planned(back, forward, false).1[0].contains("cycle"));
@@ -262,10 +281,20 @@ mod tests {
     }
 
     #[test]
+    fn form_of_numbers_changes_only_if_the_entry_names_it() {
+        let function = |keys| format!("{{name = 'f', from = 'a', to = 'b', {keys}}}");
+        let old = function("jq = '.', numbers = 'strings'");
+        let steps = |keys| planned(&function(keys), &old, false).0;
+        assert_eq!(steps("jq = '.'"), [""; 0]);
+        assert_eq!(steps("jq = '.id'"), ["~ function f\n    jq: . -> .id\n"]);
+        assert_eq!(steps("jq = '.', numbers = 'Typed'"), ["~ function f\n    numbers: strings -> typed\n"]);
+    }
+
+    #[test]
     fn exported_entry_declares_the_same_function() {
         let declared = deployments(
             "{name = 'f', pool = 'p', from = 'a', to = ['b', 'c'], jq = ' .x ', key = '.k', route = '.r', schema = 'input', \
-             message = 'M', on-error = 'skip', dead-letter-topic = 'd', max-consecutive-failures = 0, record-timeout = '1500ms', \
+             message = 'M', numbers = 'strings', on-error = 'skip', dead-letter-topic = 'd', max-consecutive-failures = 0, record-timeout = '1500ms', \
              fuel = 2e6, max-output = 5000, memory = '1GiB', env = {A = ' a ', B = 2}}",
         );
         let exported = serde_json::to_string(&FunctionEntry::of("p", "f", &declared[0].spec)).unwrap();

@@ -6,7 +6,7 @@ use crate::support::{
 };
 use bytes::Bytes;
 use cairn_pool::{Code, Jq, Limits, MODULE_BYTES_MAX};
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -15,6 +15,15 @@ use std::{
 };
 
 const LIMITS: &str = "Limits";
+
+/// The value of `--numbers`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Numbers {
+    /// As numbers
+    Typed,
+    /// As strings, like a function that release 0.1.1 deployed
+    Strings,
+}
 
 /// A function's code, environment and limits.
 #[derive(Debug, Default, Args)]
@@ -42,6 +51,9 @@ pub(crate) struct CodeArgs {
     /// Protobuf message type of the outputs [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "schema")]
     pub(crate) message: Option<String>,
+    /// How jq reads Protobuf's 64-bit integers and Avro's decimals [default: typed; a new version keeps the function's form]
+    #[arg(long, value_enum, ignore_case = true, value_name = "FORM", conflicts_with = "wasm")]
+    pub(crate) numbers: Option<Numbers>,
     /// Environment variable for a module, or entry of $ENV in jq; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = values::key_value)]
     pub(crate) env: Vec<(String, String)>,
@@ -94,7 +106,8 @@ impl CodeArgs {
     fn jq_code(&self, expression: String) -> Code {
         let [key, route, schema, message] =
             [&self.key, &self.route, &self.schema, &self.message].map(|text| text.as_deref().map(unix_lines));
-        Code::Jq(Jq { expression: unix_lines(&expression), key, route, schema, message })
+        let numbers_as_strings = self.numbers == Some(Numbers::Strings);
+        Code::Jq(Jq { expression: unix_lines(&expression), key, route, schema, message, numbers_as_strings })
     }
 }
 

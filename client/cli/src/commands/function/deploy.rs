@@ -67,7 +67,9 @@ impl DeployArgs {
         };
         let pool = self.pool.pool.clone();
         let name = self.name.clone();
-        let deployment = Deployment { pool, name, spec, module: loaded.module, start: self.start };
+        let keeps_numbers = self.code.numbers.is_none();
+        let deployment =
+            Deployment { pool, name, spec, keeps_numbers, module: loaded.module, start: self.start };
         deployment.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
         Ok(deployment)
     }
@@ -93,6 +95,29 @@ pub(crate) fn position_note(deployment: &Deployment, deployed: &Deployed) -> Opt
     ))
 }
 
+/// Explains the form of a jq function's numbers, if the user has not chosen it and may expect the other one.
+pub(crate) fn numbers_note(deployment: &Deployment, deployed: &Deployed) -> Option<String> {
+    match deployed.numbers_as_strings.filter(|_| deployment.keeps_numbers)? {
+        true => Some(strings_note(&deployment.name)),
+        // The group outlived its definition, as after a restore, so the earlier form is unknown.
+        false => deployed.kept_offsets.then(|| {
+            format!(
+                "function '{}' reads Protobuf's 64-bit integers and Avro's decimals as numbers; if its code expects strings, as \
+                 in release 0.1.1, set the option numbers to strings",
+                deployment.name
+            )
+        }),
+    }
+}
+
+/// Returns the note for a function that keeps reading numbers as strings.
+pub(crate) fn strings_note(name: &str) -> String {
+    format!(
+        "function '{name}' reads Protobuf's 64-bit integers and Avro's decimals as strings, which jq sorts above every number; \
+         set the option numbers to typed to change that, or to strings to keep it"
+    )
+}
+
 pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Failure> {
     let deployment = args.deployment(args.code.load()?)?;
     let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
@@ -101,6 +126,7 @@ pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Fail
     let workers = pool.count_workers_after(&deployed, session).await;
     let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
     notes.extend(position_note(&deployment, &deployed));
+    notes.extend(numbers_note(&deployment, &deployed));
     let Deployed { effect, version, paused, created_topics, kept_offsets, .. } = deployed;
     if paused {
         notes.insert(format!("the function is paused; resume it with: {}", pool.command("resume", name)));

@@ -128,7 +128,7 @@ fn big_decimal_is_bytes_unless_numbers_are_bare() {
 fn bare_number_may_have_an_exponent_and_avoids_a_branch_that_would_round_it() {
     assert_eq!(encode_bare(&decimal(9, 6), "1e-5").unwrap(), [10]);
     assert_eq!(encode_bare("'long'", "1e1").unwrap(), [20]);
-    assert_mentions(encode_bare(&decimal(38, 0), "1.2345678901234568e22").unwrap_err(), "expected a decimal");
+    assert_mentions(encode_bare(&decimal(38, 0), "1.2345678901234568e22").unwrap_err(), "an exact number");
     let branch = |value| encode_bare("['float','double','long']", value).unwrap()[0] / 2;
     assert_eq!(["1.5", "0.1234567", "0.30000000000000004", "9007199254740993"].map(branch), [0, 1, 1, 2]);
     assert_eq!(encode("['double','long']", "9007199254740993").unwrap()[0], 0);

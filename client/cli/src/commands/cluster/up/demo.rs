@@ -60,6 +60,7 @@ pub(super) async fn deploy_function(client: &Client) -> Result<(), PoolError> {
         pool: DEFAULT_POOL.into(),
         name: LARGE_ORDERS.into(),
         spec: Spec::new(LARGE_ORDERS, ORDERS.into(), vec![LARGE_ORDERS.into()], code),
+        keeps_numbers: true,
         module: None,
         start: Some(Position::End),
     };
