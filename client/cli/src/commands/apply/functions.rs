@@ -277,6 +277,7 @@ mod tests {
     fn line_ends_of_an_expression_are_escaped_and_make_no_difference() {
         let function = |jq| format!(r#"{{name = 'f', from = 'a', to = 'b', jq = "{jq}"}}"#);
         assert_eq!(planned(&function(r".a\r\n.b"), &function(r".a\n.b"), false).0, [""; 0]);
+        assert_eq!(planned(&function(r"# a\r.b"), &function(r"# a\n.b"), false).0, [""; 0]);
         assert!(planned(&function(r".a\n.b"), "", false).0[0].contains(r"jq: .a\n.b"));
     }
 

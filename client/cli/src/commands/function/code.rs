@@ -121,14 +121,57 @@ pub(crate) fn read_module(path: &Path) -> Result<Bytes, Failure> {
     Ok(bytes.into())
 }
 
-/// Normalizes line ends, so that a checkout on Windows deploys no new version.
+/// Normalizes line ends, so that a checkout on Windows deploys no new version. A jq comment ends only at LF, so a lone CR
+/// becomes one too, unless it is in a string.
 fn unix_lines(text: &str) -> String {
-    text.replace("\r\n", "\n")
+    let mut lines = String::with_capacity(text.len());
+    let mut lexer = Lexer::default();
+    for character in text.replace("\r\n", "\n").chars() {
+        lexer.advance(character);
+        lines.push(if character == '\r' && lexer.state == State::Code { '\n' } else { character });
+    }
+    lines
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Code,
+    Comment,
+    String,
+    /// After a backslash in a string.
+    Escape,
+}
+
+/// Follows the strings and comments of a jq expression.
+#[derive(Default)]
+struct Lexer {
+    state: State,
+    /// The state after each open parenthesis closes. That of `\(` returns to its string.
+    parentheses: Vec<State>,
+}
+
+impl Lexer {
+    fn advance(&mut self, character: char) {
+        self.state = match (self.state, character) {
+            (State::Code | State::Escape, '(') => {
+                self.parentheses.push(if self.state == State::Code { State::Code } else { State::String });
+                State::Code
+            }
+            (State::Code, ')') => self.parentheses.pop().unwrap_or_default(),
+            (State::Code, '#') => State::Comment,
+            (State::Code, '"') | (State::Escape, _) => State::String,
+            (State::String, '\\') => State::Escape,
+            (State::String, '"') | (State::Comment, '\r' | '\n') => State::Code,
+            (state, _) => state,
+        };
+    }
 }
 
 fn read_expression(path: &Path) -> Result<String, Failure> {
     let text = String::from_utf8(read(path)?).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| Failure::usage(format!("{}: save it as UTF-8 text", path.display())))?;
+    let problem = "it has another encoding, such as UTF-16; save it as UTF-8 text";
+    let text = text.ok_or_else(|| Failure::usage(format!("{}: {problem}", path.display())))?;
     Ok(text.trim_start_matches('\u{feff}').trim_end().to_owned())
 }
 
@@ -141,5 +184,21 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
             Err(Failure::usage(format!("{} is larger than {} MiB", path.display(), MODULE_BYTES_MAX >> 20)))
         }
         Err(error) => Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cr_ends_a_comment_and_stays_in_a_string() {
+        for (text, expected) in [
+            (".a\r# \"hidden\r| del(.b)\r\n", ".a\n# \"hidden\n| del(.b)\n"),
+            ("split(\"#\\\"\r\") #\r", "split(\"#\\\"\r\") #\n"),
+            ("\"\\((1) # )\r)\r\"\r", "\"\\((1) # )\n)\r\"\n"),
+        ] {
+            assert_eq!(unix_lines(text), expected);
+        }
     }
 }
