@@ -143,6 +143,12 @@ impl Handle {
         raft::time_without_contact(&self.inner.shared).is_none()
     }
 
+    /// Whether this broker has had no contact with the quorum for five election timeouts, which is longer than a failover takes.
+    pub fn has_lost_quorum(&self) -> bool {
+        let shared = &self.inner.shared;
+        raft::time_without_contact(shared).is_some_and(|time| time >= shared.options.election_timeout * 5)
+    }
+
     /// Confirms with a majority of voters that this broker still leads, and returns the term. The image then contains
     /// everything committed before this call.
     ///

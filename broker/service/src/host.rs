@@ -6,6 +6,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{runtime, sync::oneshot};
 use uuid::Uuid;
 
+/// How long a request waits on a broker that has lost the quorum. A broker that was only paused regains contact in this time.
+pub(crate) const QUORUM_WAIT: Duration = Duration::from_secs(3);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Timers, metadata, threads and tasks.
 #[doc(hidden)]
 pub trait Host: cairn_tier::Host {
@@ -57,6 +61,22 @@ impl dyn Host {
     }
 }
 
+/// Proposes a command. A broker that has lost the quorum fails it after [`QUORUM_WAIT`], without sending it.
+pub(crate) async fn propose(
+    metadata: &cairn_quorum::Handle,
+    command: Command,
+) -> Result<Committed, ProposeError> {
+    let mut waited = Duration::ZERO;
+    while metadata.has_lost_quorum() {
+        if waited >= QUORUM_WAIT {
+            return Err(ProposeError::NoLeader);
+        }
+        tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
+        waited += QUORUM_CHECK_INTERVAL;
+    }
+    metadata.propose(command).await
+}
+
 /// The host of a real broker.
 pub(crate) struct BrokerHost {
     pub(crate) metadata: cairn_quorum::Handle,
@@ -81,7 +101,7 @@ impl cairn_tier::Host for BrokerHost {
 
     fn propose(&self, command: Command) -> BoxFuture<'static, Result<Committed, ProposeError>> {
         let metadata = self.metadata.clone();
-        async move { metadata.propose(command).await }.boxed()
+        async move { propose(&metadata, command).await }.boxed()
     }
 
     fn is_controller(&self) -> bool {

@@ -4,7 +4,7 @@ use crate::{
     Access, Admin, AdmissionError, BalancerProgress, Context, TopicError,
     audit::Audit,
     balancer::{cluster_view, partitions_by_log},
-    with_timeout,
+    host, with_timeout,
 };
 use cairn_access::Operation;
 use cairn_balancer::{Pause, Plan, Progress};
@@ -132,7 +132,7 @@ impl Admin {
         audit: Audit,
         timeout: Duration,
     ) -> Result<MetadataIndex, TopicError> {
-        let committed = with_timeout(timeout, audit.run(self.metadata.propose(command))).await;
+        let committed = with_timeout(timeout, audit.run(host::propose(&self.metadata, command))).await;
         Ok(committed.ok_or(TopicError::TimedOut)??.index)
     }
 }

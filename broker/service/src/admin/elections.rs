@@ -1,6 +1,6 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
-use crate::{Access, Admin, AdmissionError, Context, TopicError, audit::Audit, with_timeout};
+use crate::{Access, Admin, AdmissionError, Context, TopicError, audit::Audit, host, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command, PartitionRecord, ProposeError, Rejection};
@@ -117,7 +117,7 @@ impl Admin {
         };
         let audit = Audit::begin("elect_unclean_leader").topic(&election.topic).broker(election.replica);
         let audit = audit.detail(format_args!("partition {}", election.partition));
-        let proposed = with_timeout(timeout, audit.run(self.metadata.propose(command))).await;
+        let proposed = with_timeout(timeout, audit.run(host::propose(&self.metadata, command))).await;
         proposed.ok_or(TopicError::TimedOut)?.map_err(TopicError::Propose)?;
         Ok(election.replica)
     }

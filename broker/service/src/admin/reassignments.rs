@@ -5,7 +5,7 @@
 //! since, the change is computed again instead of overwriting the newer state.
 
 use crate::{
-    Access, Admin, AdmissionError, Context, TopicError, audit::Audit, status::quorum::quorum_view,
+    Access, Admin, AdmissionError, Context, TopicError, audit::Audit, host, status::quorum::quorum_view,
     with_timeout,
 };
 use cairn_access::Operation;
@@ -138,7 +138,7 @@ impl Admin {
             let image = self.metadata.image();
             let record = image.partition(partition).ok_or(Rejection::UnknownPartition { partition })?;
             let Some(command) = command(&image, record)? else { return Ok(None) };
-            match self.metadata.propose(command).await {
+            match host::propose(&self.metadata, command).await {
                 Err(ProposeError::Rejected(Rejection::StalePartitionEpoch { .. })) if attempts < ATTEMPTS => {
                     // The conflicting change is about to reach this broker's image.
                     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -193,14 +193,14 @@ impl Admin {
             let change = async {
                 if draining && !matches!(check_drain(&self.metadata.image(), broker), Ok(None)) {
                     // The image may be stale. It has caught up once this no-op is applied.
-                    self.metadata.propose(Command::AllocateProducerIds { count: 0 }).await?;
+                    host::propose(&self.metadata, Command::AllocateProducerIds { count: 0 }).await?;
                     rejected = check_drain(&self.metadata.image(), broker)?;
                 }
                 if rejected.is_some() {
                     // Only the audit event gets this error. The caller gets the partitions.
                     return Err(drain_rejection(broker, "some of its replicas cannot move").into());
                 }
-                self.metadata.propose(command).await
+                host::propose(&self.metadata, command).await
             };
             let result = with_timeout(timeout, audit.run(change)).await;
             if let Some(progress) = rejected {
@@ -220,7 +220,7 @@ impl Admin {
     pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
         let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         self.check_not_voter(broker)?;
-        let propose = self.metadata.propose(Command::RemoveBroker { broker });
+        let propose = host::propose(&self.metadata, Command::RemoveBroker { broker });
         let audit = Audit::begin("remove_broker").broker(broker);
         with_timeout(timeout, audit.run(propose)).await.ok_or(TopicError::TimedOut)??;
         Ok(())
