@@ -90,7 +90,7 @@ const CRATES: &[Layers] = &[
             &["groups", "partitions"],
             &["offsets_topic"],
             &["topics"],
-            &["audit", "directories", "maintenance", "view"],
+            &["audit", "directories", "maintenance", "routing", "view"],
             &["base"],
             &["admission"],
             &["security"],

@@ -11,6 +11,7 @@ const SIMULATED: &[&str] = &[
     "offsets_topic.rs",
     "partitions/",
     "queues/",
+    "routing.rs",
     "topic_patterns.rs",
     "topics/",
     "transactions/",

@@ -2,9 +2,9 @@
 
 use crate::{
     Admin, Admission, AdmissionError, Balancer, Base, BrokerParts, ClusterView, Context, Groups, Limits,
-    Partitions, Planted, Queues, Readiness, Schemas, Security, Status, TierSlot, TopicAccessError, Topics,
-    Transactions, admin,
-    host::BrokerHost,
+    Partitions, PeerRouter, Planted, Queues, Readiness, Schemas, Security, Status, TierSlot,
+    TopicAccessError, Topics, Transactions, admin,
+    host::{BrokerHost, QUORUM_WAIT},
     part::part,
     queues::QueueOptions,
     status,
@@ -12,7 +12,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_base::{
-    clock::SharedClock,
+    clock::{Monotonic, SharedClock},
     ids::{BrokerId, ClusterId, TopicId},
     levels::FeatureLevel,
 };
@@ -46,6 +46,7 @@ pub struct Fields {
     schemas: Schemas,
     admin: Admin,
     reports: Status,
+    router: PeerRouter,
 }
 
 impl Broker {
@@ -107,7 +108,8 @@ impl Broker {
             partition_changes: Default::default(),
             partition_summary: Default::default(),
         });
-        Self::from(Fields { base, partitions, queues, transactions, groups, schemas, admin, reports })
+        let router = parts.router;
+        Self::from(Fields { base, partitions, queues, transactions, groups, schemas, admin, reports, router })
     }
 
     /// Starts the loops of a broker that is about to serve clients. They run until `stop` is cancelled.
@@ -223,6 +225,11 @@ impl Broker {
     }
 
     #[doc(hidden)]
+    pub fn router(&self) -> &PeerRouter {
+        &self.router
+    }
+
+    #[doc(hidden)]
     pub fn balancer(&self) -> &Arc<Balancer> {
         &self.admin.balancer
     }
@@ -254,6 +261,13 @@ impl Broker {
     #[doc(hidden)]
     pub fn is_metadata_stale(&self) -> bool {
         self.base.is_metadata_stale()
+    }
+
+    /// Whether a call that has looked for a leader since `started` should fail now. Without the quorum, this broker cannot learn
+    /// of another leader.
+    #[doc(hidden)]
+    pub fn is_retry_futile(&self, started: Monotonic) -> bool {
+        self.clock().now().since(started) >= QUORUM_WAIT && self.admin.metadata.has_lost_quorum()
     }
 
     /// Returns the caller's view of the image that this broker has applied.

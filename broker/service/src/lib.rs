@@ -35,6 +35,7 @@ pub mod queues;
 pub mod re2;
 #[doc(hidden)]
 pub mod response_memory;
+mod routing;
 mod schemas;
 #[doc(hidden)]
 pub mod security;
@@ -82,6 +83,7 @@ pub use partitions::produce::producer_ids::{InitProducerError, ProducerIdentity}
 pub use partitions::produce::{ProduceSession, ReplySlot};
 pub use planted::{Planted, ServiceBug};
 pub use queues::{Queues, SharePeers, ShareResults};
+pub use routing::{PeerRoute, PeerRouter};
 pub use schemas::{SCHEMA_RESPONSE_BYTES_MAX, SchemaPeers, Schemas};
 pub use security::{
     Access, AuthMethods, Certificates, Context, Denial, ListenerKind, ListenerPolicy, Principal, Security,
@@ -134,6 +136,8 @@ pub struct BrokerParts {
     pub schema_registry: SchemaRegistry,
     /// Forwards requests to the schema registry's leader.
     pub schema_peers: Box<dyn SchemaPeers>,
+    /// Chooses the routes of this broker's calls to other brokers.
+    pub router: PeerRouter,
     /// This broker's partition replicas.
     pub replicas: Replicas,
     /// Admission control and its limits.

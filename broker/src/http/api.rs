@@ -48,7 +48,7 @@ pub(crate) struct ApiServices {
 
 impl From<DelegatedServices> for ApiServices {
     fn from(local: DelegatedServices) -> Self {
-        Self { peers: Arc::new(Delegator::new(local.broker.security().certificates().clone())), local }
+        Self { peers: Arc::new(Delegator::new(&local.broker)), local }
     }
 }
 

@@ -18,7 +18,8 @@ use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use cairn_service::{
     Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
-    MaintenanceThread, Readiness, Security, accept::ConnectionLimits, connection_memory::ConnectionMemory,
+    MaintenanceThread, PeerRouter, Planted, Readiness, Security, accept::ConnectionLimits,
+    connection_memory::ConnectionMemory,
 };
 use cairn_telemetry::{metrics::Metrics, spans::Tracer};
 use std::{sync::Arc, time::Duration};
@@ -64,10 +65,11 @@ impl CoordinatorTasks {
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
         tasks.spawn(self.schemas.run(stop.clone()));
         // Transports of their own, so that these calls share no connection with the quorum.
-        let peers = || GrpcTransport::new(broker.security().certificates().clone());
+        let peers =
+            || GrpcTransport::routed(broker.security().certificates().clone(), broker.router().clone());
         tasks.spawn(broker.transactions().clone().send_transaction_calls(self.calls, peers(), stop.clone()));
         tasks.spawn(broker.queues().clone().send_share_calls(peers(), stop.clone()));
-        let dead_letters = Box::new(DeadLetterClient::new(broker.security().certificates().clone()));
+        let dead_letters = Box::new(DeadLetterClient::new(broker));
         tasks.spawn(broker.queues().clone().run_queues(dead_letters, stop.clone()));
     }
 }
@@ -94,8 +96,15 @@ pub(super) fn broker(
             tracing::warn!("traces are off: {problem}");
             None
         });
+    let router = PeerRouter::new(
+        meta.broker,
+        Arc::clone(&setup.clock),
+        setup.images.clone(),
+        setup.replicas.clone(),
+        Planted::default(),
+    );
     // A transport of its own, so that a large query shares no connection with the quorum.
-    let queries = GrpcTransport::new(setup.security.certificates().clone());
+    let queries = GrpcTransport::routed(setup.security.certificates().clone(), router.clone());
     let broker = Broker::new(BrokerParts {
         id: meta.broker,
         admission: Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone()),
@@ -107,6 +116,7 @@ pub(super) fn broker(
         transactions,
         schema_registry: schemas.clone(),
         schema_peers: Box::new(queries.clone()),
+        router,
         replicas: setup.replicas,
         maintenance,
         readiness: setup.readiness,

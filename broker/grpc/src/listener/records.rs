@@ -74,7 +74,7 @@ struct Handler {
 impl Handler {
     fn new(services: Services) -> Self {
         let conversions = Arc::new(Semaphore::new(CONVERSIONS_MAX));
-        let leaders = LeaderClient::for_internal_listeners(services.broker.security().certificates().clone());
+        let leaders = LeaderClient::for_internal_listeners(&services.broker);
         Self {
             services,
             leaders,

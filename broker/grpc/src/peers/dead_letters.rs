@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_base::ids::TopicPartition;
 use cairn_proto::v1;
 use cairn_quorum::PeerAddress;
-use cairn_service::{Certificates, queues::DeadLetterPeers};
+use cairn_service::{Broker, queues::DeadLetterPeers};
 use futures_util::future::BoxFuture;
 
 /// Produces through the internal listeners of other brokers.
@@ -13,9 +13,9 @@ use futures_util::future::BoxFuture;
 pub struct DeadLetterClient(LeaderClient);
 
 impl DeadLetterClient {
-    /// Connects on first use, with the internal ones of `certificates`.
-    pub fn new(certificates: Certificates) -> Self {
-        Self(LeaderClient::for_internal_listeners(certificates))
+    /// Connects on first use, with the certificates and routes of `broker`.
+    pub fn new(broker: &Broker) -> Self {
+        Self(LeaderClient::for_internal_listeners(broker))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Sends calls to other brokers on behalf of clients of the HTTP API.
 
-use super::channels::{Channels, Purpose};
+use super::{channels::Purpose, routed::RoutedChannels};
 use bytes::Bytes;
 use cairn_proto::internal_v1::{DelegatedCall, delegation_client::DelegationClient};
 use cairn_quorum::PeerAddress;
-use cairn_service::Certificates;
+use cairn_service::Broker;
 use futures_util::future::BoxFuture;
 use std::{error::Error, time::Duration};
 use tokio::time::timeout;
@@ -15,11 +15,11 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// One connection to each other broker, opened on first use.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Delegator(Channels);
+pub struct Delegator(RoutedChannels);
 
 impl Delegator {
-    pub fn new(certificates: Certificates) -> Self {
-        Self(Channels::new(certificates))
+    pub fn new(broker: &Broker) -> Self {
+        Self(RoutedChannels::of(broker))
     }
 
     /// Calls another broker. Without a response, the status is `UNAVAILABLE`.

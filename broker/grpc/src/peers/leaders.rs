@@ -2,7 +2,8 @@
 //! the calls again.
 
 use super::{
-    channels::{Channel, Channels, Purpose},
+    channels::Purpose,
+    routed::{RoutedChannel, RoutedChannels},
     transport::failure,
 };
 use cairn_proto::{
@@ -10,7 +11,7 @@ use cairn_proto::{
     v1::{self, log_client::LogClient},
 };
 use cairn_quorum::{PeerAddress, TransportError};
-use cairn_service::Certificates;
+use cairn_service::Broker;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
@@ -36,7 +37,7 @@ pub(crate) enum ForwardError {
 #[derive(Debug)]
 pub(crate) struct LeaderClient {
     /// Each call holds a clone of one entry, so the reference count is that entry's load.
-    pool: Mutex<Vec<Arc<Channels>>>,
+    pool: Mutex<Vec<Arc<RoutedChannels>>>,
     calls_per_connection_max: usize,
 }
 
@@ -47,9 +48,9 @@ impl LeaderClient {
     }
 
     /// For internal listeners. They limit connections and not calls, so all calls to one broker share a connection.
-    pub(crate) fn for_internal_listeners(certificates: Certificates) -> Self {
+    pub(crate) fn for_internal_listeners(broker: &Broker) -> Self {
         Self {
-            pool: Mutex::new(vec![Arc::new(Channels::new(certificates))]),
+            pool: Mutex::new(vec![Arc::new(RoutedChannels::of(broker))]),
             calls_per_connection_max: usize::MAX,
         }
     }
@@ -133,21 +134,24 @@ impl LeaderClient {
     }
 
     /// Returns a client, and a lease that the caller holds for the duration of its call.
-    fn connect(&self, peer: &PeerAddress) -> Result<(LogClient<Channel>, Arc<Channels>), ForwardError> {
+    fn connect(
+        &self,
+        peer: &PeerAddress,
+    ) -> Result<(LogClient<RoutedChannel>, Arc<RoutedChannels>), ForwardError> {
         let lease = self.lease();
         let channel = lease.get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
         // The leader bounds its responses, but always sends at least one batch of any size.
         Ok((LogClient::new(channel).max_decoding_message_size(usize::MAX), lease))
     }
 
-    fn lease(&self) -> Arc<Channels> {
+    fn lease(&self) -> Arc<RoutedChannels> {
         let mut pool = self.pool.lock();
         if let Some(free) =
             pool.iter().find(|entry| Arc::strong_count(entry) <= self.calls_per_connection_max)
         {
             return Arc::clone(free);
         }
-        let added = Arc::<Channels>::default();
+        let added = Arc::<RoutedChannels>::default();
         pool.push(Arc::clone(&added));
         added
     }

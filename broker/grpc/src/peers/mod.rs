@@ -3,7 +3,7 @@
 //! `listener/internal`.
 //!
 //! Invariants: records have their own connection, so they never delay a vote or a heartbeat. An unresponsive peer costs
-//! its callers a timeout and affects nothing else.
+//! its callers a timeout and affects nothing else. Only the calls of the service layer take a relay.
 
 mod appenders;
 mod channels;
@@ -14,7 +14,9 @@ mod dialer;
 mod leaders;
 mod messages;
 mod ranges;
+mod relay;
 mod replication_streams;
+mod routed;
 pub(crate) mod share;
 mod transactions;
 mod transport;
@@ -27,8 +29,10 @@ pub(crate) use leaders::{ForwardError, LeaderClient};
 pub(crate) use messages::Messages;
 pub use ranges::GrpcRangeSource;
 pub(crate) use ranges::decode_range_request;
+pub(crate) use relay::Relay;
 pub(crate) use replication_streams::REPLICATE_PATH;
 pub use replication_streams::ReplicationStreams;
+pub(crate) use routed::RELAY_HEADER;
 pub(crate) use transactions::{decode_call, encode_result};
 pub use transport::GrpcTransport;
 pub(crate) use waker::NotifyWaker;

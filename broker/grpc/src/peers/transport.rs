@@ -9,16 +9,14 @@ mod share;
 mod transactions;
 
 use super::{
-    channels::{Channel, Channels, Purpose},
+    channels::{Channel, Purpose},
     dialer::CONNECT_TIMEOUT,
+    routed::{RoutedChannels, is_undelivered},
 };
 use bytes::Bytes;
-use cairn_proto::{
-    identity::is_misrouted,
-    internal_v1::{Envelope, peer_client::PeerClient},
-};
+use cairn_proto::internal_v1::{Envelope, peer_client::PeerClient};
 use cairn_quorum::{BoxFuture, BoxStream, PeerAddress, PeerTransport, TransportError};
-use cairn_service::Certificates;
+use cairn_service::{Certificates, PeerRouter};
 use futures_util::{TryStreamExt as _, stream};
 use std::{error::Error as _, io::ErrorKind, time::Duration};
 use tokio::{net::TcpStream, sync::mpsc};
@@ -33,18 +31,24 @@ const SMALL_MESSAGE_BYTES_MAX: usize = 32 << 10;
 /// A [`PeerTransport`] over gRPC.
 #[derive(Clone, Debug, Default)]
 pub struct GrpcTransport {
-    channels: Channels,
+    channels: RoutedChannels,
 }
 
 impl GrpcTransport {
     /// Connects with the internal ones of `certificates`. The default transport uses plain text.
     pub fn new(certificates: Certificates) -> Self {
-        Self { channels: Channels::new(certificates) }
+        Self { channels: RoutedChannels::new(certificates, None) }
+    }
+
+    /// Like [`Self::new`], but the calls of the service layer take the routes that `router` chooses.
+    #[doc(hidden)]
+    pub fn routed(certificates: Certificates, router: PeerRouter) -> Self {
+        Self { channels: RoutedChannels::new(certificates, Some(router)) }
     }
 
     fn client(&self, peer: &PeerAddress, purpose: Purpose) -> Result<PeerClient<Channel>, TransportError> {
         let channel =
-            self.channels.get(peer, purpose).map_err(|detail| unreachable(&peer.address, detail))?;
+            self.channels.direct.get(peer, purpose).map_err(|detail| unreachable(&peer.address, detail))?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -138,7 +142,7 @@ pub(super) fn failure(address: &str, status: &Status) -> TransportError {
         source = error.source();
     }
     match status.code() {
-        _ if is_misrouted(status) => unreachable(address, detail),
+        _ if is_undelivered(status) => unreachable(address, detail),
         Code::FailedPrecondition => TransportError::Rejected(status.message().to_owned()),
         _ => TransportError::NoResponse { address: address.to_owned(), detail },
     }

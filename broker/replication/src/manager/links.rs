@@ -19,6 +19,16 @@ impl Replicas {
         peers.map(|(id, _)| *id).filter(|id| shared.sender(*id).is_none()).collect()
     }
 
+    /// Whether this broker has a replication stream open to `peer`. A stream that has died silently counts until it is closed.
+    pub fn has_stream_to(&self, peer: BrokerId) -> bool {
+        self.inner.shared.receiver(peer).is_some()
+    }
+
+    /// Whether the last [`Replicas::tick_proofs`] reported no contact with the quorum.
+    pub fn lacks_quorum_contact(&self) -> bool {
+        self.inner.shared.proofs.lacks_quorum()
+    }
+
     pub(super) fn check_links(&self, now: Monotonic) {
         let shared = &self.inner.shared;
         // Builds of lower levels send no keepalives, so their silence proves nothing.

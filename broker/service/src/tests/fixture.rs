@@ -4,8 +4,9 @@ use super::requests::{OPEN, SECRET, new_topic};
 use crate::{
     Admission, Applier, BalancerPeers, BalancerProgress, Broker, BrokerParts, Context, DefaultsReporter,
     Directories, DirectoryInfo, Exchanged, LagSource, LevelRecorder, Limits, ListenerKind, LoadReport,
-    Maintenance, MaintenanceThread, Principal, Readiness, SchemaPeers, Security, Session, TransactionPeers,
-    UnreadResults, fixture::registration, queues::DeadLetterPeers, security::SecurityOptions,
+    Maintenance, MaintenanceThread, PeerRouter, Planted, Principal, Readiness, SchemaPeers, Security,
+    Session, TransactionPeers, UnreadResults, fixture::registration, queues::DeadLetterPeers,
+    security::SecurityOptions,
 };
 use bytes::Bytes;
 use cairn_access::AclMode;
@@ -202,6 +203,8 @@ impl Stores {
         let options = SecurityOptions { super_users: [ROOT.into()].into(), ..SecurityOptions::default() };
         let security = Security::new(options, metadata.watch(), Arc::clone(&clock), metrics.clone());
         let first = DirectoryInfo { id: DIRECTORY, path: data.path().into(), disk: OsDisk::shared() };
+        let router =
+            PeerRouter::new(BROKER, Arc::clone(&clock), images.clone(), replicas.clone(), Planted::default());
         let broker = Broker::new(BrokerParts {
             id: BROKER,
             admission: Admission::new(limits(), Arc::clone(&clock), security),
@@ -213,6 +216,7 @@ impl Stores {
             transactions,
             schema_registry: schema_registry.clone(),
             schema_peers: Box::new(NoPeers),
+            router,
             replicas,
             maintenance,
             readiness: Readiness::default(),

@@ -1,5 +1,5 @@
 //! The internal listener. It passes quorum messages and heartbeats to the metadata layer and replication streams to the
-//! partitions, without interpreting them.
+//! partitions, without interpreting them. It also relays calls between brokers whose link is down.
 //!
 //! Invariant: this listener serves no clients, and the client listeners serve no brokers.
 
@@ -8,6 +8,7 @@ mod conditional_service;
 mod delegation_service;
 mod forwarded_log;
 mod lag_service;
+mod relayed;
 mod replica_service;
 mod schema_service;
 mod share_service;
@@ -21,7 +22,7 @@ use super::{
     identity,
     service_macro::grpc_service,
 };
-use crate::peers::decode_range_request;
+use crate::peers::{Relay, decode_range_request};
 use cairn_base::ids::BrokerId;
 use cairn_proto::internal_v1::{
     self as wire, Envelope,
@@ -135,6 +136,8 @@ async fn run_server(
     let streams = services.streams.clone();
     let broker = services.broker;
     let metadata = services.metadata.clone();
+    let relay = Relay::new(services.certificates.clone(), stop.clone());
+    let forwarded = services.forwarded.clone();
     let routes = Routes::new(peer)
         .add_service(
             ConditionalLogServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
@@ -149,6 +152,7 @@ async fn run_server(
         )
         .add_service(SharePeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
         .add_service(ReplicaService::new(services, stop.clone()));
+    let routes = relayed::with_relay(routes, relay, forwarded);
     let outcome = Server::builder()
         .accept_http1(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -15,6 +15,7 @@ const RESPONSE_MARGIN_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Call<'a> {
     pub(super) handler: &'a Handler,
     pub(super) context: &'a Context,
+    started: Monotonic,
     /// When to stop waiting for leaders. It precedes the client's deadline, so that the client learns the outcome.
     deadline: Monotonic,
 }
@@ -23,15 +24,17 @@ impl<'a> Call<'a> {
     pub(super) fn start(handler: &'a Handler, context: &'a Context) -> Result<Self, Failure> {
         let timeout = handler.broker().admission().admit(context, Access::Authenticated)?;
         let timeout = timeout.saturating_sub((timeout / 10).min(RESPONSE_MARGIN_MAX));
-        Ok(Self {
-            handler,
-            context,
-            deadline: Monotonic(handler.broker().clock().now().0.saturating_add(timeout)),
-        })
+        let started = handler.broker().clock().now();
+        Ok(Self { handler, context, started, deadline: Monotonic(started.0.saturating_add(timeout)) })
     }
 
     pub(super) fn time_left(&self) -> Duration {
         self.deadline.since(self.handler.broker().clock().now())
+    }
+
+    /// Whether to report a transient failure before the deadline, because this broker has lost the quorum.
+    pub(super) fn is_retry_futile(&self) -> bool {
+        self.handler.broker().is_retry_futile(self.started)
     }
 
     /// Calls a method of the service on another broker. Without a response, the failure is `OUTCOME_UNKNOWN`.

@@ -1,5 +1,5 @@
 //! Runs one operation on a partition's leader, which is this broker or another one, and follows leader changes until
-//! the call's deadline.
+//! the call's deadline. A broker that has lost the quorum learns of no change, and gives up sooner.
 //!
 //! Invariant: a batch is sent again only if the previous attempt certainly did not append it. Every other failure of an
 //! append is reported as `OUTCOME_UNKNOWN`.
@@ -275,7 +275,7 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// Repeats `attempt` on the current leader until it succeeds, fails permanently, or the deadline passes.
+    /// Repeats `attempt` on the current leader until it succeeds or fails permanently, the deadline passes, or retries are futile.
     pub(super) async fn on_leader<T, F>(
         &self,
         partition: TopicPartition,
@@ -284,6 +284,7 @@ impl Call<'_> {
     where
         F: Future<Output = Result<T, Failure>>,
     {
+        let started = self.broker().clock().now();
         let mut backoff = BACKOFF_MIN;
         let mut reason = "the leader did not respond".to_owned();
         while !self.time_left().is_zero() {
@@ -294,6 +295,10 @@ impl Call<'_> {
                     Ok(outcome) => return outcome,
                     Err(_elapsed) => break,
                 },
+            }
+            if self.broker().is_retry_futile(started) {
+                reason.push_str("; this broker has lost the metadata quorum, so try another broker");
+                break;
             }
             sleep(backoff.min(self.time_left())).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);

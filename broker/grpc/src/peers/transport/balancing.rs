@@ -1,6 +1,7 @@
 //! Sends the balancer's queries to other brokers.
 
-use super::{Channel, GrpcTransport, MESSAGE_BYTES_MAX, Purpose};
+use super::{GrpcTransport, MESSAGE_BYTES_MAX, Purpose};
+use crate::peers::routed::RoutedChannel;
 use cairn_balancer::{Disk, Load, Progress};
 use cairn_proto::internal_v1::{self as wire, balancing_client::BalancingClient};
 use cairn_quorum::PeerAddress;
@@ -13,7 +14,7 @@ impl GrpcTransport {
     fn query_balancing<W, T, F>(
         &self,
         peer: &PeerAddress,
-        call: impl FnOnce(BalancingClient<Channel>) -> F + Send + 'static,
+        call: impl FnOnce(BalancingClient<RoutedChannel>) -> F + Send + 'static,
         decode: fn(W) -> T,
     ) -> BoxFuture<'static, Option<T>>
     where
@@ -33,7 +34,6 @@ impl GrpcTransport {
                         error = status.message(),
                         "a broker did not respond to the balancer"
                     );
-                    channels.evict(&peer.address, Purpose::BulkMetadata);
                     None
                 }
             }
@@ -43,13 +43,14 @@ impl GrpcTransport {
 
 impl BalancerPeers for GrpcTransport {
     fn load(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<LoadReport>> {
-        let call =
-            |mut client: BalancingClient<Channel>| async move { client.get_load(wire::LoadRequest {}).await };
+        let call = |mut client: BalancingClient<RoutedChannel>| async move {
+            client.get_load(wire::LoadRequest {}).await
+        };
         self.query_balancing(peer, call, decode_load)
     }
 
     fn progress(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<BalancerProgress>> {
-        let call = |mut client: BalancingClient<Channel>| async move {
+        let call = |mut client: BalancingClient<RoutedChannel>| async move {
             client.get_progress(wire::ProgressRequest {}).await
         };
         self.query_balancing(peer, call, decode_progress)

@@ -20,11 +20,13 @@ impl LagSource for GrpcTransport {
         let peer = peer.clone();
         Box::pin(async move {
             let channel = channels.get(&peer, Purpose::BulkMetadata).ok()?;
-            let mut client = LagClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let mut client = LagClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get_unread(request)).await;
-            match response
-                .unwrap_or_else(|elapsed| Err(tonic::Status::deadline_exceeded(elapsed.to_string())))
-            {
+            let response = response.unwrap_or_else(|elapsed| {
+                channel.abandon();
+                Err(tonic::Status::deadline_exceeded(elapsed.to_string()))
+            });
+            match response {
                 Ok(response) => Some(response.into_inner().results.into_iter().map(decode_unread).collect()),
                 Err(status) => {
                     tracing::debug!(
@@ -32,7 +34,6 @@ impl LagSource for GrpcTransport {
                         error = status.message(),
                         "cannot measure group lag at a leader"
                     );
-                    channels.evict(&peer.address, Purpose::BulkMetadata);
                     None
                 }
             }

@@ -25,7 +25,6 @@ impl SchemaPeers for GrpcTransport {
                     error = status.message(),
                     "cannot forward a request to the schema registry"
                 );
-                self.channels.evict(&peer.address, Purpose::BulkMetadata);
                 failure(&peer.address, &status)
             })
         })

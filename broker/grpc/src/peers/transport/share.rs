@@ -19,16 +19,18 @@ impl SharePeers for GrpcTransport {
         Box::pin(async move {
             let request = ShareCalls { calls: calls.into_iter().map(encode_call).collect() };
             let channel = channels.get(&peer, Purpose::Metadata)?;
-            let mut client = SharePeerClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            let problem = match tokio::time::timeout(REQUEST_TIMEOUT, client.exchange(request)).await {
+            let mut client =
+                SharePeerClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            match tokio::time::timeout(REQUEST_TIMEOUT, client.exchange(request)).await {
                 Ok(Ok(response)) => {
-                    return Ok(response.into_inner().results.into_iter().map_while(decode_result).collect());
+                    Ok(response.into_inner().results.into_iter().map_while(decode_result).collect())
                 }
-                Ok(Err(status)) => status.message().to_owned(),
-                Err(elapsed) => elapsed.to_string(),
-            };
-            channels.evict(&peer.address, Purpose::Metadata);
-            Err(problem)
+                Ok(Err(status)) => Err(status.message().to_owned()),
+                Err(elapsed) => {
+                    channel.abandon();
+                    Err(elapsed.to_string())
+                }
+            }
         })
     }
 }

@@ -18,16 +18,18 @@ impl TransactionPeers for GrpcTransport {
         let peer = peer.clone();
         Box::pin(async move {
             let Ok(channel) = channels.get(&peer, Purpose::Metadata) else { return Vec::new() };
-            let mut client = TransactionPeerClient::new(channel);
+            let mut client = TransactionPeerClient::new(channel.clone());
             let error = match tokio::time::timeout(REQUEST_TIMEOUT, client.exchange(request)).await {
                 Ok(Ok(response)) => {
                     return response.into_inner().results.into_iter().map_while(decode_result).collect();
                 }
                 Ok(Err(status)) => status.message().to_owned(),
-                Err(elapsed) => elapsed.to_string(),
+                Err(elapsed) => {
+                    channel.abandon();
+                    elapsed.to_string()
+                }
             };
             tracing::debug!(address = peer.address, error, "cannot send transaction calls");
-            channels.evict(&peer.address, Purpose::Metadata);
             Vec::new()
         })
     }
