@@ -183,14 +183,19 @@ impl World {
             return None;
         }
         let lossy = self.lossy_count();
+        // Queues and transactions make progress during a fault only if all of their topics do.
+        let must_survive = self.env.settings.lasting_fault.is_some() && self.env.settings.transactions;
         let random = &mut self.env.random;
         // The operator usually waits until all brokers are up.
         if live < self.machines.len() && latest.topics.is_empty() && random.random_bool(0.9) {
             return None;
         }
-        let replication_factor =
-            if random.random_bool(0.8) { factor_max } else { random.random_range(1..=factor_max) };
-        let min_isr = if random.random_bool(0.8) { 2 } else { random.random_range(1..=3) };
+        let replication_factor = if must_survive || random.random_bool(0.8) {
+            factor_max
+        } else {
+            random.random_range(1..=factor_max)
+        };
+        let min_isr = if must_survive || random.random_bool(0.8) { 2 } else { random.random_range(1..=3) };
         // Until the quorum learns of the losses, the ISR may contain every broker that lost data. It may also shrink to
         // its minimum.
         if lossy >= usize::try_from(min_isr.min(replication_factor)).ok()? {

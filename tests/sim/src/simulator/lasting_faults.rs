@@ -1,14 +1,16 @@
 //! Keeps one network fault in place on a healthy cluster of three, and checks progress while it lasts (I46): commits resume
-//! in time, leadership stays put, and no bystander is fenced.
+//! in time, queues and transactions continue, leadership stays put, and no bystander is fenced.
 
 use super::{
     event::{Endpoint, Event},
     machine::Crash,
     settings::Settings,
+    transactions::{CANARIES, Flow},
     world::World,
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_metadata::PartitionRecord;
 use rand::Rng;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,6 +20,8 @@ const BEGIN: Duration = Duration::from_secs(8);
 const LENGTH: Duration = Duration::from_secs(25);
 /// The longest time without a commit, including the producers' own timeouts.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The longest time in which a queue confirms nothing, or a canary commits no transaction.
+const FLOW_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// No leader changes once the fault has lasted this long.
 const SETTLED_AFTER: Duration = Duration::from_secs(8);
 /// The real transport takes this long to close a silent connection.
@@ -46,6 +50,8 @@ pub(super) struct Outage {
     unreachable: Option<BrokerId>,
     /// The partitions that can commit without any one broker.
     partitions: BTreeMap<TopicPartition, Observed>,
+    /// The queues or canaries that must make progress.
+    flows: Vec<Flow>,
 }
 
 struct Observed {
@@ -86,9 +92,15 @@ impl World {
 
     fn begin_outage(&mut self, fault: LastingFault) -> Result<Outage> {
         let needs_progress = fault != LastingFault::ControllerWithoutMajority;
-        let first = match needs_progress {
-            true => BrokerId(self.env.random.random_range(1..=3)),
-            false => self.env.quorum.leader.context("the quorum has no leader")?,
+        let has_flows = self.env.settings.transactions;
+        let controller = self.env.quorum.leader;
+        let first = match controller {
+            _ if !needs_progress => controller.context("the quorum has no leader")?,
+            // A cut at the controller fences its other end, after which no call needs that link. So most cuts avoid it.
+            Some(controller) if has_flows && self.env.random.random_bool(0.75) => {
+                BrokerId(controller.get() % 3 + 1)
+            }
+            _ => BrokerId(self.env.random.random_range(1..=3)),
         };
         let second = BrokerId(first.get() % 3 + 1);
         let third = BrokerId((first.get() + 1) % 3 + 1);
@@ -120,15 +132,23 @@ impl World {
             }
         };
         let latest = self.env.quorum.latest();
-        // The clients of queues and transactions write irregularly, so those workloads check only safety.
-        let needs_progress = needs_progress && !self.env.settings.transactions;
+        let survives =
+            |record: &PartitionRecord| needs_progress && record.isr.len() == 3 && record.min_isr < 3;
+        let all_survive = self.partitions().into_iter().all(|id| latest.partition(id).is_some_and(survives));
+        let flows = if has_flows && all_survive { self.flows() } else { Vec::new() };
+        // The clients of queues and transactions write to each partition irregularly, so their flows are checked instead.
         let partitions = self.partitions().into_iter().filter_map(|id| {
-            let record = latest
-                .partition(id)
-                .filter(|record| needs_progress && record.isr.len() == 3 && record.min_isr < 3)?;
+            let record = latest.partition(id).filter(|record| !has_flows && survives(record))?;
             Some((id, Observed { leader: record.leader, batches: 0, committed_at: BEGIN }))
         });
-        Ok(Outage { affected, unreachable, partitions: partitions.collect() })
+        Ok(Outage { affected, unreachable, partitions: partitions.collect(), flows })
+    }
+
+    fn flows(&self) -> Vec<Flow> {
+        match self.env.settings.queues {
+            true => self.queues.partitions().map(Flow::Queue).collect(),
+            false => (0..CANARIES).map(Flow::Canary).collect(),
+        }
     }
 
     fn check_progress(&mut self) -> Result<()> {
@@ -139,6 +159,14 @@ impl World {
             ensure!(
                 !record.fenced || outage.affected.contains(broker),
                 "I46: the healthy broker b{broker} is fenced"
+            );
+        }
+        for flow in &outage.flows {
+            let succeeded_at = self.env.history.borrow().progress.get(flow).copied().unwrap_or_default();
+            let pause = now.saturating_sub(succeeded_at.max(BEGIN));
+            ensure!(
+                pause <= FLOW_PAUSE_MAX,
+                "I46: {flow:?} has made no progress for {pause:?} during a fault"
             );
         }
         for (id, observed) in &mut outage.partitions {

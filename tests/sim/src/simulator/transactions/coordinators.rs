@@ -1,10 +1,10 @@
 //! Starts a simulated broker's coordinators and the parts of the service layer that use them, and carries their packets.
 
 use super::{
-    GROUP, History, SESSION_TIMEOUT, SIDE_GROUP,
+    Flow, GROUP, History, SESSION_TIMEOUT, SIDE_GROUP,
     listener::CoordinationListener,
     peers::Peers,
-    rpc::{Packet, Response},
+    rpc::{Packet, Request, Response},
     stale_resolver::{self, StaleResolver},
 };
 use crate::simulator::{
@@ -13,7 +13,7 @@ use crate::simulator::{
     host::SimulatedHost,
     listener::Listener,
     machine::Machine,
-    queues::QueueListener,
+    queues::{self, QueueListener},
     runtime::Runtime,
 };
 use cairn_base::ids::BrokerId;
@@ -21,7 +21,7 @@ use cairn_coordinator::{
     CommittedOffsets, Coordinator, CoordinatorParts, GroupOptions, Worker,
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
 };
-use cairn_service::{Groups, Topics, Transactions};
+use cairn_service::{Groups, PeerRouter, Topics, Transactions};
 use cairn_tier::Host as _;
 use rand::Rng as _;
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
@@ -80,7 +80,11 @@ impl Coordinators {
             Transactions::new(topics, listener.partitions.clone(), groups.clone(), transactions);
         let queues = QueueListener::new(listener, &groups, planted, Rc::clone(&env.queue_history));
 
-        let peers = Peers::new(&runtime.host);
+        let base = &listener.topics.base;
+        let replicas = listener.topics.replicas.clone();
+        let router =
+            PeerRouter::new(machine.id, Arc::clone(&base.clock), base.images.clone(), replicas, base.planted);
+        let peers = Peers::new(&runtime.host, router);
         let stop = CancellationToken::new();
         let (checked, calls) = mpsc::unbounded_channel();
         runtime.spawn(check_calls(outgoing, checked, Arc::clone(&runtime.host), Rc::clone(&env.history)));
@@ -115,23 +119,61 @@ impl Coordinators {
         runtime: &Runtime,
         env: &mut Env,
     ) {
+        match packet {
+            Packet::Relayed { origin, target, packet } if target == self.broker => {
+                self.handle(from, Some(origin), *packet, runtime, env);
+            }
+            Packet::Relayed { origin, target, packet } => {
+                // A result returns on the connection of its call.
+                if matches!(*packet, Packet::Result { .. }) || self.peers.router.onward_route(target).is_ok()
+                {
+                    let relayed = Packet::Relayed { origin, target, packet };
+                    send_to_broker(Endpoint::Broker(self.broker), target, relayed, env);
+                }
+            }
+            packet => self.handle(from, None, packet, runtime, env),
+        }
+    }
+
+    /// Handles a packet for this broker. If it has an `origin`, then `from` has relayed it.
+    fn handle(
+        &mut self,
+        from: Endpoint,
+        origin: Option<BrokerId>,
+        packet: Packet,
+        runtime: &Runtime,
+        env: &mut Env,
+    ) {
+        let broker = self.broker;
         let listener = Rc::clone(&self.listener);
         let outbox = Rc::clone(&self.outbox);
         match packet {
             Packet::Request { task, number, request } => runtime.spawn(async move {
+                let queue = match &request {
+                    Request::Queue(request) => request.partition(),
+                    _ => None,
+                };
                 let response = listener.serve(number, request).await;
+                if let (Some(queue), Response::Queue(queues::Response::Confirmed(_))) = (queue, &response) {
+                    listener.history.borrow_mut().record_progress(Flow::Queue(queue));
+                }
                 outbox.borrow_mut().push((from, task, Packet::Response { number, response }));
             }),
             Packet::Call { incarnation, number, call } => runtime.spawn(async move {
                 let result = listener.serve_peer(call).await;
-                outbox.borrow_mut().push((from, 0, Packet::Result { incarnation, number, result }));
+                let packet = Packet::Result { incarnation, number, result };
+                let packet = match origin {
+                    Some(target) => Packet::Relayed { origin: broker, target, packet: Box::new(packet) },
+                    None => packet,
+                };
+                outbox.borrow_mut().push((from, 0, packet));
             }),
             Packet::Result { incarnation, number, result } if incarnation == self.incarnation => {
                 self.stale_resolver.on_result(number, &result, &listener.listener.topics.replicas);
                 env.log(format_args!("b{} gets {result:?} for {number}", self.broker));
                 self.peers.on_response(number, result);
             }
-            Packet::Result { .. } | Packet::Response { .. } => {}
+            Packet::Result { .. } | Packet::Response { .. } | Packet::Relayed { .. } => {}
         }
     }
 
@@ -146,9 +188,15 @@ impl Coordinators {
         self.listener.queues.flush();
         self.stale_resolver.run(broker, incarnation, &self.listener.listener.topics.replicas, env);
         let from = Endpoint::Broker(broker);
-        for (to, number, call) in self.peers.take_unsent() {
-            env.log(format_args!("{from} sends {number} to b{to}: {call:?}"));
-            send_to_broker(from, to, Packet::Call { incarnation, number, call }, env);
+        for (route, number, call) in self.peers.take_unsent() {
+            let target = route.target;
+            let hop = route.hop.broker;
+            env.log(format_args!("{from} sends {number} for b{target} to b{hop}: {call:?}"));
+            let mut packet = Packet::Call { incarnation, number, call };
+            if route.is_relayed() {
+                packet = Packet::Relayed { origin: broker, target, packet: Box::new(packet) };
+            }
+            send_to_broker(from, hop, packet, env);
         }
         for (to, task, packet) in self.outbox.take() {
             match to {

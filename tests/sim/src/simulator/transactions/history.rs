@@ -20,6 +20,15 @@ pub(super) struct Content {
     pub(super) offset: i64,
 }
 
+/// Work that must go on during a lasting fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::simulator) enum Flow {
+    /// The commits of the canary with this number.
+    Canary(u8),
+    /// The confirmed acknowledgements in this partition.
+    Queue(TopicPartition),
+}
+
 struct Transaction {
     /// The transactional id, and the first identity of the instance.
     instance: (String, Identity),
@@ -73,6 +82,8 @@ pub(in crate::simulator) struct History {
     holdings: BTreeMap<usize, Holding>,
     member_changed_at: Duration,
     late_join: Option<LateJoin>,
+    /// When each flow last succeeded.
+    pub(in crate::simulator) progress: BTreeMap<Flow, Duration>,
 }
 
 impl History {
@@ -93,6 +104,10 @@ impl History {
     pub(in crate::simulator) fn next_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
+    }
+
+    pub(super) fn record_progress(&mut self, flow: Flow) {
+        self.progress.insert(flow, self.now);
     }
 
     /// The number of transactions that committed.

@@ -3,6 +3,7 @@
 //!
 //! Clients are futures that the simulator polls. `history` checks what they observe, and `model` checks the logs.
 
+mod canary;
 mod coordinators;
 mod full_disks;
 mod history;
@@ -14,8 +15,9 @@ mod processor;
 mod rpc;
 mod stale_resolver;
 
+pub(super) use canary::CANARIES;
 pub(super) use coordinators::Coordinators;
-pub(super) use history::History;
+pub(super) use history::{Flow, History};
 pub(super) use model::{Model, check_partition};
 pub(super) use rpc::{Packet, Port, Request, Response};
 
@@ -128,6 +130,11 @@ impl World {
             let image = Rc::default();
             self.spawn(client, &image, |port| Box::pin(member.clone().run(port, layout)));
             self.spawn(client, &image, |port| Box::pin(processor::run(port, layout, id, member, is_steady)));
+        }
+        if self.env.settings.lasting_fault.is_some() {
+            for number in 0..CANARIES {
+                self.spawn(4, &Rc::default(), |port| Box::pin(canary::run(port, layout, number)));
+            }
         }
     }
 

@@ -1,20 +1,27 @@
-//! The service layer's connections to other brokers, on the simulated network.
+//! The service layer's connections to other brokers, on the simulated network. The real router chooses their routes.
 
 use crate::simulator::host::SimulatedHost;
 use bytes::Bytes;
-use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_base::ids::TopicPartition;
 use cairn_coordinator::share::{StateCall, StateError, StateReply};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{PeerCall, PeerResult};
-use cairn_service::{Exchanged, SharePeers, ShareResults, TransactionPeers, queues::DeadLetterPeers};
+use cairn_service::{
+    Exchanged, PeerRoute, PeerRouter, SharePeers, ShareResults, TransactionPeers, queues::DeadLetterPeers,
+};
 use cairn_tier::Host as _;
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Either, select},
+};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// After this long a call between brokers counts as failed.
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
+/// A call without a route fails after this long, so that virtual time passes between its retries.
+const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 const NO_RESPONSE: &str = "no response";
 
 #[derive(Clone, Debug)]
@@ -35,23 +42,24 @@ pub(in crate::simulator) enum PeerResponse {
 #[derive(Clone)]
 pub(super) struct Peers {
     host: Arc<SimulatedHost>,
+    pub(super) router: PeerRouter,
     calls: Arc<Mutex<Calls>>,
 }
 
 #[derive(Default)]
 struct Calls {
     last_number: u64,
-    unsent: Vec<(BrokerId, u64, PeerRequest)>,
+    unsent: Vec<(PeerRoute, u64, PeerRequest)>,
     waiting: BTreeMap<u64, oneshot::Sender<PeerResponse>>,
 }
 
 impl Peers {
-    pub(super) fn new(host: &Arc<SimulatedHost>) -> Self {
-        Self { host: Arc::clone(host), calls: Arc::default() }
+    pub(super) fn new(host: &Arc<SimulatedHost>, router: PeerRouter) -> Self {
+        Self { host: Arc::clone(host), router, calls: Arc::default() }
     }
 
-    /// Returns the new requests, each with its receiver and its number.
-    pub(super) fn take_unsent(&self) -> Vec<(BrokerId, u64, PeerRequest)> {
+    /// Returns the new requests, each with its route and its number.
+    pub(super) fn take_unsent(&self) -> Vec<(PeerRoute, u64, PeerRequest)> {
         std::mem::take(&mut self.calls.lock().unsent)
     }
 
@@ -62,24 +70,34 @@ impl Peers {
         }
     }
 
-    fn call(
-        &self,
-        peer: &PeerAddress,
-        request: PeerRequest,
-    ) -> impl Future<Output = Option<PeerResponse>> + use<> {
+    fn call(&self, peer: &PeerAddress, request: PeerRequest) -> BoxFuture<'static, Option<PeerResponse>> {
+        let Ok(route) = self.router.route(peer) else {
+            return self.host.sleep(REFUSAL_DELAY).map(|()| None).boxed();
+        };
         let (sender, receiver) = oneshot::channel();
         let mut calls = self.calls.lock();
         calls.last_number += 1;
         let number = calls.last_number;
-        calls.unsent.push((peer.broker, number, request));
+        calls.unsent.push((route.clone(), number, request));
         calls.waiting.insert(number, sender);
         let timeout = self.host.sleep(CALL_TIMEOUT);
-        async move {
-            match select(receiver, timeout).await {
+        let router = self.router.clone();
+        let lost = router.lost(&route);
+        let (responder, response) = oneshot::channel();
+        // `lost` waits on `watch` channels, which wake in random order. Only separate tasks then run in a fixed one.
+        let wait = async move {
+            let response = match select(receiver, select(timeout, lost)).await {
                 Either::Left((response, _)) => response.ok(),
-                Either::Right(_) => None,
-            }
-        }
+                Either::Right((Either::Left(_), _)) => {
+                    router.record_failure(&route);
+                    None
+                }
+                Either::Right((Either::Right(_), _)) => None,
+            };
+            let _ = responder.send(response);
+        };
+        cairn_service::Host::spawn(&*self.host, Box::pin(wait));
+        Box::pin(async move { response.await.ok().flatten() })
     }
 }
 

@@ -52,6 +52,12 @@ pub(in crate::simulator) enum Packet {
         number: u64,
         result: PeerResponse,
     },
+    /// A call or a result that crosses two links.
+    Relayed {
+        origin: BrokerId,
+        target: BrokerId,
+        packet: Box<Packet>,
+    },
 }
 
 #[derive(Clone, Debug)]

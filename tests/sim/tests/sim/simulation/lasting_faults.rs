@@ -3,9 +3,12 @@
 use super::{planted::assert_found_with, run};
 use cairn_metadata::{ClusterState, MetadataPlant};
 use cairn_replication::{ReplicasOptions, ReplicationPlant};
-use cairn_sim::simulator::{LastingFault, Plants, Scenario};
+use cairn_service::{Planted, ServiceBug};
+use cairn_sim::simulator::{LastingFault, Plants, Scenario, simulate};
 
 const SEEDS: u64 = 4;
+/// In about a quarter of the seeds, the cut separates a queue's leader from its coordinator.
+const RELAY_SEEDS_MAX: u64 = 30;
 
 fn scenario(fault: LastingFault) -> Scenario {
     Scenario { lasting_fault: Some(fault), ..Scenario::default() }
@@ -39,6 +42,11 @@ fn writes_resume_while_a_link_is_cut() {
 }
 
 #[test]
+fn transactions_resume_while_a_link_is_cut() {
+    run(Scenario { transactions: true, ..scenario(LastingFault::CutLink) }, 2);
+}
+
+#[test]
 fn controller_without_a_majority_fences_no_healthy_broker() {
     run(scenario(LastingFault::ControllerWithoutMajority), SEEDS);
 }
@@ -68,4 +76,24 @@ fn finds_a_leader_that_waits_for_a_cut_link() {
     let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::DownLinkAwaited);
     let plants = Plants { replicas: Some(plant), ..Plants::default() };
     assert_found_with(Scenario { plants, ..scenario(LastingFault::CutLink) });
+}
+
+/// Requires a seed in which a flow stops without relays, and continues with them.
+fn assert_missing_relay_found(queues: bool) {
+    let healthy = Scenario { transactions: true, queues, ..scenario(LastingFault::CutLink) };
+    let plants = Plants { service: Planted::new(ServiceBug::NoRelay), ..Plants::default() };
+    let found = (1..=RELAY_SEEDS_MAX).find_map(|seed| simulate(seed, &Scenario { plants, ..healthy }).err());
+    let failure = found.unwrap_or_else(|| panic!("none of {RELAY_SEEDS_MAX} seeds needs a relay"));
+    assert!(failure.finding.contains("has made no progress"), "{failure}");
+    simulate(failure.seed, &healthy).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn finds_a_queue_that_a_cut_link_stops() {
+    assert_missing_relay_found(true);
+}
+
+#[test]
+fn finds_transactions_that_a_cut_link_stops() {
+    assert_missing_relay_found(false);
 }
