@@ -3,6 +3,7 @@
 
 mod administration;
 mod coordinator_loss;
+mod cut_link;
 mod cut_off;
 mod failover;
 mod health;

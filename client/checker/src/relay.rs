@@ -4,6 +4,10 @@
 //!
 //! The relay accepts connections without delay. If the target rejects a connection, the relay closes it.
 
+mod source;
+
+pub use source::SourceSocket;
+
 use parking_lot::Mutex;
 use std::{
     io,

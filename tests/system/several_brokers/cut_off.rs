@@ -23,6 +23,7 @@ use cairn_proto::v1::{self, groups_client::GroupsClient};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     fixture::Fixture,
+    http::Http,
     kafka::{Fetch, metadata_request},
 };
 use std::time::{Duration, Instant};
@@ -98,6 +99,22 @@ async fn pause_other_brokers(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Broker 1 fails an append, a conditional append and a queue's receive long before the request timeout of 30 s.
+async fn expect_prompt_http_failures(cluster: &Cluster) -> Result<()> {
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
+    let plain = r#"{"records": [{"value": {"text": "a"}}]}"#;
+    let conditional = r#"{"expected_offset": 0, "append_id": "a", "records": [{"value": {"text": "a"}}]}"#;
+    let started = Instant::now();
+    let errors = tokio::try_join!(
+        http.error("POST topics/t/records", plain),
+        http.error("POST topics/t/records", conditional),
+        http.error("POST queues/q/receive", r#"{"topics": ["t"]}"#),
+    )?;
+    ensure!(started.elapsed() < Duration::from_secs(15), "{errors:?} after {:?}", started.elapsed());
+    ensure!([&errors.0, &errors.1, &errors.2].iter().all(|error| error.starts_with("503")), "{errors:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Result<()> {
     let fixture = fixture()?;
@@ -125,6 +142,7 @@ async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Resu
     // A proposal would wait for ten seconds.
     let init = tokio::time::timeout(Duration::from_secs(5), init).await??;
     ensure!(init.error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, "{init:?}");
+    Box::pin(expect_prompt_http_failures(&cluster)).await?;
 
     [2, 3].into_iter().try_for_each(|id| cluster.pause(id, false))?;
     wait_until_broker_1_serves(&cluster).await

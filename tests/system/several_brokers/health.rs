@@ -6,7 +6,7 @@ use cairn_tests::{cluster::Cluster, command_line::finish};
 use std::time::Duration;
 use tokio::task::block_in_place;
 
-async fn controller(cluster: &Cluster) -> Result<u8> {
+pub(super) async fn controller(cluster: &Cluster) -> Result<u8> {
     let controller = cluster.client().await?.admin().cluster_status().await?.controller;
     Ok(controller.context("a controller")?.try_into()?)
 }

@@ -5,12 +5,9 @@
 //! connection, the relay therefore looks up in `/proc` which broker process owns the other end.
 
 use crate::{commands::cluster::up::ports::Ports, support::failure::Failure};
-use cairn_checker::relay::{Link, Relay, Router};
+use cairn_checker::relay::{Link, Relay, Router, SourceSocket};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, sync::Arc, time::Duration};
-
-/// The kernel may skip an entry of its socket table if the table changes while it is being read.
-const LOOKUP_ATTEMPTS: usize = 3;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 /// The relays and links.
 #[derive(Debug)]
@@ -87,31 +84,11 @@ struct ToBroker {
 
 impl Router for ToBroker {
     fn link_from(&self, source: SocketAddr, relay: SocketAddr) -> Option<Link> {
-        let socket = (0..LOOKUP_ATTEMPTS).find_map(|_| find_socket(source, relay))?;
+        let socket = SourceSocket::find(source, relay)?;
         let processes = self.shared.processes.lock().clone();
-        let (peer, _) = processes.into_iter().find(|(_, process)| owns(*process, &socket))?;
+        let (peer, _) = processes.into_iter().find(|(_, process)| socket.is_owned_by(*process))?;
         self.shared.links.get(&[peer.min(self.number), peer.max(self.number)]).cloned()
     }
-}
-
-/// Returns the name of the socket that is connected from `local` to `remote`, as it appears in `/proc/PID/fd`.
-#[expect(clippy::disallowed_methods, reason = "reads the kernel's socket table, not broker data")]
-fn find_socket(local: SocketAddr, remote: SocketAddr) -> Option<String> {
-    let ends = [local, remote].map(|address| match address {
-        // The table shows an IPv4 address as a hexadecimal number in the machine's byte order.
-        SocketAddr::V4(v4) => format!("{:08X}:{:04X}", u32::from_ne_bytes(v4.ip().octets()), v4.port()),
-        SocketAddr::V6(_) => String::new(),
-    });
-    let ends = ends.join(" ");
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let inode = table.lines().find(|line| line.contains(&ends))?.split_whitespace().nth(9)?;
-    Some(format!("socket:[{inode}]"))
-}
-
-#[expect(clippy::disallowed_methods, reason = "lists a process's open files, not broker data")]
-fn owns(process: u32, socket: &str) -> bool {
-    let mut files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == Path::new(socket)))
 }
 
 #[cfg(all(test, target_os = "linux"))]
