@@ -32,9 +32,14 @@ use side::Side;
 const CAIRN_ARGUMENTS: [&str; 4] =
     ["--group-initial-rebalance-delay-ms", "0", "--offsets-topic-partitions", "8"];
 
-/// The cases send unsupported and malformed requests, let transactions time out, and leave some open.
-const EXPECTED_WARNINGS: [&str; 4] =
-    ["; the client id is", "invalid frame length", "transaction_timed_out", "transaction_long_running"];
+/// The cases send unsupported and malformed requests, let transactions time out, leave some open, and reject records.
+const EXPECTED_WARNINGS: [&str; 5] = [
+    "; the client id is",
+    "invalid frame length",
+    "transaction_timed_out",
+    "transaction_long_running",
+    "queue_records_dead",
+];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<()> {

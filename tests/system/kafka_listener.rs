@@ -44,11 +44,12 @@ impl TestServer {
     async fn start_with(arguments: &[&str]) -> Result<Self> {
         let fixture =
             Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-        // Many tests send unsupported and malformed requests on purpose.
+        // Many tests send unsupported and malformed requests on purpose, and some let a queue's records die.
         let command = fixture
             .small_broker()
             .expecting_warning("; the client id is")
-            .expecting_warning("invalid frame length");
+            .expecting_warning("invalid frame length")
+            .expecting_warning("queue_records_dead");
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = tokio::task::block_in_place(|| command.start())?;
         let kafka = KafkaConnection::open(broker.kafka_address()).await?;

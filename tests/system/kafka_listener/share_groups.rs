@@ -2,6 +2,7 @@
 
 use super::{TestServer, batch};
 use anyhow::{Context as _, Result, bail, ensure};
+use cairn_client::Client;
 use cairn_proto::kafka::{
     ErrorCode, ExtendedApi, ExtendedRequest, ExtendedResponse,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
@@ -11,6 +12,7 @@ use cairn_proto::kafka::{
 };
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    doctor::Doctor,
     kafka::{KafkaConnection, expect_code, metadata_request, produce_request},
     kafka_share::{
         ACCEPT, Acks, REJECT, RELEASE, RENEW, ShareMember, acquired, configure_group, delete_offsets,
@@ -124,14 +126,15 @@ async fn locks_belong_to_sessions_and_acknowledgements_survive_a_crash() -> Resu
     assert_eq!(offsets(&mut server.kafka).await?, [(0, 3)]);
     assert_eq!(a.fetch(5, &[]).await?, [(5, 1)]);
     drop(b);
-    assert_eq!(a.fetch(5, &[]).await?, [(0, 3), (4, 2)], "a closed connection releases its locks");
+    assert_eq!(a.fetch(5, &[]).await?, [(0, 3)], "a closed connection releases its locks");
+    assert_eq!(a.fetch(5, &[(0, 0, &[ACCEPT])]).await?, [(4, 2)]);
 
     configure_group(&mut server.kafka, GROUP, &[(LOCK_DURATION, "1000")]).await?;
     assert_eq!(a.fetch(5, &[(5, 5, &[RENEW])]).await?, [], "a renewal does not wait for records");
     configure_group(&mut server.kafka, GROUP, &SETTINGS).await?;
     assert_eq!(a.fetch(5, &[]).await?, [(5, 2)], "the renewed lock has the new duration");
     let (fetched, produced) =
-        tokio::join!(a.fetch(5, &[(4, 5, &[ACCEPT])]), server.kafka.produce(9, TOPIC, batch(&[b"new"])?));
+        tokio::join!(a.fetch(5, &[(4, 4, &[ACCEPT])]), server.kafka.produce(9, TOPIC, batch(&[b"new"])?));
     assert_eq!((fetched?, produced?.base_offset), (vec![(6, 1)], 6));
 
     let TestServer { fixture, broker, .. } = server;
@@ -139,10 +142,57 @@ async fn locks_belong_to_sessions_and_acknowledgements_survive_a_crash() -> Resu
     a.kafka = KafkaConnection::open(broker.kafka_address()).await?;
     a.acknowledge(&[(6, 6, &[ACCEPT])], ErrorCode::SHARE_SESSION_NOT_FOUND).await?;
     a.member.epoch = 0;
-    assert_eq!(a.fetch(5, &[]).await?, [(0, 3), (6, 1)], "a crash forgets only the attempts in progress");
-    expect(&mut a.kafka, a.member.close(&[(0, 0, &[ACCEPT]), (6, 6, &[ACCEPT])]), ErrorCode::NONE).await?;
+    assert_eq!(a.fetch(5, &[]).await?, [(5, 2), (6, 1)], "a crash forgets only the attempts in progress");
+    expect(&mut a.kafka, a.member.close(&[(5, 6, &[ACCEPT])]), ErrorCode::NONE).await?;
     assert_eq!(offsets(&mut a.kafka).await?, [(7, 0)]);
     TestServer { fixture, broker, kafka: a.kafka }.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn record_that_crashes_its_workers_dies_alone_and_is_reported() -> Result<()> {
+    const BAD: i64 = 2;
+    let (mut server, topic_id) = start(&[]).await?;
+    configure_group(&mut server.kafka, GROUP, &SETTINGS).await?;
+    // The fetches of each worker, as first offset, last offset and delivery count. It crashes after the last one.
+    let workers: [&[(i64, i64, i16)]; 5] = [
+        &[(0, 5, 1)],
+        &[(0, 5, 2)],
+        &[(0, 0, 3), (1, 1, 3), (BAD, BAD, 3)],
+        &[(3, 3, 3), (4, 4, 3), (5, 5, 3), (BAD, BAD, 4)],
+        &[(BAD, BAD, 5)],
+    ];
+    for (number, fetches) in workers.into_iter().enumerate() {
+        let mut worker =
+            Worker::connect(server.broker.kafka_address(), &number.to_string(), topic_id).await?;
+        for &(first, last, count) in fetches {
+            let expected: Vec<_> = (first..=last).map(|offset| (offset, count)).collect();
+            assert_eq!(worker.fetch(10, &[]).await?, expected);
+            if count == 3 {
+                assert_eq!(worker.fetch(10, &[]).await?, [], "the worker holds an exclusive record");
+            }
+            if first == last && first != BAD {
+                worker.acknowledge(&[(first, last, &[ACCEPT])], ErrorCode::NONE).await?;
+            }
+        }
+    }
+    let client = Client::connect(server.broker.grpc_address()).await?;
+    let event = eventually("the dead record has an event", async || {
+        Ok(client
+            .admin()
+            .events(0)
+            .await?
+            .events
+            .into_iter()
+            .find(|event| event.kind == "queue_records_dead"))
+    })
+    .await?;
+    let fields = ["group", "at_delivery_limit", "examples"].map(|name| event.fields[name].as_str());
+    assert_eq!(fields, [GROUP, "1", "jobs/0:2"]);
+    assert_eq!(offsets(&mut server.kafka).await?, [(6, 0)]);
+    let doctor = Doctor::new(server.fixture.cairn(&server.broker));
+    doctor.finds("dead-letters-growing", "1 record").await?;
+    drop(client);
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

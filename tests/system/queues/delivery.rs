@@ -3,10 +3,15 @@
 use super::{GROUP, TOPIC, configure, expect_counts, produce, start, unary::Worker};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
-    Client, LossyElection, NewTopic, Placement, PlacementLimits, Reassignment, Record, TopicAlteration,
+    Client, Compression, LossyElection, NewTopic, Placement, PlacementLimits, Reassignment, Record,
+    TopicAlteration,
 };
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode};
-use cairn_tests::{reading::read_all, waiting::eventually};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    reading::read_all,
+    waiting::eventually,
+};
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 use tokio::{sync::mpsc, task::block_in_place, time::timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -15,7 +20,7 @@ const LONG_LOCKS: (&str, &str) = ("share.record.lock.duration.ms", "600000");
 const DEAD: &str = "dead";
 const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
-/// Takes records, and checks their offsets and delivery counts.
+/// Takes records, and checks their offsets and delivery counts, in the order of the offsets.
 async fn expect_taken(worker: &Worker, expected: &[(i64, u32)]) -> Result<Vec<v1::Receipt>> {
     let receipts = RefCell::new(Vec::new());
     eventually("the records are delivered", async || {
@@ -25,7 +30,8 @@ async fn expect_taken(worker: &Worker, expected: &[(i64, u32)]) -> Result<Vec<v1
         Ok((receipts.borrow().len() >= expected.len()).then_some(()))
     })
     .await?;
-    let receipts = receipts.into_inner();
+    let mut receipts = receipts.into_inner();
+    receipts.sort_by_key(|receipt| receipt.offset);
     let taken: Vec<_> = receipts.iter().map(|receipt| (receipt.offset, receipt.delivery_count)).collect();
     ensure!(taken == expected, "took {taken:?} instead of {expected:?}");
     Ok(receipts)
@@ -89,6 +95,51 @@ async fn transactions_resets_and_retention_decide_what_is_delivered() -> Result<
     expect_done(&worker, AcknowledgementType::Accept, &receipts[1..]).await?;
     expect_counts(&client, [0, 0, 0]).await?;
     assert_eq!(admin.describe_queue(GROUP).await?.partitions[0].lost, 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_compaction_removes_are_neither_delivered_nor_dead() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let options = ClusterOptions::of(1)
+        .expecting_warnings()
+        .argument("--offsets-topic-partitions", "1")
+        .argument("--compaction-interval-ms", "50");
+    let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    let client = cluster.client().await?;
+    let topic = NewTopic::named(TOPIC).partitions(1).config("cleanup.policy", "compact");
+    let topic = topic.config("segment.ms", "500").config("min.cleanable.dirty.ratio", "0.01");
+    client.admin().create_topic(topic).await?;
+    configure(&client, &[LONG_LOCKS]).await?;
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
+    let producer = client.producer().compression(Compression::Lz4).linger(Duration::from_millis(100));
+    let producer = producer.build().await?;
+    let job = |key: &'static str| Record::to(TOPIC).key(key).value("job");
+    let mut deliveries = Vec::new();
+    for key in ["a", "b", "c", "c", "d"] {
+        deliveries.push(producer.send(job(key)).await?);
+    }
+    for delivery in deliveries {
+        delivery.await?;
+    }
+
+    // Offset 0 is removed while it is locked, and offset 2 before its delivery.
+    let removed = expect_taken(&worker, &[(0, 1)]).await?;
+    eventually("the first batch is compacted", async || {
+        producer.send_and_wait(job("a")).await?;
+        let records = read_all(&client, TOPIC).await?;
+        Ok(records.iter().map(|record| record.offset).take(3).eq([1, 3, 4]).then_some(()))
+    })
+    .await?;
+    expect_done(&worker, AcknowledgementType::Reject, &removed).await?;
+    let kept = expect_taken(&worker, &[(1, 1), (3, 1), (4, 1)]).await?;
+    expect_done(&worker, AcknowledgementType::Reject, &kept).await?;
+    let dead = eventually("the rejected records are finished", async || {
+        let partition = client.admin().describe_queue(GROUP).await?.partitions.remove(0);
+        Ok((partition.start_offset > 4).then_some(partition.dead))
+    })
+    .await?;
+    assert_eq!(dead, 3);
     Ok(())
 }
 

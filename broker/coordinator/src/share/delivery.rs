@@ -10,7 +10,7 @@
 //!
 //! After any call that changes the machine, its driver sends [`Delivery::take_write`] to the coordinator, produces
 //! [`Delivery::dead_letters`], sets its timer to [`Delivery::next_deadline`], and reads at [`Delivery::next_read`] for the
-//! members that wait.
+//! members that wait. It calls [`Delivery::delay_last_attempts`] before each such read.
 //!
 //! Invariants:
 //! * A record has at most one lock (Q1).
@@ -20,7 +20,10 @@
 
 mod acknowledge;
 mod acquire;
+mod compaction;
 mod dead_letters;
+mod deaths;
+mod narrowing;
 mod snapshot;
 mod spans;
 #[cfg(test)]
@@ -28,7 +31,10 @@ mod tests;
 
 pub use acknowledge::{Ack, AckError, AckKind};
 pub use acquire::{Acquired, AcquiredRange};
+pub use compaction::{Scan, removed_letters};
 pub use dead_letters::{DeadLetter, Origin, dead_letter_batch};
+pub use deaths::Deaths;
+pub use narrowing::last_attempt_delay;
 pub use snapshot::{Cause, Snapshot, StoredRange, StoredState};
 
 use crate::{CoordinatorBug, Planted};
@@ -36,12 +42,16 @@ use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset},
 };
+use cairn_record::DecompressLimit;
 use cairn_replication::Isolation;
-use spans::{Span, Spans, State};
+use deaths::DeadRecords;
+use spans::{Span, Spans, State, Suspicion};
 use std::{ops::Range, time::Duration};
 
 /// The longest delay before a redelivery.
 pub const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
+/// The most that any broker accepts from a producer.
+const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
 /// The group's settings that concern delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +70,18 @@ pub struct Settings {
     pub may_renew: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
+    /// Whether the partition's topic is compacted.
+    pub is_compacted: bool,
+    /// How long the last attempt waits, if its record may have stopped a worker. See [`last_attempt_delay`].
+    pub last_attempt_delay: Duration,
+}
+
+impl Settings {
+    /// Whether a record passes through the archiving state: for its dead letter, or for a check that compaction has not
+    /// removed it.
+    fn needs_archiving(&self) -> bool {
+        self.has_dead_letters || self.is_compacted
+    }
 }
 
 /// One moment, by both clocks.
@@ -120,8 +142,10 @@ pub struct Delivery {
     spans: Spans,
     /// No record from this offset on has been delivered.
     end: Offset,
-    dead: u64,
+    dead: DeadRecords,
     lost: u64,
+    /// The latest scan of batches with holes.
+    scan: Scan,
     writes: Writes,
     planted: Planted,
 }
@@ -155,20 +179,23 @@ impl Delivery {
                 StoredState::Archiving(cause) => State::Archiving { write: 0, cause },
             };
             let span = Span::available(range.first..range.last.next().min(end));
-            spans.push(Span { state, delivery_count: range.delivery_count, ..span });
+            // The snapshot does not show how a delivery ended.
+            let suspicion = if range.delivery_count > 0 { Suspicion::Raised } else { Suspicion::None };
+            spans.push(Span { state, delivery_count: range.delivery_count, suspicion, ..span });
         }
-        let dead = snapshot.dead;
+        let dead = DeadRecords::new(snapshot.dead);
         let lost = snapshot.lost;
+        let scan = Scan::default();
         let writes = Writes { is_dirty, ..Writes::default() };
-        let mut delivery = Self { settings, leader_epoch, spans, end, dead, lost, writes, planted };
+        let mut delivery = Self { settings, leader_epoch, spans, end, dead, lost, scan, writes, planted };
         delivery.end_delays(now);
         delivery.configure(settings);
         delivery.on_log_start(log.start);
         delivery
     }
 
-    /// Adopts new settings. Records at a lowered delivery limit are archived, and so are archiving records once the group
-    /// has no dead-letter topic. Existing locks and delays keep their deadlines.
+    /// Adopts new settings. Records at a lowered delivery limit are archived, and so are archiving records that have
+    /// nothing left to wait for. Existing locks and delays keep their deadlines.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
         let (spans, mut failures) = self.spans_and_failures();
@@ -179,7 +206,9 @@ impl Delivery {
                 {
                     failures.archive(span, Cause::DeliveryLimit);
                 }
-                State::Archiving { cause, .. } if !settings.has_dead_letters => failures.archive(span, cause),
+                State::Archiving { cause, .. } if !settings.needs_archiving() => {
+                    failures.archive(span, cause)
+                }
                 _ => {}
             }
         }
@@ -196,9 +225,13 @@ impl Delivery {
         self.leader_epoch
     }
 
-    /// Whether the machine can be dropped without losing a lock, a write or a pending dead letter.
+    /// Whether the machine can be dropped without losing a lock, a write or a pending dead letter, and without repeating
+    /// the delay of a last attempt. A worker that seldom fetches would otherwise never get that attempt.
     pub fn is_idle(&self) -> bool {
-        let is_busy = |span: &Span| matches!(span.state, State::Acquired(_) | State::Archiving { .. });
+        let is_busy = |span: &Span| {
+            matches!(span.state, State::Acquired(_) | State::Archiving { .. })
+                || span.suspicion == Suspicion::Delayed
+        };
         !self.writes.is_dirty && self.writes.sent == self.writes.ended && !self.spans.0.iter().any(is_busy)
     }
 
@@ -232,11 +265,12 @@ impl Delivery {
             needs_check: false,
             ..self.writes
         };
+        self.dead.on_write_sent();
         Some(Write { sequence: sent + 1, snapshot: is_dirty.then(|| self.snapshot()) })
     }
 
-    /// Records that the write in flight has succeeded.
-    pub fn on_written(&mut self, now: Now) {
+    /// Records that the write in flight has succeeded. Returns the dead records that it was the first to store.
+    pub fn on_written(&mut self, now: Now) -> Deaths {
         let sent = self.writes.sent;
         self.writes.ended = sent;
         self.writes.durable = sent;
@@ -246,6 +280,7 @@ impl Delivery {
             let is_new = |span: &Span| matches!(span.state, State::Archiving { write, .. } if write == sent);
             self.writes.is_dirty |= self.spans.0.iter().any(is_new);
         }
+        self.dead.on_written()
     }
 
     /// Records that the write in flight may or may not have succeeded. The next write replaces it. If the coordinator has
@@ -297,7 +332,7 @@ impl Delivery {
             end: self.end,
             ranges,
             leader_epoch: Some(self.leader_epoch),
-            dead: self.dead,
+            dead: self.dead.total,
             lost: self.lost,
         }
     }

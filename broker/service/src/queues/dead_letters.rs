@@ -1,11 +1,12 @@
 //! Produces a queue's dead letters with `acks=all`, on this broker or through the dead-letter partition's leader. A failed
-//! attempt is repeated, so a dead letter may be written twice.
+//! attempt is repeated, so a dead letter may be written twice. On a compacted topic, each attempt first checks that
+//! its records still exist, also if the queue has no dead-letter topic.
 
 use super::{own_context, queue::Queue, read::leader_read};
 use crate::{Queues, ServiceBug};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch};
+use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch, removed_letters};
 use cairn_metadata::{ClusterState, Topic};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, ProduceRequest, Read};
@@ -44,6 +45,14 @@ pub(super) struct Attempt {
     pub(super) failures: u32,
 }
 
+/// What an attempt has achieved.
+enum Outcome {
+    /// This many of the first letters are done, and their records are dead.
+    Dead(usize),
+    /// Compaction has removed these records. The other letters are left to the next attempt.
+    Removed(Vec<DeadLetter>),
+}
+
 pub(super) struct DeadLetterSender {
     queues: Queues,
     peers: Box<dyn DeadLetterPeers>,
@@ -61,7 +70,7 @@ impl DeadLetterSender {
         let sent = self
             .queues
             .base
-            .with_timeout(self.queues.options.letters_timeout, self.send(&attempt))
+            .with_timeout(self.queues.options.letters_timeout, self.archive(&attempt))
             .await
             .unwrap_or_else(|| Err("timed out".into()));
         drop(permit);
@@ -83,17 +92,47 @@ impl DeadLetterSender {
         queue.complete(generation, |open| {
             open.is_sending_letters = false;
             open.letter_failures = if sent.is_ok() { 0 } else { failures.saturating_add(1) };
-            open.delivery.on_dead_letters_written(letters.get(..sent.unwrap_or(0)).unwrap_or_default());
+            match sent {
+                Ok(Outcome::Dead(count)) => {
+                    open.delivery.on_archived(letters.get(..count).unwrap_or_default())
+                }
+                Ok(Outcome::Removed(removed)) => open.delivery.on_removed(&removed),
+                Err(_) => {}
+            }
         });
     }
 
-    /// Returns how many of the letters are durable.
-    async fn send(&self, attempt: &Attempt) -> Result<usize, String> {
+    async fn archive(&self, attempt: &Attempt) -> Result<Outcome, String> {
+        let mut letters = attempt.letters.clone();
+        if !attempt.queue.is_compacted(&self.queues.base.image()) {
+            return self.send(attempt, letters, None).await.map(Outcome::Dead);
+        }
+        let source = self.read_source(attempt).await?;
+        let covered = letters.partition_point(|letter| letter.offset < source.next_offset);
+        letters.truncate(covered.max(1));
+        let checked = self.queues.base.host.run_blocking(move || {
+            let removed = removed_letters(&letters, &source);
+            (letters, source, removed)
+        });
+        let (letters, source, removed) = checked.await.map_err(|error| error.to_string())?;
+        if !removed.is_empty() {
+            return Ok(Outcome::Removed(removed));
+        }
+        self.send(attempt, letters, Some(source)).await.map(Outcome::Dead)
+    }
+
+    /// Returns how many of the letters are durable, or all if the group has no dead-letter topic. `source` saves a read.
+    async fn send(
+        &self,
+        attempt: &Attempt,
+        letters: Vec<DeadLetter>,
+        source: Option<Read>,
+    ) -> Result<usize, String> {
         let queues = &self.queues;
         let queue = &attempt.queue;
         let image = self.queues.base.image();
         let settings = image.share_settings(&queue.group);
-        let name = settings.dead_letter_topic.ok_or("the group has no dead-letter topic")?;
+        let Some(name) = settings.dead_letter_topic else { return Ok(letters.len()) };
         let topic = image.topic_by_name(&name).ok_or_else(|| format!("topic {name:?} does not exist"))?;
         if !topic.accepts_dead_letters() {
             return Err(format!("topic {name:?} does not set errors.deadletterqueue.group.enable"));
@@ -111,9 +150,12 @@ impl DeadLetterSender {
             .ok_or_else(|| format!("no partition of topic {name:?} has a leader"))?;
         let origin_topic =
             image.topic(queue.partition.topic).ok_or("the queue's topic was deleted")?.name.clone();
-        let source = if settings.copies_dead_letters { Some(self.read_source(attempt).await?) } else { None };
+        let source = match source {
+            _ if !settings.copies_dead_letters => None,
+            Some(source) => Some(source),
+            None => Some(self.read_source(attempt).await?),
+        };
         let queue = Arc::clone(queue);
-        let letters = attempt.letters.clone();
         let now_ms = queues.base.clock.wall_ms();
         let built = queues.base.host.run_blocking(move || {
             let origin =

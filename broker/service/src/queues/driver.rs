@@ -1,18 +1,24 @@
 //! The broker's one task for all queues. It takes each queue that is due from the schedule, expires its locks, and starts
 //! the jobs that it needs. An idle queue has no job, and only one entry in the schedule.
 
+mod events;
+
 use super::{
     dead_letters::{Attempt, DeadLetterPeers, DeadLetterSender},
     error::QueueError,
     queue::{Open, Phase, Queue, SlowRead, State},
 };
 use crate::{NotLeader as _, Queues};
-use cairn_base::clock::Monotonic;
-use cairn_coordinator::share::{StateError, Token, delivery::Write};
-use cairn_replication::{FetchError, ReadRequest};
+use cairn_base::{clock::Monotonic, ids::Offset};
+use cairn_coordinator::share::{
+    StateError, Token,
+    delivery::{Deaths, Scan, Write},
+};
+use cairn_replication::{FetchError, Read, ReadRequest};
+use events::DeathEvents;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 const WRITE_RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -20,10 +26,14 @@ const WRITE_RETRY_AFTER: Duration = Duration::from_millis(50);
 const READ_FAILURE_WAIT: Duration = Duration::from_millis(500);
 /// How long the result of a slow read waits for a session.
 const READ_KEPT_FOR: Duration = Duration::from_secs(5);
+/// How many reads a broker scans for holes at once, which bounds the memory for their decompressed records.
+const SCANS_MAX: usize = 4;
 
 struct Driver<'a> {
     queues: &'a Queues,
     dead_letters: &'a DeadLetterSender,
+    events: &'a DeathEvents,
+    scans: &'a Semaphore,
     jobs: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
@@ -31,7 +41,15 @@ impl Queues {
     /// Runs the timers, writes and slow reads of this broker's queues, until `stop` is cancelled.
     pub async fn run_queues(self, peers: Box<dyn DeadLetterPeers>, stop: CancellationToken) {
         let dead_letters = DeadLetterSender::new(self.clone(), peers);
-        let mut driver = Driver { queues: &self, dead_letters: &dead_letters, jobs: FuturesUnordered::new() };
+        let events = DeathEvents::default();
+        let scans = Semaphore::new(SCANS_MAX);
+        let mut driver = Driver {
+            queues: &self,
+            dead_letters: &dead_letters,
+            events: &events,
+            scans: &scans,
+            jobs: FuturesUnordered::new(),
+        };
         let run = async {
             loop {
                 tokio::select! {
@@ -45,6 +63,7 @@ impl Queues {
         stop.run_until_cancelled(run).await;
     }
 
+    /// Returns the dead records that the write has stored.
     async fn write_queue(
         &self,
         queue: Arc<Queue>,
@@ -52,18 +71,19 @@ impl Queues {
         token: Token,
         write: Write,
         durable: watch::Sender<u64>,
-    ) {
+    ) -> Option<Deaths> {
         let sequence = write.sequence;
         let failure = match self.write_share_state(&queue.group, queue.partition, token, write).await {
             Ok(()) => {
                 let now = self.queue_time();
-                queue.complete(generation, |open| {
-                    open.delivery.on_written(now);
+                let deaths = queue.complete(generation, |open| {
                     open.failing_since = None;
                     open.review_at = Monotonic(now.monotonic.0 + self.options.review_after);
+                    open.delivery.on_written(now)
                 });
                 durable.send_replace(sequence);
-                return queue.prepared.notify_waiters();
+                queue.prepared.notify_waiters();
+                return deaths;
             }
             Err(StateError::Unavailable(problem)) => {
                 self.base.sleep(WRITE_RETRY_AFTER).await;
@@ -73,7 +93,7 @@ impl Queues {
                     now.since(*open.failing_since.get_or_insert(now)) >= self.options.writes_fail_for
                 });
                 if is_final != Some(true) {
-                    return;
+                    return None;
                 }
                 Some(QueueError::Unavailable(problem))
             }
@@ -85,9 +105,10 @@ impl Queues {
         if state.generation == generation {
             queue.close(self, &mut state, failure);
         }
+        None
     }
 
-    async fn read_queue(&self, queue: Arc<Queue>, generation: u64, request: ReadRequest) {
+    async fn read_queue(&self, queue: Arc<Queue>, generation: u64, request: ReadRequest, scans: &Semaphore) {
         let outcome = self.read_slowly(request).await;
         if outcome
             .as_ref()
@@ -95,11 +116,26 @@ impl Queues {
         {
             self.base.sleep(READ_FAILURE_WAIT).await;
         }
+        let scan = match &outcome {
+            Ok(read) if Scan::is_needed(read) => self.scan(read.clone(), request.offset, scans).await,
+            _ => None,
+        };
         let outcome = Box::new(outcome);
         let until = Monotonic(self.base.clock.now().0 + READ_KEPT_FOR);
-        queue.complete(generation, |open| open.slow_read = SlowRead::Done { request, outcome, until });
+        queue.complete(generation, |open| {
+            if let Some(scan) = scan {
+                open.delivery.on_scanned(scan);
+            }
+            open.slow_read = SlowRead::Done { request, outcome, until };
+        });
         queue.prepared.notify_waiters();
         queue.records.0.notify_one();
+    }
+
+    /// Returns `None` only during a shutdown.
+    async fn scan(&self, read: Read, from: Offset, scans: &Semaphore) -> Option<Scan> {
+        let _permit = scans.acquire().await;
+        self.base.host.run_blocking(move || Scan::of(&read, from)).await.ok()
     }
 }
 
@@ -146,13 +182,20 @@ impl Driver<'_> {
     fn start_jobs(&mut self, queue: &Arc<Queue>, generation: u64, open: &mut Open) -> Monotonic {
         let queues = self.queues;
         if let Some(write) = open.delivery.take_write() {
-            let job =
+            let written =
                 queues.write_queue(Arc::clone(queue), generation, open.token, write, open.durable.clone());
-            self.jobs.push(Box::pin(job));
+            let events = self.events;
+            let group = Arc::clone(&queue.group);
+            let partition = queue.partition;
+            self.jobs.push(Box::pin(async move {
+                if let Some(deaths) = written.await {
+                    events.report(queues, group, partition, deaths).await;
+                }
+            }));
         }
         if let SlowRead::Wanted(request) = open.slow_read {
             open.slow_read = SlowRead::Running;
-            self.jobs.push(Box::pin(queues.read_queue(Arc::clone(queue), generation, request)));
+            self.jobs.push(Box::pin(queues.read_queue(Arc::clone(queue), generation, request, self.scans)));
         }
         let letters =
             open.delivery.dead_letters(if open.is_sending_letters { 0 } else { queues.options.letters_max });

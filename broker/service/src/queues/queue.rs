@@ -17,7 +17,7 @@ use cairn_base::{
 };
 use cairn_coordinator::share::{
     ShareError, Token,
-    delivery::{Delivery, Now, Settings},
+    delivery::{Delivery, Now, Settings, last_attempt_delay},
 };
 use cairn_metadata::ClusterState;
 use cairn_replication::{FetchError, FetchWaker, Isolation, OffsetQuery, Read, ReadRequest};
@@ -90,7 +90,7 @@ pub(super) struct Open {
     pub(super) letter_failures: u32,
 }
 
-/// A read that needs the disk or the remote store.
+/// A read that needs the disk or the remote store, or whose batches must be scanned for holes.
 pub(super) enum SlowRead {
     None,
     Wanted(ReadRequest),
@@ -212,6 +212,8 @@ impl Queue {
         {
             return Err(QueueError::Invalid(ShareError::reads_dead_letters(&topic.name).to_string()));
         }
+        let leader = image.partition(self.partition).and_then(|record| record.leader);
+        let leader_index = image.brokers.keys().position(|broker| Some(*broker) == leader).unwrap_or(0);
         Ok(Settings {
             lock_duration: settings.lock_duration,
             delivery_limit: settings.delivery_limit,
@@ -224,7 +226,14 @@ impl Queue {
             },
             may_renew: settings.allows_renew,
             has_dead_letters: settings.dead_letter_topic.is_some(),
+            is_compacted: self.is_compacted(image),
+            last_attempt_delay: last_attempt_delay(leader_index, settings.lock_duration),
         })
+    }
+
+    pub(super) fn is_compacted(&self, image: &ClusterState) -> bool {
+        let config = image.topic(self.partition.topic).and_then(|topic| topic.config().ok());
+        config.is_some_and(|config| config.cleanup.compact)
     }
 
     /// Waits on the replica for the next record, and for the end of its leadership. Returns `false`, and does not wait, if

@@ -39,10 +39,11 @@ pub(super) enum Status {
 /// The result of an attempt to acquire.
 pub(super) enum Taken {
     Nothing,
-    /// The next batch does not fit into the response.
+    /// The next batch does not fit into the response, or the next record needs a response of its own.
     NoRoom,
     Records {
         delivered: Delivered,
+        /// How much of the fetch's record limit is used up.
         records: usize,
         needs_proof: bool,
     },
@@ -58,6 +59,8 @@ pub(super) struct Subscription {
     check: Check,
     /// An error to report.
     failure: Option<QueueError>,
+    /// The session's owner, if its latest delivery from this queue was alone.
+    lone_holder: Option<Owner>,
 }
 
 impl Subscription {
@@ -68,7 +71,13 @@ impl Subscription {
         let generation = state.generation;
         let check = if will_open { Check::Passed } else { Check::Needed };
         drop(state);
-        Self { queue, log_end: UNKNOWN_END, generation, check, failure: None }
+        Self { queue, log_end: UNKNOWN_END, generation, check, failure: None, lone_holder: None }
+    }
+
+    /// Whether the session holds a record that may crash its worker. It must then get no other, from any partition.
+    pub(super) fn holds_exclusive(&self) -> bool {
+        let Some(owner) = self.lone_holder else { return false };
+        self.queue.state.lock().open().is_some_and(|open| open.delivery.holds_exclusive(owner))
     }
 
     /// Also starts whatever the queue needs to become ready.
@@ -124,7 +133,8 @@ impl Subscription {
         }
     }
 
-    /// Reads once, without waiting, and locks what is available. Only if `is_first` may the batches exceed the byte limit.
+    /// Reads once, without waiting, and locks what is available. Only if `is_first` may the batches exceed the byte limit,
+    /// or hold a record that must be alone.
     pub(super) fn acquire(
         &mut self,
         queues: &Queues,
@@ -154,7 +164,7 @@ impl Subscription {
     }
 
     fn read_and_lock(
-        &self,
+        &mut self,
         queues: &Queues,
         state: &mut State,
         owner: Owner,
@@ -162,10 +172,17 @@ impl Subscription {
         is_first: bool,
     ) -> Result<Taken, QueueError> {
         let Some(open) = state.open() else { return Ok(Taken::Nothing) };
+        let now = queues.queue_time();
+        open.delivery.delay_last_attempts(now);
         let Some(from) = open.delivery.next_read() else { return Ok(Taken::Nothing) };
+        let is_alone = open.delivery.is_next_alone();
+        if is_alone && !is_first {
+            return Ok(Taken::NoRoom);
+        }
+        let expected = if is_alone { 1 } else { limits.records_max };
         let leader_epoch = open.delivery.leader_epoch();
         let settings = *open.delivery.settings();
-        let bytes_max = open.bytes_per_record.saturating_mul(limits.records_max).min(limits.bytes_max).max(1);
+        let bytes_max = open.bytes_per_record.saturating_mul(expected).min(limits.bytes_max).max(1);
         let request = leader_read(self.queue.partition, leader_epoch, from, settings.isolation, bytes_max);
         let mut meter = FetchMeter::default();
         let quick = queues.read_quickly(&request, &mut meter);
@@ -196,13 +213,17 @@ impl Subscription {
         if let Ok(offsets @ 1..) = usize::try_from(read.next_offset.get() - from.get()) {
             open.bytes_per_record = read.batches.len() / offsets + 1;
         }
-        let now = queues.queue_time();
         let acquired = open.delivery.acquire(owner, from, &read, limits.records_max, limits.is_strict, now);
         let records = acquired.records();
         let needs_proof = acquired.needs_proof(self.log_end);
         if records == 0 {
+            if acquired.needs_scan {
+                open.slow_read = SlowRead::Wanted(request);
+            }
             return Ok(Taken::Nothing);
         }
+        // Detached locks belong to many workers.
+        self.lone_holder = (is_alone && owner != Owner::DETACHED).then_some(owner);
         queues.observe(&self.queue, open, now, || QueueEvent::Acquired(owner, acquired.ranges.clone()));
         let next_offset = from.advance(i64::try_from(records).unwrap_or(0));
         let sent = Read { batches: acquired.batches, next_offset, ..read };
@@ -214,6 +235,7 @@ impl Subscription {
             lock_set: open.lock_set,
             lock_duration: settings.lock_duration,
         };
+        let records = if is_alone { limits.records_max } else { records };
         Ok(Taken::Records { delivered, records, needs_proof })
     }
 

@@ -2,7 +2,8 @@
 
 use super::{
     Cause, DELAY_MAX, Delivery, Now, Owner, Settings, Writes,
-    spans::{Due, Span, State},
+    deaths::DeadRecords,
+    spans::{Due, Span, State, Suspicion},
 };
 use crate::CoordinatorBug;
 use cairn_base::{clock::Monotonic, ids::Offset};
@@ -21,7 +22,7 @@ pub enum AckKind {
     Renew,
     /// The application never saw them: deliver them again, and do not count this delivery.
     Return,
-    /// The offsets have no records.
+    /// A Kafka client found no records at these offsets.
     Gap,
 }
 
@@ -53,7 +54,7 @@ pub enum AckError {
 pub(super) struct Failures<'a> {
     settings: &'a Settings,
     writes: &'a mut Writes,
-    dead: &'a mut u64,
+    dead: &'a mut DeadRecords,
 }
 
 impl Failures<'_> {
@@ -69,10 +70,10 @@ impl Failures<'_> {
 
     pub(super) fn archive(&mut self, span: &mut Span, cause: Cause) {
         let write = self.writes.change();
-        if self.settings.has_dead_letters {
+        if self.settings.needs_archiving() {
             span.state = State::Archiving { write, cause };
         } else {
-            *self.dead += span.records();
+            self.dead.count(span, cause);
             span.state = State::Finished;
         }
     }
@@ -97,6 +98,9 @@ impl Delivery {
         let (spans, mut failures) = self.spans_and_failures();
         for ack in acks {
             for span in spans.within(ack.first..ack.last.next()) {
+                if ack.kind != AckKind::Return {
+                    span.suspicion = Suspicion::None;
+                }
                 match ack.kind {
                     AckKind::Accept | AckKind::Gap => span.state = State::Finished,
                     AckKind::Release(delay) => failures.release(span, delay, now),
@@ -195,6 +199,7 @@ impl Delivery {
     fn release_where(&mut self, now: Now, is_released: impl Fn(&Span) -> bool) {
         let (spans, mut failures) = self.spans_and_failures();
         for span in spans.0.iter_mut().filter(|span| is_released(span)) {
+            span.suspicion = Suspicion::Raised;
             failures.release(span, None, now);
         }
         spans.compact();

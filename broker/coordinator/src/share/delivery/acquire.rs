@@ -3,6 +3,8 @@
 
 use super::{
     Delivery, Now, Owner,
+    compaction::{Scan, has_holes},
+    narrowing::Narrowing,
     spans::{Span, State, distance},
 };
 use crate::CoordinatorBug;
@@ -28,8 +30,10 @@ pub struct AcquiredRange {
 pub struct Acquired {
     /// Whole batches, from the first to the last that has an acquired offset.
     pub batches: Bytes,
-    /// The acquired offsets, in ascending order. They include those that compaction has removed from inside a batch.
+    /// The acquired offsets, in ascending order. Each has a record in `batches`.
     pub ranges: Vec<AcquiredRange>,
+    /// Whether the acquisition stopped at a batch with holes. It can continue after [`Delivery::on_scanned`].
+    pub needs_scan: bool,
 }
 
 impl Acquired {
@@ -58,6 +62,9 @@ struct Locker {
     is_strict: bool,
     /// How many more records may become unfinished.
     room: u64,
+    narrowing: Narrowing,
+    /// The only offset that may be locked, if its record must be alone. Without it, all such records are passed over.
+    only: Option<Offset>,
     ranges: Vec<AcquiredRange>,
 }
 
@@ -65,6 +72,10 @@ impl Locker {
     /// The part of `offsets` that the caller's limit allows.
     fn allowed(&self, offsets: Range<Offset>) -> Range<Offset> {
         if self.is_strict { prefix(offsets, self.wanted) } else { offsets }
+    }
+
+    fn may_lock(&self, span: &Span) -> bool {
+        span.state == State::Available && (self.only.is_some() || !self.narrowing.is_alone(span))
     }
 
     fn lock(&mut self, span: &mut Span) {
@@ -96,16 +107,21 @@ impl Delivery {
     /// Where to read next. Redeliveries go first. Returns `None` while there is none and the limit of unfinished records
     /// is reached.
     pub fn next_read(&self) -> Option<Offset> {
-        let available = self.spans.0.iter().find(|span| span.state == State::Available);
-        available.map(|span| span.first).or_else(|| (self.room() > 0).then_some(self.end))
+        self.next_redelivery().map(|span| span.first).or_else(|| (self.room() > 0).then_some(self.end))
     }
 
     fn room(&self) -> u64 {
         u64::from(self.settings.unfinished_max).saturating_sub(self.spans.records())
     }
 
+    /// Replaces what the machine knows about batches with holes.
+    pub fn on_scanned(&mut self, scan: Scan) {
+        self.scan = scan;
+    }
+
     /// Locks the available records of a read at offset `from`, which used the group's isolation level. Unless `is_strict`,
-    /// it exceeds `records_max` to complete a batch. If it acquires nothing, [`Self::next_read`] may still have advanced.
+    /// it exceeds `records_max` to complete a batch. If the record at `from` must be alone, it locks no other. If it
+    /// acquires nothing, [`Self::next_read`] may still have advanced.
     pub fn acquire(
         &mut self,
         owner: Owner,
@@ -116,38 +132,62 @@ impl Delivery {
         now: Now,
     ) -> Acquired {
         self.on_log_start(read.log_start);
+        let narrowing = self.narrowing();
+        let is_alone = self.spans.after(from).first().is_some_and(|span| {
+            span.first <= from && span.state == State::Available && narrowing.is_alone(span)
+        });
+        let records_max = if is_alone { records_max.min(1) } else { records_max };
         let mut locker = Locker {
             owner,
             lock_end: Monotonic(now.monotonic.0 + self.settings.lock_duration),
             now: now.monotonic,
             keeps_old_timer: self.planted.is(CoordinatorBug::OldTimerReleasesLock),
             wanted: records_max as u64,
-            is_strict,
+            is_strict: is_strict || is_alone,
             room: self.room(),
+            narrowing,
+            only: is_alone.then_some(from),
             ranges: Vec::new(),
         };
         let mut cursor = from.max(read.log_start);
         let mut position = 0;
         let mut sent = None::<Range<usize>>;
+        let mut needs_scan = false;
+        let scan = std::mem::take(&mut self.scan);
         while locker.wanted > 0 && cursor <= self.end {
             let Some(Ok(header)) = read.batches.get(position..).map(BatchHeader::parse) else { break };
             let offsets = cursor.max(Offset(header.base_offset))..Offset(header.next_offset());
             let bytes = position..position + header.total_bytes();
             self.skip(cursor..offsets.start);
+            let wanted = locker.wanted;
+            let mut covered_end = offsets.end;
             if !self.is_deliverable(&header, read) {
                 self.skip(offsets.clone());
-            } else if self.lock_batch(offsets.clone(), &mut locker) {
+            } else if !has_holes(&header) || self.planted.is(CoordinatorBug::RemovedOffsetsLocked) {
+                self.lock_run(offsets.clone(), &mut locker);
+            } else if let Some(scanned) = scan.get(&header, offsets.start) {
+                covered_end = scanned.covered.end;
+                self.lock_runs(offsets.start..covered_end, &scanned.runs, &mut locker);
+            } else if !offsets.is_empty() {
+                needs_scan = true;
+                break;
+            }
+            if locker.wanted < wanted {
                 sent = Some(sent.map_or(bytes.start, |sent| sent.start)..bytes.end);
+            }
+            if covered_end < offsets.end {
+                break;
             }
             cursor = cursor.max(offsets.end);
             position = bytes.end;
         }
+        self.scan = scan;
         if position == read.batches.len() {
             self.skip(cursor..read.next_offset);
         }
         self.spans.compact();
         let batches = sent.map_or_else(Bytes::new, |bytes| read.batches.slice(bytes));
-        Acquired { batches, ranges: locker.ranges }
+        Acquired { batches, ranges: locker.ranges, needs_scan }
     }
 
     /// Whether a batch has records that the group may see (Q5).
@@ -162,13 +202,31 @@ impl Delivery {
         header.record_count > 0 && !header.is_control() && !(may_be_hidden && is_aborted())
     }
 
-    /// Locks the available offsets of one batch. Returns whether there were any.
-    fn lock_batch(&mut self, offsets: Range<Offset>, locker: &mut Locker) -> bool {
-        let wanted = locker.wanted;
+    /// Locks the available records among `offsets`, and finishes the holes between them.
+    fn lock_runs(&mut self, offsets: Range<Offset>, runs: &[Range<Offset>], locker: &mut Locker) {
+        let mut cursor = offsets.start;
+        let first = runs.partition_point(|run| run.end <= offsets.start);
+        for run in runs.iter().skip(first) {
+            self.skip(cursor..run.start);
+            self.lock_run(cursor.max(run.start)..run.end, locker);
+            cursor = run.end;
+            if cursor > self.end || (locker.is_strict && locker.wanted == 0) {
+                return;
+            }
+        }
+        self.skip(cursor..offsets.end);
+    }
+
+    /// Locks the available ones of consecutive records in one batch.
+    fn lock_run(&mut self, offsets: Range<Offset>, locker: &mut Locker) {
+        let offsets = match locker.only {
+            Some(only) => offsets.start.max(only)..offsets.end.min(only.next()),
+            None => offsets,
+        };
         loop {
             let mut tracked =
                 self.spans.after(offsets.start).iter().take_while(|span| span.first < offsets.end);
-            let Some(span) = tracked.find(|span| span.state == State::Available) else { break };
+            let Some(span) = tracked.find(|span| locker.may_lock(span)) else { break };
             let allowed = locker.allowed(span.first.max(offsets.start)..span.end.min(offsets.end));
             if allowed.is_empty() {
                 break;
@@ -183,7 +241,6 @@ impl Delivery {
             self.end = span.end;
             self.spans.push(span);
         }
-        locker.wanted < wanted
     }
 
     /// Finishes the available offsets in a range that has nothing to deliver.

@@ -1,15 +1,13 @@
 //! Dead letters (KIP-1191): which records need one, and the batch that carries them.
 
-use super::{Cause, Delivery, spans::State};
+use super::{Cause, DECOMPRESS_LIMIT, Delivery, spans::State};
 use bytes::Bytes;
 use cairn_base::ids::{Offset, PartitionIndex};
-use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions, DecompressLimit, HeaderRef, Record};
+use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions, HeaderRef, Record};
 use cairn_replication::Read;
 use std::{borrow::Cow, collections::BTreeMap};
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
-/// The most that any broker accepts from a producer.
-const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
 /// A record whose dead letter is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,15 +49,26 @@ impl Delivery {
         letters.take(max).collect()
     }
 
-    /// Archives records whose dead letters are durable.
-    pub fn on_dead_letters_written(&mut self, letters: &[DeadLetter]) {
+    /// Finishes archiving records as dead. If the group has a dead-letter topic, their letters must be durable.
+    pub fn on_archived(&mut self, letters: &[DeadLetter]) {
+        self.finish_archiving(letters, true);
+    }
+
+    /// Finishes archiving records that compaction has removed. They do not count as dead.
+    pub fn on_removed(&mut self, letters: &[DeadLetter]) {
+        self.finish_archiving(letters, false);
+    }
+
+    fn finish_archiving(&mut self, letters: &[DeadLetter], are_dead: bool) {
         for letter in letters {
             if let [span] = self.spans.within(letter.offset..letter.offset.next())
                 && matches!(span.state, State::Archiving { .. })
             {
                 span.state = State::Finished;
                 self.writes.is_dirty = true;
-                self.dead += 1;
+                if are_dead {
+                    self.dead.count(span, letter.cause);
+                }
             }
         }
         self.spans.compact();

@@ -22,13 +22,23 @@ pub(super) enum State {
         write: u64,
         due: Option<Due>,
     },
-    /// Needs a dead letter once the write is durable.
+    /// Needs a dead letter, or a check against compaction, once the write is durable.
     Archiving {
         write: u64,
         cause: Cause,
     },
     /// Acknowledged or archived. [`Spans::compact`] removes it.
     Finished,
+}
+
+/// Whether a record may have stopped its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    None,
+    /// Its last delivery ended without an acknowledgement, or in an unknown way.
+    Raised,
+    /// Like `Raised`, and the delay of its last attempt has begun.
+    Delayed,
 }
 
 /// The offsets `first..end`.
@@ -38,13 +48,21 @@ pub(super) struct Span {
     pub(super) end: Offset,
     pub(super) delivery_count: u16,
     pub(super) state: State,
+    pub(super) suspicion: Suspicion,
     /// When the latest lock expires.
     pub(super) lock_end: Monotonic,
 }
 
 impl Span {
     pub(super) fn available(Range { start: first, end }: Range<Offset>) -> Self {
-        Self { first, end, delivery_count: 0, state: State::Available, lock_end: Monotonic::default() }
+        Self {
+            first,
+            end,
+            delivery_count: 0,
+            state: State::Available,
+            suspicion: Suspicion::None,
+            lock_end: Monotonic::default(),
+        }
     }
 
     pub(super) fn records(&self) -> u64 {

@@ -1,6 +1,8 @@
 //! Tests of single transitions. `model` compares long random runs with a model that tracks each record.
 
+mod holes;
 mod model;
+mod narrowing;
 
 use super::*;
 use bytes::Bytes;
@@ -20,6 +22,8 @@ const SETTINGS: Settings = Settings {
     isolation: Isolation::ReadUncommitted,
     may_renew: true,
     has_dead_letters: false,
+    is_compacted: false,
+    last_attempt_delay: Duration::ZERO,
 };
 
 fn at(ms: u32) -> Now {
@@ -80,6 +84,7 @@ fn ranges(acquired: &Acquired) -> Vec<(i64, i64, u16)> {
 }
 
 fn take(delivery: &mut Delivery, log: &[Batch], owner: Owner, max: usize, now: Now) -> Vec<(i64, i64, u16)> {
+    delivery.delay_last_attempts(now);
     let Some(from) = delivery.next_read() else { return Vec::new() };
     ranges(&delivery.acquire(owner, from, &read(log, from), max, true, now))
 }
@@ -265,6 +270,22 @@ fn new_settings_archive_what_they_no_longer_allow() {
     assert_eq!((causes, delivery.is_idle()), (vec![Cause::Rejected, Cause::DeliveryLimit], false));
     delivery.configure(SETTINGS);
     assert_eq!((write(&mut delivery, at(0)).dead, delivery.is_idle()), (2, true));
+}
+
+#[test]
+fn deaths_are_reported_once_by_the_write_that_stores_them() {
+    let mut delivery = fresh(Settings { delivery_limit: 1, ..SETTINGS });
+    take(&mut delivery, &[batch(0..20, None)], A, 20, at(0));
+    delivery.acknowledge(A, &[ack(3, 4, AckKind::Reject)], at(0)).unwrap();
+    delivery.take_write().unwrap();
+    delivery.on_write_failed();
+    delivery.take_write().unwrap();
+    delivery.release_all(A, at(0));
+    let offsets = vec![Offset(3), Offset(4)];
+    assert_eq!(delivery.on_written(at(0)), Deaths { rejected: 2, at_limit: 0, offsets });
+    delivery.take_write().unwrap();
+    let later = delivery.on_written(at(0));
+    assert_eq!((later.rejected, later.at_limit, later.offsets.len()), (0, 18, Deaths::OFFSETS_MAX));
 }
 
 #[test]

@@ -109,19 +109,18 @@ fn select(delivered: &Delivered, bounds: Bounds) -> Selection {
     };
     let start = Position { offset: first.first.get(), last_epoch: None };
     let span = usize::try_from(last.last.get() - start.offset + 1).unwrap_or(usize::MAX);
-    // Below `decoded`, an offset without a record gets `missing`.
-    let (records, decoded, missing) = match bounds.records_max.min(bounds.bytes_max) {
-        0 => (Vec::new(), start.offset, AckKind::Gap),
+    let (records, unreadable_end) = match bounds.records_max.min(bounds.bytes_max) {
+        0 => (Vec::new(), start.offset),
         _ => match decode::records(
             delivered.batches.clone(),
             &[],
             start,
             Bounds { records_max: span, ..bounds },
         ) {
-            Ok(page) => (page.records, page.next.offset, AckKind::Gap),
+            Ok(page) => (page.records, start.offset),
             Err(unreadable) => {
                 selection.unreadable = Some(unreadable.to_string());
-                (Vec::new(), unreadable.to, AckKind::Release(None))
+                (Vec::new(), unreadable.to)
             }
         },
     };
@@ -134,7 +133,7 @@ fn select(delivered: &Delivered, bounds: Bounds) -> Selection {
                     selection.records.push((record, delivery_count));
                     continue;
                 }
-                None if offset < decoded => missing,
+                None if offset < unreadable_end => AckKind::Release(None),
                 _ => AckKind::Return,
             };
             let offset = Offset(offset);
@@ -151,7 +150,7 @@ mod tests {
     use cairn_base::ids::LeaderEpoch;
     use cairn_proto::record::{Batch, BatchBuilder, BatchOptions};
 
-    /// Selects from batches at offsets 0 to 2 and 4 to 6, of which 1 and 3 to 5 are acquired.
+    /// Selects from batches at offsets 0 to 2 and 4 to 6, of which 1, 4 and 5 are acquired.
     fn selected(bounds: Bounds, is_corrupt: bool) -> (Vec<i64>, Vec<(i64, AckKind)>) {
         let batch = |base_offset| {
             let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -166,7 +165,7 @@ mod tests {
             |(first, last)| AcquiredRange { first: Offset(first), last: Offset(last), delivery_count: 1 };
         let delivered = Delivered {
             batches: batches.into(),
-            ranges: [(1, 1), (3, 5)].map(range).into(),
+            ranges: [(1, 1), (4, 5)].map(range).into(),
             leader_epoch: LeaderEpoch(0),
             lock_set: 1,
             lock_duration: Duration::ZERO,
@@ -178,14 +177,11 @@ mod tests {
 
     #[test]
     fn each_acquired_offset_is_sent_or_acknowledged() {
-        use AckKind::{Gap, Release, Return};
+        use AckKind::{Release, Return};
         let all = Bounds { records_max: 10, bytes_max: 10_000 };
-        assert_eq!(selected(all, false), (vec![1, 4, 5], vec![(3, Gap)]));
-        assert_eq!(
-            selected(Bounds { records_max: 2, ..all }, false),
-            (vec![1, 4], vec![(3, Gap), (5, Return)])
-        );
-        let rest = [(3, Return), (4, Return), (5, Return)];
+        assert_eq!(selected(all, false), (vec![1, 4, 5], vec![]));
+        assert_eq!(selected(Bounds { records_max: 2, ..all }, false), (vec![1, 4], vec![(5, Return)]));
+        let rest = [(4, Return), (5, Return)];
         assert_eq!(selected(Bounds { bytes_max: 1, ..all }, false), (vec![1], rest.into()));
         let with_first = |kind| (vec![], [&[(1, kind)][..], &rest].concat());
         assert_eq!(selected(Bounds { records_max: 0, ..all }, false), with_first(Return));

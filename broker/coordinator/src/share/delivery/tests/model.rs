@@ -21,6 +21,7 @@ enum Stage {
 struct Model {
     /// The stage and delivery count of each offset.
     records: Vec<(Stage, u16)>,
+    suspicions: Vec<Suspicion>,
     dead: u64,
     lost: u64,
 }
@@ -48,6 +49,8 @@ impl Run {
             unfinished_max: random.random_range(1..30),
             backoff: Duration::from_millis(random.random_range(0..2) * 70),
             has_dead_letters: random.random(),
+            delivery_limit: random.random_range(1..=5),
+            last_attempt_delay: Duration::from_millis(random.random_range(0..2) * 130),
             ..SETTINGS
         };
         let mut log = Vec::new();
@@ -56,7 +59,9 @@ impl Run {
             log.push(batch(end..RECORDS.min(end + random.random_range(1..9)), None));
             end = log[log.len() - 1].header().next_offset();
         }
-        let model = Model { records: (0..RECORDS).map(|_| (Stage::New, 0)).collect(), dead: 0, lost: 0 };
+        let records = (0..RECORDS).map(|_| (Stage::New, 0)).collect();
+        let suspicions = (0..RECORDS).map(|_| Suspicion::None).collect();
+        let model = Model { records, suspicions, dead: 0, lost: 0 };
         let stored = (Snapshot::at(Offset::ZERO), model.clone());
         let log_start = Offset::ZERO;
         let delivery = Delivery::open(&stored.0, EPOCH, log_start..Offset(RECORDS), settings, planted, at(0));
@@ -76,18 +81,59 @@ impl Run {
         }
     }
 
+    fn is_available_again(&self, index: usize) -> bool {
+        matches!(self.model.records[index].0, Stage::Waiting { due_ms, write } if due_ms <= self.now_ms && write <= self.durable)
+    }
+
+    fn is_last_attempt(&self, index: usize) -> bool {
+        let failures = self.model.records[index].1;
+        failures > 0 && failures + 1 == self.settings.delivery_limit
+    }
+
+    fn is_alone(&self, index: usize) -> bool {
+        self.is_last_attempt(index)
+            || (self.model.suspicions[index] != Suspicion::None && self.model.records[index].1 >= 2)
+    }
+
+    /// Starts the delays of last attempts, and returns the redeliveries that a fetch may get.
+    fn redeliveries(&mut self) -> Vec<usize> {
+        let delay_ms = u32::try_from(self.settings.last_attempt_delay.as_millis()).unwrap();
+        let mut available = Vec::new();
+        for index in 0..self.model.records.len() {
+            if !self.is_available_again(index) {
+                continue;
+            }
+            if delay_ms > 0
+                && self.is_last_attempt(index)
+                && self.model.suspicions[index] == Suspicion::Raised
+            {
+                self.model.records[index].0 = Stage::Waiting { due_ms: self.now_ms + delay_ms, write: 0 };
+                self.model.suspicions[index] = Suspicion::Delayed;
+            } else {
+                available.push(index);
+            }
+        }
+        let (alone, together): (Vec<usize>, Vec<usize>) =
+            available.iter().partition(|index| self.is_alone(**index));
+        match alone.first() == available.first() {
+            true => alone.into_iter().min_by_key(|index| self.model.records[*index].1).into_iter().collect(),
+            false => together,
+        }
+    }
+
     fn acquire(&mut self, owner: Owner, max: usize) {
         let now_ms = self.now_ms;
-        let durable = self.durable;
+        let redeliveries = self.redeliveries();
+        let is_alone = redeliveries.first().is_some_and(|index| self.is_alone(*index));
         let is_unfinished = |(stage, _): &&(Stage, u16)| !matches!(stage, Stage::New | Stage::Done);
         let unfinished = self.model.records.iter().filter(is_unfinished).count();
         let mut room = self.settings.unfinished_max as usize - unfinished;
         let mut expected = Vec::new();
-        for (offset, (stage, count)) in (0..).zip(&mut self.model.records) {
+        for (offset, (stage, count)) in (0_i64..).zip(&mut self.model.records) {
             match *stage {
                 _ if expected.len() == max => break,
-                Stage::New if room > 0 => room -= 1,
-                Stage::Waiting { due_ms, write } if due_ms <= now_ms && write <= durable => {}
+                Stage::New if room > 0 && !is_alone => room -= 1,
+                Stage::Waiting { .. } if redeliveries.contains(&usize::try_from(offset).unwrap()) => {}
                 _ => continue,
             }
             *stage = Stage::Locked { owner, until_ms: now_ms + LOCK_MS };
@@ -103,6 +149,9 @@ impl Run {
 
     /// Ends one delivery in the model.
     fn apply(&mut self, index: usize, kind: AckKind) {
+        if kind != AckKind::Return {
+            self.model.suspicions[index] = Suspicion::None;
+        }
         let (stage, count) = &mut self.model.records[index];
         let write = self.sent + 1;
         *stage = match (kind, *stage) {
@@ -124,6 +173,12 @@ impl Run {
                 Stage::Done
             }
         };
+    }
+
+    /// Ends one delivery that its worker has not acknowledged.
+    fn abandon(&mut self, index: usize) {
+        self.apply(index, AckKind::Release(None));
+        self.model.suspicions[index] = Suspicion::Raised;
     }
 
     fn locked(&self, matches: impl Fn(Owner, u32) -> bool) -> Vec<usize> {
@@ -154,7 +209,7 @@ impl Run {
             self.delivery.expire(now);
         }
         for index in self.locked(|_, until_ms| until_ms <= self.now_ms) {
-            self.apply(index, AckKind::Release(None));
+            self.abandon(index);
         }
     }
 
@@ -189,7 +244,7 @@ impl Run {
             expected.push((offset, *count));
         }
         assert!(letters.iter().map(|letter| (letter.offset.get(), letter.delivery_count)).eq(expected));
-        self.delivery.on_dead_letters_written(&letters);
+        self.delivery.on_archived(&letters);
     }
 
     fn delete_before(&mut self, log_start: Offset) {
@@ -218,6 +273,9 @@ impl Run {
                 Stage::New | Stage::Done => {}
             }
         }
+        let suspicion =
+            |record: &(Stage, u16)| if record.1 > 0 { Suspicion::Raised } else { Suspicion::None };
+        self.model.suspicions = self.model.records.iter().map(suspicion).collect();
         let log = self.log_start..Offset(RECORDS);
         self.delivery =
             Delivery::open(&self.stored.0, EPOCH, log, self.settings, self.planted, at(self.now_ms));
@@ -243,7 +301,7 @@ impl Run {
             95..97 => {
                 self.delivery.release_all(owner, at(self.now_ms));
                 for index in self.locked(|holder, _| holder == owner) {
-                    self.apply(index, AckKind::Release(None));
+                    self.abandon(index);
                 }
             }
             97 => self.delete_before(self.log_start.advance(size.into()).min(Offset(RECORDS))),
@@ -291,9 +349,16 @@ fn machine_agrees_with_a_model_of_single_records() {
 #[test]
 fn model_finds_each_planted_bug() {
     use CoordinatorBug::{
-        AcceptBeforeDurable, ArchiveBeforeDeadLetter, OldTimerReleasesLock, StartPassesDelayed,
+        AcceptBeforeDurable, ArchiveBeforeDeadLetter, OldTimerReleasesLock, RedeliveriesNotNarrowed,
+        StartPassesDelayed,
     };
-    for bug in [AcceptBeforeDurable, StartPassesDelayed, ArchiveBeforeDeadLetter, OldTimerReleasesLock] {
+    for bug in [
+        AcceptBeforeDurable,
+        StartPassesDelayed,
+        ArchiveBeforeDeadLetter,
+        OldTimerReleasesLock,
+        RedeliveriesNotNarrowed,
+    ] {
         assert!(std::panic::catch_unwind(|| run(0..300, Planted::new(Some(bug)))).is_err(), "{bug:?}");
     }
 }
