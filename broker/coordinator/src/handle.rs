@@ -18,7 +18,11 @@ use crate::{
     shard::{ResponseReceiver, Shard, ShardContext, ShardState},
     share::ShareError,
 };
-use cairn_base::{clock::Monotonic, ids::PartitionIndex, levels::Feature};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{PartitionIndex, TopicPartition},
+    levels::Feature,
+};
 use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -320,6 +324,14 @@ impl Coordinator {
             }
         }
         all
+    }
+
+    /// Returns how many records a share group had given up on, by partition, when this broker became its coordinator.
+    /// Returns `None` if this broker is not its coordinator, or is still loading it.
+    pub fn dead_records_at_load(&self, group: &str) -> Option<BTreeMap<TopicPartition, u64>> {
+        let shard = self.context.shard(self.context.partition_of(group)?)?;
+        let state = shard.state.lock();
+        state.is_loaded.then(|| state.dead_at_load.get(group).cloned().unwrap_or_default())
     }
 
     /// Returns the partition of the offsets topic that stores the group, or `None` until that topic exists.

@@ -13,6 +13,7 @@ use crate::{
     partitioned::{self, Context, Locked},
     share::{ShareGroups, ShareWrite},
 };
+use cairn_base::ids::TopicPartition;
 use share::Tokens;
 use std::{
     collections::BTreeMap,
@@ -64,6 +65,8 @@ pub(crate) struct ShardState {
     pub(crate) groups: Groups,
     pub(crate) shares: ShareGroups,
     pub(crate) tokens: Tokens,
+    /// The totals of dead records that share groups had when the shard was loaded, except those of 0.
+    pub(crate) dead_at_load: BTreeMap<String, BTreeMap<TopicPartition, u64>>,
     /// The number of offset commits in flight, for each group that has one.
     commits_in_flight: BTreeMap<String, usize>,
     /// Signals that offsets may have become stable, or that the shard was unloaded.

@@ -27,6 +27,7 @@ impl Machine for ShardState {
             groups: Groups::new(options.groups.clone()),
             shares: ShareGroups::new(options.groups.clone()),
             tokens: Tokens { leader_epoch, issued: Arc::clone(&options.tokens_issued) },
+            dead_at_load: BTreeMap::new(),
             commits_in_flight: BTreeMap::new(),
             offsets_changed: watch::Sender::new(()),
             joins: BTreeMap::new(),
@@ -62,6 +63,11 @@ impl Machine for ShardState {
         let image = Arc::clone(&context.host.images.borrow());
         self.groups.finish_replay(now);
         self.shares.finish_replay(now, |group| image.share_settings(group).session_timeout);
+        for summary in self.shares.summaries() {
+            for (partition, state) in summary.queue.iter().flatten().filter(|(_, state)| state.dead > 0) {
+                self.dead_at_load.entry(summary.group.clone()).or_default().insert(*partition, state.dead);
+            }
+        }
     }
 
     fn on_written(

@@ -322,7 +322,8 @@ impl Monitor {
         summaries
             .filter_map(|summary| {
                 let states = summary.queue?;
-                Some(QueueObservation { name: summary.group, members: summary.members, states })
+                let dead_at_load = self.status.coordinator.dead_records_at_load(&summary.group)?;
+                Some(QueueObservation { name: summary.group, members: summary.members, states, dead_at_load })
             })
             .collect()
     }

@@ -13,7 +13,7 @@ use cairn_coordinator::share::{
 use cairn_metadata::ClusterState;
 use cairn_proto::v1::{GroupPartitionReport, QueuePartitionReport, QueueReport};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -27,6 +27,8 @@ pub(super) struct QueueObservation {
     pub(super) members: usize,
     /// In ascending order of the partitions.
     pub(super) states: Vec<(TopicPartition, Arc<Snapshot>)>,
+    /// The totals of dead records when this broker became the coordinator. A missing partition had none.
+    pub(super) dead_at_load: BTreeMap<TopicPartition, u64>,
 }
 
 #[derive(Debug)]
@@ -55,9 +57,15 @@ pub(super) struct QueueTracker {
 }
 
 impl PartitionHistory {
-    /// Records that died before the first sample do not count as recent, because their time is unknown.
-    fn next(before: Option<&Self>, state: Arc<Snapshot>, now: Monotonic, is_mark: bool) -> Self {
-        let died = before.map_or(0, |before| state.dead.saturating_sub(before.state.dead));
+    /// Records that died under an earlier coordinator do not count as recent, because their time is unknown.
+    fn next(
+        before: Option<&Self>,
+        state: Arc<Snapshot>,
+        dead_at_load: u64,
+        now: Monotonic,
+        is_mark: bool,
+    ) -> Self {
+        let died = state.dead.saturating_sub(before.map_or(dead_at_load, |before| before.state.dead));
         let earlier = before.iter().flat_map(|before| &before.deaths).copied();
         let deaths =
             earlier.filter(|(at, _)| now.since(*at) < DEAD_WINDOW).chain((died > 0).then_some((now, died)));
@@ -92,14 +100,17 @@ impl QueueTracker {
     /// Records a sample of all queues and forgets the others. `is_mark` is set when the traffic window takes a mark too.
     pub(super) fn record(&mut self, now: Monotonic, observations: Vec<QueueObservation>, is_mark: bool) {
         let mut earlier = std::mem::take(&mut self.queues);
-        for QueueObservation { name, members, states } in observations {
+        for QueueObservation { name, members, states, dead_at_load } in observations {
             let before =
                 earlier.remove(&name).unwrap_or(QueueHistory { active: now, partitions: Vec::new() });
             let is_unchanged = |(id, state): &(TopicPartition, Arc<Snapshot>)| {
                 before.partition(*id).is_some_and(|before| before.state == *state)
             };
             let active = if members == 0 && states.iter().all(is_unchanged) { before.active } else { now };
-            let next = |(id, state)| (id, PartitionHistory::next(before.partition(id), state, now, is_mark));
+            let next = |(id, state): (TopicPartition, Arc<Snapshot>)| {
+                let inherited = dead_at_load.get(&id).copied().unwrap_or(0);
+                (id, PartitionHistory::next(before.partition(id), state, inherited, now, is_mark))
+            };
             self.queues
                 .insert(name, QueueHistory { active, partitions: states.into_iter().map(next).collect() });
         }
@@ -184,7 +195,8 @@ mod tests {
             (90, 0, 10, (30, 0)),
         ] {
             let states = vec![(PARTITION, Arc::new(Snapshot { dead, ..Snapshot::at(Offset(0)) }))];
-            let sample = QueueObservation { name: "q".into(), members, states };
+            let dead_at_load = BTreeMap::from([(PARTITION, 7)]);
+            let sample = QueueObservation { name: "q".into(), members, states, dead_at_load };
             tracker.record(Monotonic(Duration::from_secs(second)), vec![sample], false);
             let queue = &tracker.queues["q"];
             assert_eq!(
@@ -195,5 +207,14 @@ mod tests {
         }
         tracker.record(Monotonic::default(), Vec::new(), false);
         assert!(tracker.names().is_empty());
+    }
+
+    #[test]
+    fn deaths_before_the_first_sample_of_a_new_queue_are_recent() {
+        let mut tracker = QueueTracker::default();
+        let states = vec![(PARTITION, Arc::new(Snapshot { dead: 2, ..Snapshot::at(Offset(0)) }))];
+        let sample = QueueObservation { name: "q".into(), members: 1, states, dead_at_load: BTreeMap::new() };
+        tracker.record(Monotonic::default(), vec![sample], false);
+        assert_eq!(tracker.queues["q"].partitions[0].1.recently_dead(), 2);
     }
 }

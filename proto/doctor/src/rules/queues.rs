@@ -123,7 +123,7 @@ pub(super) fn growing_dead_letters(snapshot: &Snapshot) -> Vec<Finding> {
         let name = operand(&queue.name);
         Some(match queue.dead_letter_topic.as_str() {
             "" => finding.impact("the queue skips these records, because it has no dead-letter topic").remedy(
-                "Find out why its workers reject or fail them. To keep such records, set a dead-letter topic.",
+                "Find out why its workers reject or fail them: the event queue_records_dead in `cairn cluster events` names them. To keep such records, set a dead-letter topic.",
                 format!("cairn queue config {name}"),
             ),
             topic => finding.topic(topic).impact(format!("the records wait in {topic}, and are not processed")).remedy(

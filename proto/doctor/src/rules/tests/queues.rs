@@ -76,6 +76,16 @@ fn record_is_failing_from_its_third_failure_until_it_is_dead() {
 }
 
 #[test]
+fn one_skipped_record_is_a_finding_without_a_dead_letter_topic() {
+    let findings = check_queue(&["dead-letters-growing"], |queue, partition| {
+        queue.dead_letter_topic.clear();
+        partition.open_records = 0;
+        partition.recently_dead = 1;
+    });
+    assert_eq!(findings[0].command, "cairn queue config -- '-q $x'");
+}
+
+#[test]
 fn blocked_dead_letters_hide_their_growth() {
     let findings = check_queue(&["dead-letters-growing"], |_, partition| {
         partition.recently_dead = 3;
