@@ -264,6 +264,23 @@ fn ctrl_c_exits_with_code_130() -> Result<()> {
     stop_cleanly(broker)
 }
 
+#[test]
+fn sigterm_ends_a_consumer_after_it_has_left_its_group() -> Result<()> {
+    let (_fixture, broker, cairn) = start_broker()?;
+    run(&cairn, "topic create waiting")?.expect_code(0)?;
+    cairn.run_with_input(["produce", "waiting"], b"seen\n")?.expect_code(0)?;
+    for (option, group) in [("--group", "readers"), ("--queue", "workers")] {
+        let mut consuming = cairn.command(["consume", "waiting", option, group]).spawn()?;
+        consuming.stdout.as_mut().context("piped")?.read_exact(&mut [0; 5])?;
+        kill_process(Pid::from_child(&consuming), Signal::TERM)?;
+        let finished = finish(consuming, b"", Duration::from_secs(20))?;
+        ensure!(finished.code.is_none(), "{option}: the process must end by the signal: {}", finished.errors);
+        // Only a group without members can be deleted.
+        cairn.run(["group", "delete", group])?.expect_code(0)?;
+    }
+    stop_cleanly(broker)
+}
+
 fn interrupt(process_id: u32) -> Result<()> {
     let id = Pid::from_raw(i32::try_from(process_id)?).context("a process id")?;
     Ok(kill_process(id, Signal::INT)?)

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use support::{
     exit::Exit,
     failure::Failure,
-    interrupt::Interrupt,
+    interrupt::{Interrupt, raise_if_terminated},
     output::{self, Output, OutputFormat},
     session::Session,
     warnings,
@@ -57,6 +57,7 @@ pub fn run_with_threshold(long_transaction_ms: Option<u64>) -> ExitCode {
         Ok(()) => Exit::Done.into(),
         Err(failure) => {
             output.print_failure(&failure);
+            raise_if_terminated(failure.exit);
             failure.exit.into()
         }
     }
@@ -147,7 +148,13 @@ async fn run_async(line: &CommandLine) -> Result<(), Failure> {
     }
     warnings::show(Output::new(line.options.global.output));
     let mut tasks = JoinSet::new();
-    let interrupt = Interrupt::listen(&mut tasks);
+    let interrupt = match &line.command {
+        // These commands must leave a group, deliver their buffered records or delete their topic.
+        Command::Consume(_) | Command::Produce(_) | Command::Verify(_) => {
+            Interrupt::listen_with_sigterm(&mut tasks)
+        }
+        _ => Interrupt::listen(&mut tasks),
+    };
     // These commands connect on their own, because they also work while no broker is reachable.
     match &line.command {
         Command::Cluster(ClusterCommand::Health(args)) => {
@@ -163,10 +170,11 @@ async fn run_async(line: &CommandLine) -> Result<(), Failure> {
         Command::Canary(args) => return Box::pin(canary::run(args, &line.options.global, interrupt)).await,
         _ => {}
     }
-    let session = Session::connect(&line.options.global, interrupt).await?;
+    let session = Session::connect(&line.options.global, interrupt.clone()).await;
+    let session = session.map_err(|failure| interrupt.name_signal(failure))?;
     match Box::pin(command(&line.command, &session)).await {
         Ok(()) => Ok(()),
-        Err(failure) => Err(session.explain(failure).await),
+        Err(failure) => Err(interrupt.name_signal(session.explain(failure).await)),
     }
 }
 

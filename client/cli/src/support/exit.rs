@@ -25,6 +25,8 @@ pub(crate) enum Exit {
     Interrupted,
     /// The reader of standard output closed it.
     ClosedPipe,
+    /// SIGTERM stopped the command.
+    Terminated,
 }
 
 /// One table row: the variant, its exit code, its name in JSON errors, and its description in `--help`.
@@ -51,6 +53,7 @@ const TABLE: &[Row] = &[
     (Exit::Mismatch, 7, "mismatch", "for seal: a record, the evidence or a proof failed its verification"),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
     (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),
+    (Exit::Terminated, 143, "terminated", "stopped by SIGTERM, as a shell reports it"),
 ];
 
 impl Exit {
@@ -103,6 +106,7 @@ mod tests {
             (Exit::Mismatch, 7),
             (Exit::Interrupted, 130),
             (Exit::ClosedPipe, 141),
+            (Exit::Terminated, 143),
         ];
         assert_eq!(cases.len(), TABLE.len());
         for (case, number) in cases {
