@@ -3,6 +3,9 @@
 //! The auditor trusts the sealer's public key, the witnesses' keys and its own saved checkpoints. It does not trust the brokers or the
 //! evidence directory: it takes a tree's topic, partition, first offset and generation from the signed origin, authenticates every
 //! tile, and computes every leaf from the record.
+//!
+//! Invariant: an audit reports a difference only if it has read the topic by current metadata. A cut-off broker may lack a topic or
+//! a partition, or still serve a topic that was recreated. The leaders prove their log ends themselves.
 
 mod compare;
 mod proof;
@@ -21,7 +24,7 @@ pub use report::{Finding, Kind, PartitionReport, Report, TreeReport};
 pub use scan::verify;
 
 use crate::{PublicKey, SealError};
-use cairn_client::{AdminError, ConsumeError, Consumer, RecordRun};
+use cairn_client::{AdminError, Client, ConsumeError, Consumer, RecordRun};
 use std::{path::PathBuf, time::Duration};
 
 /// A consumer retries indefinitely, and a broker can report offsets that it never serves.
@@ -88,6 +91,20 @@ pub enum AuditError {
     /// The record to prove is not the sealed one.
     #[error("{0}")]
     Mismatch(String),
+    /// The audit has found a difference, which outdated metadata could explain.
+    #[error("cannot decide: the audit found a difference, but the brokers' metadata may be outdated ({0})")]
+    Unconfirmed(String),
+}
+
+/// Updates the client's routes. Returns the error that must replace a difference, if they may still be outdated.
+async fn sync_routes(client: &Client, topic: &str) -> Option<AuditError> {
+    let reason = match Box::pin(client.admin().sync_routes(topic)).await {
+        // With brokers of an earlier release, a user who may not describe the cluster has to trust them.
+        Ok(true) | Err(AdminError::Refused { retryable: false, .. }) => return None,
+        Ok(false) => "no reachable broker has a quorum".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Some(AuditError::Unconfirmed(reason))
 }
 
 /// Returns the consumer's next run, or `None` after [`READ_TIMEOUT`].

@@ -54,15 +54,24 @@ impl Admin {
 
     /// Fails for a caller that may not describe the cluster.
     async fn authorized_status(&self) -> Result<v1::StatusResponse, AdminError> {
-        let mut status = self.merged_status().await?;
-        let is_denial = |problem: &String| problem.starts_with(cairn_proto::access::NOT_AUTHORIZED);
-        match status.problems.iter().position(is_denial) {
-            Some(index) => Err(super::invalid(status.problems.swap_remove(index))),
-            None => Ok(status),
-        }
+        let status = self.merged_status().await?;
+        denial(&status).map_or(Ok(status), Err)
     }
 
-    /// A caller that may not describe the cluster gets only the brokers' addresses.
+    /// Returns the newest metadata index among the reachable brokers that have a quorum, or `None` if there is no such broker.
+    pub(super) async fn current_metadata_index(&self) -> Result<Option<u64>, AdminError> {
+        let status = self.merged_status().await?;
+        let has_leader = match denial(&status) {
+            // A broker of an earlier release hides its index and a quorum loss from this caller.
+            Some(denial) if status.metadata_index == 0 => return Err(denial),
+            // This caller sees a missing leader as a quorum loss.
+            Some(_) => true,
+            None => status.quorum.as_ref().is_none_or(|quorum| quorum.leader >= 0),
+        };
+        Ok((has_leader && status.quorum_loss.is_none()).then_some(status.metadata_index))
+    }
+
+    /// A caller that may not describe the cluster gets only the brokers' addresses, the metadata index and an empty quorum loss.
     pub(super) async fn merged_status(&self) -> Result<v1::StatusResponse, AdminError> {
         let core = &self.handle.core;
         let request = core.request_any(true, |channel| async move {
@@ -214,6 +223,12 @@ fn quorum_check_request() -> Request<StatusRequest> {
     let mut request = Request::new(StatusRequest {});
     request.metadata_mut().insert(cairn_proto::CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
     request
+}
+
+/// Returns the error for a caller that may not describe the cluster.
+fn denial(status: &v1::StatusResponse) -> Option<AdminError> {
+    let is_denial = |problem: &&String| problem.starts_with(cairn_proto::access::NOT_AUTHORIZED);
+    status.problems.iter().find(is_denial).cloned().map(super::invalid)
 }
 
 /// Adds what a broker reports about itself. Its view of the cluster replaces the current one if it is in contact with the quorum and

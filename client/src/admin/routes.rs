@@ -1,7 +1,11 @@
 //! Inspects and updates the client's routing table, for programs that must not act on outdated metadata.
 
 use super::{Admin, convert, invalid};
-use crate::{AdminError, routing::RouteError};
+use crate::{
+    AdminError,
+    routing::{RouteError, TopicRoute},
+};
+use std::sync::Arc;
 
 impl Admin {
     /// Returns the id of the topic to which this client sends requests for `name`, or `None` if there is no such topic. The id
@@ -10,8 +14,20 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn routed_topic_id(&self, name: &str) -> Result<Option<String>, AdminError> {
+        Ok(self.route_if_any(name).await?.map(|route| convert::topic_id(&route.topic_id)))
+    }
+
+    /// Like [`routed_topic_id`](Self::routed_topic_id), for the topic's number of partitions.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn routed_partition_count(&self, name: &str) -> Result<Option<u32>, AdminError> {
+        Ok(self.route_if_any(name).await?.map(|route| route.partition_count()))
+    }
+
+    async fn route_if_any(&self, name: &str) -> Result<Option<Arc<TopicRoute>>, AdminError> {
         match self.handle.core.route(name).await {
-            Ok(route) => Ok(Some(convert::topic_id(&route.topic_id))),
+            Ok(route) => Ok(Some(route)),
             Err(RouteError::Missing) => Ok(None),
             Err(RouteError::Denied(reason)) => Err(invalid(reason)),
             Err(RouteError::Unreachable(reason)) => Err(AdminError::Unreachable(reason)),
@@ -23,7 +39,7 @@ impl Admin {
     /// requests do not go to a leader that was deposed before this call. Returns false if no reachable broker has a quorum.
     ///
     /// # Errors
-    /// See [`AdminError`]. The caller must be allowed to describe the cluster.
+    /// See [`AdminError`]. Brokers of earlier releases reject a caller that may not describe the cluster.
     ///
     /// # Examples
     /// ```no_run
@@ -38,13 +54,10 @@ impl Admin {
     /// # }
     /// ```
     pub async fn sync_routes(&self, name: &str) -> Result<bool, AdminError> {
-        let status = self.cluster_status().await?;
-        if status.quorum_loss.is_some() || status.quorum.leader.is_none() {
-            return Ok(false);
-        }
+        let Some(metadata_index) = self.current_metadata_index().await? else { return Ok(false) };
         self.routed_topic_id(name).await?;
-        self.refresh_route(name, status.metadata_index).await;
-        if self.handle.core.routing.table().metadata_index < status.metadata_index {
+        self.refresh_route(name, metadata_index).await;
+        if self.handle.core.routing.table().metadata_index < metadata_index {
             return Err(AdminError::Unreachable("no broker sent the current routes in time".to_owned()));
         }
         Ok(true)

@@ -188,7 +188,7 @@ impl ConsumerBuilder {
         loop {
             tokio::time::sleep(interval).await;
             let has_quorum = match admin.sync_routes(topic).await {
-                // A user who may not describe the cluster can only wait for longer than a failover takes.
+                // An earlier release hides the quorum from some users, who can only wait for longer than a failover takes.
                 Err(AdminError::Refused { .. }) => clock::now() < presumed_at,
                 result => result.unwrap_or(true),
             };

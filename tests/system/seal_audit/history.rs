@@ -2,7 +2,7 @@
 
 use super::{MISMATCH, findings, record, start, write};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{LossyElection, NewTopic, TopicAlteration};
+use cairn_client::{Client, LossyElection, NewTopic, TopicAlteration};
 use cairn_tests::{reading::read_all, waiting::eventually};
 use serde_json::json;
 
@@ -48,6 +48,33 @@ async fn removed_records_are_listed_and_pass_only_with_their_flag() -> Result<()
     assert_eq!(findings(&report, 0), json!([["new_tree", 0, 1], ["lost", 0, 300]]));
     assert_eq!(findings(&report, 1), json!([["lost", 0, 1]]));
     assert_eq!(auditor.check()?["offset"], 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_topic_fails_the_audit_only_if_a_broker_has_a_quorum() -> Result<()> {
+    let (_fixture, mut cluster, client, auditor) = start(3).await?;
+    let admin = client.admin();
+    admin.create_topic(NewTopic::named("t").partitions(1).replication_factor(1)).await?;
+    write(&client, [record(0, "sealed")]).await?;
+    auditor.seal()?;
+    admin.delete_topic("t").await?;
+    auditor.verify("", MISMATCH)?;
+    // Broker 3 may be the last one to apply the deletion.
+    let last = Client::connect(cluster.broker(3)?.grpc_address()).await?.admin();
+    let is_deleted =
+        async || Ok(last.list_topics().await?.iter().all(|topic| topic.name != "t").then_some(()));
+    eventually("the deletion", is_deleted).await?;
+
+    // To the auditor, this broker looks like one that was cut off before the topic was created.
+    cluster.kill(1)?;
+    cluster.kill(2)?;
+    let undecided = auditor.run("verify t --dir evidence --public-key KEY", 3)?;
+    ensure!(
+        undecided.output.is_empty() && undecided.errors.contains("cannot decide"),
+        "{}",
+        undecided.errors
+    );
     Ok(())
 }
 

@@ -187,6 +187,9 @@ pub(super) fn status_response(
     v1::StatusResponse {
         cluster_id: full.cluster_id,
         controller: -1,
+        // Every client must be able to tell whether this broker's metadata is current.
+        metadata_index: full.metadata_index,
+        quorum_loss: (full.quorum_loss.is_some() || full.controller < 0).then(v1::QuorumLoss::default),
         brokers: brokers.collect(),
         problems: vec![problem],
         ..Default::default()

@@ -1,6 +1,6 @@
 //! Builds the proof for one record, from the record in the cluster and the tiles in the evidence.
 
-use super::{AuditError, Proof, in_background, next_run};
+use super::{AuditError, Proof, in_background, next_run, sync_routes};
 use crate::{
     CHECKPOINT_FILE, COSIGNED_FILE, Checkpoint, EntryEncoder, Hash, SealError, SignedCheckpoint, TileReader,
     leaf_hash, list_trees,
@@ -38,12 +38,14 @@ pub async fn prove(
     if leaf == leaf_hash(encoder.removed(offset)) {
         return Err(AuditError::NotSealed(format!("{at} was removed before it was sealed")));
     }
+    let unconfirmed = sync_routes(client, topic).await;
+    let mismatch = |message| unconfirmed.unwrap_or(AuditError::Mismatch(message));
     let Some(record) = Box::pin(read_record(client, topic, partition, offset)).await? else {
-        return Err(AuditError::Mismatch(format!("the sealed record {at} is missing from the log")));
+        return Err(mismatch(format!("the sealed record {at} is missing from the log")));
     };
     let entry = encoder.record(&record);
     if leaf != leaf_hash(entry) {
-        return Err(AuditError::Mismatch(format!("the record {at} differs from the sealed one")));
+        return Err(mismatch(format!("the record {at} differs from the sealed one")));
     }
     if entry.len() > Proof::ENTRY_BYTES_MAX {
         return Err(SealError::Invalid(format!("the record {at} is too large for a proof")).into());

@@ -5,6 +5,7 @@ use super::{
     compare::{Comparer, add_removed, add_sealed_from},
     in_background, next_run,
     report::Tally,
+    sync_routes,
     trees::{self, Evidence, Tree},
 };
 use crate::SealError;
@@ -110,7 +111,8 @@ fn count(range: &Range<i64>) -> u64 {
 /// Differences and corrupt evidence are part of the report. A sealer may write to the directory meanwhile.
 ///
 /// # Errors
-/// Fails if the topic, the evidence or the saved checkpoints cannot be read, or the checkpoints cannot be saved.
+/// Fails if the topic, the evidence or the saved checkpoints cannot be read, or the checkpoints cannot be saved. Fails instead of
+/// returning a report that does not pass, if no broker can confirm that its metadata is current.
 pub async fn verify(
     client: &Client,
     options: &VerifyOptions,
@@ -119,6 +121,7 @@ pub async fn verify(
     // The evidence comes first, so that an honest log has every sealed offset.
     let owned = options.clone();
     let mut evidence = in_background(move || trees::load(&owned)).await?;
+    let unconfirmed = sync_routes(client, &options.topic).await;
     let (logs, high_watermarks) = match log_ranges(client, &options.topic).await {
         Err(AdminError::UnknownTopic { .. }) if !evidence.is_empty() => Default::default(),
         logs => logs?,
@@ -144,6 +147,9 @@ pub async fn verify(
         all_trees.extend_from_slice(&trees);
     }
     let passed = !reports.is_empty() && reports.iter().all(|report| report.passed);
+    if let Some(error) = unconfirmed.filter(|_| !passed) {
+        return Err(error);
+    }
     if let Some(dir) = options.save.clone().filter(|_| passed) {
         in_background(move || trees::save(&dir, &all_trees)).await?;
     }
@@ -157,7 +163,10 @@ async fn log_ranges(
     topic: &str,
 ) -> Result<(BTreeMap<u32, Range<i64>>, BTreeMap<u32, i64>), AdminError> {
     let admin = client.admin();
-    let numbers = Vec::from_iter(0..admin.describe_topic(topic).await?.summary.partitions);
+    // Any broker may respond to a description, whereas the routes never go back to older metadata.
+    let unknown =
+        || AdminError::UnknownTopic { topic: topic.to_owned(), reason: "check its name".to_owned() };
+    let numbers = Vec::from_iter(0..admin.routed_partition_count(topic).await?.ok_or_else(unknown)?);
     let starts = admin.list_offsets(topic, &numbers, OffsetAt::Earliest).await?;
     let ends = admin.last_stable_offsets(topic, &numbers).await?;
     let latest = admin.list_offsets(topic, &numbers, OffsetAt::Latest).await?;

@@ -51,6 +51,9 @@ impl From<AuditError> for Failure {
             AuditError::Stalled { .. } => {
                 Self::new(Exit::Unreachable, message).advise("check the partition with: cairn doctor")
             }
+            AuditError::Unconfirmed(_) => Self::new(Exit::Unreachable, message).advise(
+                "repeat the command when the brokers have a quorum; check them with: cairn cluster status",
+            ),
             AuditError::NotSealed(_) => Self::new(Exit::NotFound, message),
             AuditError::Mismatch(_) => {
                 Self::new(Exit::Mismatch, message).advise("check the whole topic with `cairn seal verify`")
