@@ -244,7 +244,38 @@ impl Admin {
             leader_epoch: -1,
             ..OffsetToCommit::default()
         };
-        let offsets: Vec<OffsetToCommit> = offsets.into_iter().map(to_commit).collect();
+        self.commit_without_member(name, offsets.into_iter().map(to_commit).collect()).await
+    }
+
+    /// Like [`set_group_offsets`](Self::set_group_offsets), for one partition. It stores up to 4,096 bytes of `metadata` with the
+    /// offset, which [`GroupOffset::metadata`] returns.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    pub async fn set_group_offset_with_metadata(
+        &self,
+        name: &str,
+        topic: &str,
+        partition: u32,
+        offset: i64,
+        metadata: &str,
+    ) -> Result<(), GroupError> {
+        let entry = OffsetToCommit {
+            topic: topic.to_owned(),
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata: metadata.to_owned(),
+            ..OffsetToCommit::default()
+        };
+        self.commit_without_member(name, vec![entry]).await
+    }
+
+    async fn commit_without_member(
+        &self,
+        name: &str,
+        offsets: Vec<OffsetToCommit>,
+    ) -> Result<(), GroupError> {
         let response: CommitOffsetsResponse = self
             .call_coordinator(name, |mut client| {
                 let group = name.to_owned();

@@ -115,7 +115,28 @@ async fn redrive_of_unusual_letters(cairn: &Cairn, client: &Client) -> Result<()
         text.starts_with("sent back 2 dead letters") && text.matches("skipped offset").count() == 2,
         "{text}"
     );
-    assert_eq!(cairn.fields("queue redrive late", &["redriven"])?, json!([[0]]));
+    // Later runs try those letters again, until they are sent or given up.
+    cairn.run("topic alter jobs -c max.message.bytes=9000", 0)?;
+    let output = cairn.run("--output json queue redrive late", 1)?.json()?;
+    assert_eq!((&output["redriven"], output["skipped"].as_array().map(Vec::len)), (&json!(1), Some(1)));
+    assert_eq!(cairn.fields("queue redrive late --discard-unsent", &["redriven"])?, json!([[0]]));
+    assert_eq!(cairn.fields("queue redrive late", &["redriven", "skipped"])?, json!([[0, []]]));
+
+    // These letters have no copy, and seem older than their original.
+    let topic_id = client.admin().describe_topic(TOPIC).await?.summary.topic_id;
+    let reference = || letter(TOPIC).timestamp_ms(1);
+    for id in [topic_id, "another topic".to_owned()] {
+        producer.send(reference().header("__dlq.errors.topic.id", id)).await?.await?;
+    }
+    producer.send(reference().header("__dlq.errors.offset", "1000")).await?.await?;
+    producer.send(reference()).await?.await?;
+    let output = cairn.run("--output json queue redrive late", 1)?.json()?;
+    assert_eq!((&output["redriven"], &output["missing"]), (&json!(1), &json!(2)));
+    assert!(output["skipped"][0]["reason"].to_string().contains("--trust-offsets"), "{output}");
+    assert_eq!(
+        cairn.fields("queue redrive late --trust-offsets", &["redriven", "missing"])?,
+        json!([[1, 0]])
+    );
     cairn.run("topic create table -c cleanup.policy=compact", 0)?;
     assert!(cairn.run("queue config late --dead-letter-topic table", 1)?.errors.contains("not compacted"));
     Ok(())

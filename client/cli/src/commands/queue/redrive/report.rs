@@ -1,0 +1,76 @@
+//! Counts what a redrive did, and prints it.
+
+use super::RedriveArgs;
+use crate::support::{
+    failure::Failure,
+    output::Output,
+    table::{counted, printable},
+};
+use serde_json::{Value, json};
+
+/// The result of a run so far.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) redriven: u64,
+    /// Dead letters without a copy, whose originals no longer exist.
+    pub(super) missing: u64,
+    pub(super) skipped: Vec<Skipped>,
+    /// The partitions that have more letters, which wait until the unsent ones are sent or discarded.
+    pub(super) blocked: Vec<u32>,
+}
+
+/// A dead letter that this run could not send.
+pub(super) struct Skipped {
+    pub(super) partition: u32,
+    pub(super) offset: i64,
+    pub(super) reason: String,
+}
+
+impl Skipped {
+    fn json(&self) -> Value {
+        json!({ "partition": self.partition, "offset": self.offset, "reason": self.reason })
+    }
+}
+
+impl Report {
+    /// Prints the report. Fails if a letter was not sent, unless the user has given it up.
+    pub(super) fn print(&self, args: &RedriveArgs, topic: &str, output: Output) -> Result<(), Failure> {
+        let value = json!({
+            "group": args.name,
+            "dead_letter_topic": topic,
+            "redriven": self.redriven,
+            "missing": self.missing,
+            "skipped": self.skipped.iter().map(Skipped::json).collect::<Vec<_>>(),
+            "blocked_partitions": self.blocked,
+            "dry_run": args.dry_run,
+        });
+        output.print(&value, || self.text(args.dry_run, topic))?;
+        if self.skipped.is_empty() || args.discard_unsent {
+            return Ok(());
+        }
+        let skipped = counted(self.skipped.len() as u64, "dead letter");
+        Err(Failure::failed(format!("{skipped} cannot be sent back")).advise(
+            "remove the cause and repeat the command, which tries these letters again\n\
+             to give them up instead, add --discard-unsent",
+        ))
+    }
+
+    fn text(&self, is_dry_run: bool, topic: &str) -> String {
+        let done = if is_dry_run { "would send" } else { "sent" };
+        let sent =
+            format!("{done} back {} from '{}'\n", counted(self.redriven, "dead letter"), printable(topic));
+        let missing = (self.missing > 0).then(|| {
+            format!(
+                "skipped {}: no copy was kept, and the original is gone\n",
+                counted(self.missing, "dead letter")
+            )
+        });
+        let skipped = self.skipped.iter().map(|Skipped { partition, offset, reason }| {
+            format!("skipped offset {offset} of partition {partition}: {}\n", printable(reason))
+        });
+        let blocked = self.blocked.iter().map(|partition| {
+            format!("stopped in partition {partition}: it has too many letters that cannot be sent\n")
+        });
+        [sent].into_iter().chain(missing).chain(skipped).chain(blocked).collect()
+    }
+}
