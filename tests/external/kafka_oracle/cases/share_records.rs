@@ -145,7 +145,8 @@ pub(crate) async fn share_dead_letters(side: &mut Side) -> Result<()> {
         let mut records = batch.await?.records(DecompressLimit { bytes_max: 1 << 20 })?;
         let record = records.next().context("a record")??;
         let mut rows = vec![("key and value".to_owned(), format!("{:?} {:?}", record.key, record.value))];
-        for header in record.headers.iter() {
+        // Only Cairn adds the topic's id.
+        for header in record.headers.iter().filter(|header| header.key != "__dlq.errors.topic.id") {
             rows.push((header.key_str()?.to_owned(), format!("{:?}", header.value)));
         }
         side.record(&format!("the dead letter if copying is {copies}"), rows);
