@@ -49,3 +49,12 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "
 /// A header of the `Status` request. It makes the broker contact every voter before it responds, instead of reporting the last
 /// known leader.
 pub const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
+
+/// A last header of the first record in an `Append` request, with which the HTTP API passes the digest of a request whose records
+/// it has encoded. The broker removes it.
+#[doc(hidden)]
+pub const ENCODED_REQUEST_HEADER: &str = "cairn-encoded-request";
+
+/// Like [`ENCODED_REQUEST_HEADER`], for records that could not be encoded. The broker only looks for an earlier attempt.
+#[doc(hidden)]
+pub const UNENCODED_REQUEST_HEADER: &str = "cairn-unencoded-request";

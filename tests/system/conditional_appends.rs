@@ -1,5 +1,6 @@
 //! Conditional appends through gRPC, HTTP, the Rust client and the command line.
 
+mod changes;
 mod failover;
 #[path = "../../client/examples/optimistic.rs"]
 mod optimistic;

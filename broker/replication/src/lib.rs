@@ -66,7 +66,7 @@ pub use partition::proof::{OnCutOff, QuorumProof};
 pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
 pub use partition::waiters::OnProved;
-pub use protocol::append_id::{APPEND_ID_HEADER, StoredWrite, identify_write};
+pub use protocol::append_id::{APPEND_DIGEST_HEADER, APPEND_ID_HEADER, StoredWrite, identify_write};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, ProduceRequest, Produced};
 #[cfg(feature = "planted-bugs")]
 pub use setup::ReplicationPlant;

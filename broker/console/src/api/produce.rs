@@ -1,19 +1,20 @@
 //! Appends records.
 
+mod conditional;
+
 use super::{payload::NewPayload, present};
 use crate::{
     body::{JsonBody, RECORDS_BYTES_MAX},
     caller::{Caller, off_thread},
     codec::{self, Encoding, SchemaChoice},
-    methods::{APPEND, SEND},
+    methods::SEND,
     outcomes::{Outcome, ProduceResult},
-    problem::{OffsetConflict, Problem, Result},
+    problem::{Problem, Result},
     safety::NOTE_HEADER,
 };
 use axum::{
     Json,
     extract::Path,
-    http::StatusCode,
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_proto::v1::{self, ErrorCode};
@@ -123,19 +124,6 @@ fn conclude(response: v1::SendRecordsResponse) -> Result<Produced> {
     Err(Problem { retryable, results: Some(results).filter(|results| !results.is_empty()), ..problem })
 }
 
-/// Maps the response to a conditional append, which is safe to repeat after an unknown outcome.
-fn conclude_conditional(response: v1::AppendResponse) -> Result<Produced> {
-    if let Some(v1::OffsetConflict { end_offset, is_final }) = response.conflict {
-        let problem = Problem::of_status(StatusCode::CONFLICT, "OFFSET_CONFLICT", response.message);
-        return Err(Problem { conflict: Some(Box::new(OffsetConflict { end_offset, is_final })), ..problem });
-    }
-    Problem::check(response.error, &response.message).map_err(|problem| Problem {
-        retryable: problem.retryable || problem.is(ErrorCode::OutcomeUnknown),
-        ..problem
-    })?;
-    Ok(Produced { results: response.results.into_iter().map(Into::into).collect() })
-}
-
 /// Append records
 ///
 /// Responds once every in-sync replica has stored them. The records for one partition are appended together or not at all. If
@@ -157,12 +145,12 @@ pub(super) async fn produce(
     let append_id = request.append_id.take();
     let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
     let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
-    let records = codec::encode(&caller, records, encodings).await?;
     let produced = if expected_offset.is_some() || append_id.is_some() {
         let request =
             v1::AppendRequest { topic, records, expected_offset, append_id: append_id.unwrap_or_default() };
-        conclude_conditional(caller.call(APPEND, request).await?)?
+        Box::pin(conditional::append(&caller, request, encodings)).await?
     } else {
+        let records = codec::encode(&caller, records, encodings).await?;
         conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?
     };
     Ok((AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning))), Json(produced)).into_response())

@@ -62,6 +62,14 @@ impl ProduceJob {
         (self.done)(Err(error));
     }
 
+    /// Rejects a batch that has not passed its validation. A conditional one may get a conflict instead.
+    fn reject_unvalidated(self, error: ProduceError) {
+        match self.expected {
+            Some(expected) => self.partition.reject_at(self.request.leader_epoch, expected, error, self.done),
+            None => self.reject(error),
+        }
+    }
+
     fn queue_key(&self) -> QueueKey {
         let header = BatchHeader::parse(&self.request.batch);
         (self.partition.log_id, header.map_or(NO_PRODUCER_ID, |header| header.producer_id))
@@ -113,6 +121,10 @@ impl JobRunner {
         if let Some(observer) = &job.observer {
             observer.dequeued();
         }
+        if job.expected.is_some_and(|expected| job.partition.is_offset_taken(expected)) {
+            // The writer gets this error only if a change of leader has truncated the log meanwhile.
+            return job.reject_unvalidated(ProduceError::NotLeader);
+        }
         let is_blocked = self.schemas.has_waiting() && self.schemas.has_queue(job.queue_key());
         let waiting = if is_blocked { Some(job) } else { self.try_produce(job, None) };
         if let Some(job) = waiting {
@@ -139,7 +151,7 @@ impl JobRunner {
         };
         match batch.and_then(|batch| self.recompress(&settings, batch)) {
             Ok(batch) => self.append(job, batch),
-            Err(error) => job.reject(error),
+            Err(error) => job.reject_unvalidated(error),
         }
         None
     }

@@ -4,6 +4,7 @@
 //! * The comparison and the append happen under `appending`, so no batch or marker comes between them.
 //! * A conflict reports the log end at the time of the comparison. The leader sends it only after that end is committed and
 //!   it has proved that it had no successor then.
+//! * A batch whose offset is taken gets a conflict even if it is invalid. It may repeat one that was valid when it was stored.
 
 use super::{
     Accepted, Partition,
@@ -23,12 +24,44 @@ impl Partition {
             Ok(leader) => leader,
             Err(error) => return self.reject_batch(accepted, error),
         };
-        let is_stale_match = is_planted!(self.shared, ConditionOnHighWatermark)
-            && self.state.lock().high_watermark() == Some(expected);
-        if log.end() == expected || is_stale_match {
+        if log.end() == expected || self.is_stale_match(expected) {
             self.append_accepted(accepted, true);
         } else {
             self.report_conflict(log, epoch, expected, accepted.done);
+        }
+    }
+
+    /// Whether the log ends after `expected`, so that a batch for that offset needs no validation.
+    pub(crate) fn is_offset_taken(&self, expected: Offset) -> bool {
+        !is_planted!(self.shared, ValidationBeforeCondition)
+            && !self.is_stale_match(expected)
+            && self.log.as_ref().is_some_and(|log| log.end() > expected)
+    }
+
+    fn is_stale_match(&self, expected: Offset) -> bool {
+        is_planted!(self.shared, ConditionOnHighWatermark)
+            && self.state.lock().high_watermark() == Some(expected)
+    }
+
+    /// Responds to a conditional batch that will not be appended: with a conflict if its offset is taken, and otherwise with
+    /// `error`. That waits for a leadership proof, because a successor may have stored an earlier attempt.
+    pub(crate) fn reject_at(
+        self: &Arc<Self>,
+        sent: Option<LeaderEpoch>,
+        expected: Offset,
+        error: ProduceError,
+        done: OnProduced,
+    ) {
+        if is_planted!(self.shared, ValidationBeforeCondition) {
+            return done(Err(error));
+        }
+        let _appending = self.appending.lock();
+        match self.leader_log(sent) {
+            Ok((log, epoch)) if log.end() > expected => self.report_conflict(log, epoch, expected, done),
+            Ok((_, epoch)) => {
+                self.prove(Some(epoch), ProofWaiter::Rejection(Completion { done, result: Err(error) }))
+            }
+            Err(not_admitted) => done(Err(not_admitted)),
         }
     }
 

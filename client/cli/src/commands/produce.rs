@@ -47,24 +47,31 @@ const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most bytes of JSON input per byte of a record. An escape such as `\u0000` takes 6, and an empty header 11.
 const JSON_EXPANSION_MAX: usize = 12;
+/// The highest `max.message.bytes` that a topic can have.
+const ANY_TOPIC_BYTES_MAX: usize = 56 << 20;
 
 /// Sends the input's lines and reports the outcome.
 pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Failure> {
     let started = Stopwatch::start();
     let registry = session.client.schemas();
-    let encoders =
-        session.unless_interrupted(Box::pin(args.schemas.encoders(&args.topic, &registry))).await?;
+    let encoders = async {
+        let earlier = conditional::earlier_attempt(args, session).await?;
+        args.schemas.encoders(&args.topic, &registry, earlier.as_ref()).await
+    };
+    let encoders = session.unless_interrupted(Box::pin(encoders)).await?;
     let topic = session.unless_interrupted(Box::pin(describe_or_create(args, session))).await?;
     let expands = args.input == InputFormat::Json || encoders.value.is_some();
-    let bytes_max = record_bytes_max(&topic).saturating_mul(if expands { JSON_EXPANSION_MAX } else { 1 });
+    // A repeated append may be stored from a time when the topic's limit was higher.
+    let batch_bytes_max =
+        if args.append_id.is_some() { ANY_TOPIC_BYTES_MAX } else { record_bytes_max(&topic) };
+    let bytes_max = batch_bytes_max.saturating_mul(if expands { JSON_EXPANSION_MAX } else { 1 });
     let framing = match args.input {
         InputFormat::Lines | InputFormat::Json => Framing::Lines(bytes_max),
         InputFormat::Whole => Framing::Whole(bytes_max),
     };
     let input = Input::open(args.file.as_deref(), framing)?;
     if let Some(expected_offset) = args.expect_offset {
-        let reader =
-            conditional::Reader::new(args, args.parser().encoders(encoders), record_bytes_max(&topic));
+        let reader = conditional::Reader::new(args, args.parser().encoders(encoders), batch_bytes_max);
         let records = session.unless_interrupted(reader.read(input, framing)).await?;
         return Box::pin(conditional::append(args, session, expected_offset, records, started)).await;
     }

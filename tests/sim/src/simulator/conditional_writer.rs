@@ -4,7 +4,8 @@
 //! Its checks hold until the partition records a loss:
 //! * A1: a write succeeds only at its expected offset, so at most one of those that race for an offset succeeds.
 //! * A2: a conflict reports a committed end, which is not below anything that was committed before the request.
-//! * A3: a repeated write succeeds if an earlier attempt was committed, unless its first record has been deleted.
+//! * A3: a repeated write succeeds if an earlier attempt was committed, unless its first record has been deleted. That holds
+//!   also if the repetition is encoded differently and is no longer valid.
 
 use super::{
     env::Env,
@@ -19,13 +20,17 @@ use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_record::{BatchBuilder, BatchHeader, BatchOptions};
 use cairn_replication::{
-    APPEND_ID_HEADER, Acks, FetchError, Isolation, ProduceError, ReadRequest, StoredWrite, identify_write,
+    APPEND_DIGEST_HEADER, APPEND_ID_HEADER, Acks, FetchError, Isolation, ProduceError, ReadRequest,
+    ReplicationPlant, StoredWrite, identify_write,
 };
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
 
 /// The key of all records in a compacted topic. No other producer uses it.
 const KEY: u8 = u8::MAX;
+/// The digest of every request, because all have the same content.
+const DIGEST: &[u8] = b"digest";
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
 /// How conditional writes ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,7 +56,12 @@ impl ConditionalCounts {
 #[derive(Clone)]
 struct Write {
     id: BatchId,
+    /// The batch of the latest attempt: `original` or `changed`.
     batch: Bytes,
+    original: Bytes,
+    /// The same request after a change of the topic's schema and settings: it has other values, and no leader accepts it.
+    changed: Bytes,
+    is_sent: bool,
     expected: Offset,
 }
 
@@ -100,10 +110,15 @@ impl ConditionalWriter {
                 self.reconnect(env);
             }
         }
-        if let Some(Write { batch, expected, .. }) = self.write.clone()
+        if let Some(write) = &mut self.write
             && self.in_flight.is_none()
             && self.session.connect(image, env)
         {
+            let is_changed = write.is_sent && env.random.random_bool(0.3);
+            write.batch = if is_changed { write.changed.clone() } else { write.original.clone() };
+            write.is_sent = true;
+            let batch = write.batch.clone();
+            let expected = write.expected;
             let produce =
                 Produce { partition: self.session.partition, leader_epoch: None, acks: Acks::All, batch };
             self.send(Request::ProduceAt(produce, expected), env);
@@ -122,22 +137,23 @@ impl ConditionalWriter {
             base_sequence: 0,
             ..BatchOptions::default()
         };
-        let mut builder = BatchBuilder::new(options);
         let append_id = format!("{id:?}");
-        let timestamp_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
+        let now_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
         let is_compacted = env.oracle.partition(self.session.partition).is_compacted;
         let key = is_compacted.then_some([KEY].as_slice());
+        let further_records = env.random.random_range(0..3_u8);
+        let headers = [(APPEND_DIGEST_HEADER, Some(DIGEST)), (APPEND_ID_HEADER, Some(append_id.as_bytes()))];
         // All writers send the same values, so only the id distinguishes them.
-        builder.append(
-            timestamp_ms,
-            key,
-            Some(b"first"),
-            &[(APPEND_ID_HEADER, Some(append_id.as_bytes()))],
-        )?;
-        for _ in 0..env.random.random_range(0..3_u8) {
-            builder.append(timestamp_ms, key, Some(b"next"), &[])?;
-        }
-        let batch = builder.finish()?;
+        let build = |timestamp_ms: i64, value: &[u8]| {
+            let mut builder = BatchBuilder::new(options);
+            builder.append(timestamp_ms, key, Some(value), &headers)?;
+            for _ in 0..further_records {
+                builder.append(timestamp_ms, key, Some(value), &[])?;
+            }
+            builder.finish()
+        };
+        let batch = build(now_ms, b"value")?;
+        let changed = build(now_ms + 100 * YEAR_MS, b"encoded again")?;
         let oracle = env.oracle.partition(self.session.partition);
         oracle.sent.insert(id, BatchHeader::parse(&batch)?.crc);
         oracle.keys.extend(is_compacted.then_some((id, KEY)));
@@ -147,7 +163,7 @@ impl ConditionalWriter {
             1..=5 => oracle.high_watermark,
             _ => self.end,
         };
-        Ok(Write { id, batch, expected })
+        Ok(Write { id, original: batch.clone(), batch, changed, is_sent: false, expected })
     }
 
     fn send(&mut self, request: Request, env: &mut Env) {
@@ -190,8 +206,23 @@ impl ConditionalWriter {
             Response::Produced(Err(ProduceError::OffsetConflict { end, .. })) => {
                 return self.on_conflict(expected, end, request.committed, env);
             }
+            Response::Produced(Err(ProduceError::InvalidTimestamp { .. })) => {
+                let is_stored = env.oracle.partition(self.session.partition).offsets.contains_key(&write.id);
+                ensure!(
+                    !is_stored || expected >= request.committed || self.has_loss(env),
+                    "A3: {:?} is rejected as invalid, although it is committed at {expected}",
+                    write.id
+                );
+                return Ok(());
+            }
             Response::Fetched(Ok(read)) if !read.batches.is_empty() => {
-                identify_write(write.batch.clone(), expected.get(), read.batches)
+                let uses_digest = env.settings.replicas.plant != Some(ReplicationPlant::AppendDigestIgnored);
+                identify_write(
+                    write.batch.clone(),
+                    uses_digest.then_some(DIGEST),
+                    expected.get(),
+                    read.batches,
+                )
             }
             Response::Fetched(Err(FetchError::OutOfRange { start, .. })) if start > expected => {
                 StoredWrite::Unknown

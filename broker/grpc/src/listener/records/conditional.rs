@@ -5,29 +5,36 @@
 //!
 //! Invariant: while an attempt's outcome is unknown, the call reports only success, a final conflict or `OUTCOME_UNKNOWN`.
 
+mod write;
+
 use super::{
     Call, Failure, Handler,
-    batches::{self, Defaults, PartitionBatch},
+    batches::PartitionBatch,
     leader::{Position, Route, check, forward_failure, topic_id},
-    partition_count,
 };
 use crate::listener::{convert, error_code::ToErrorCode as _, metering, service_macro::grpc_service};
 use bytes::Bytes;
 use cairn_access::{Operation, QuotaKey};
-use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
+use cairn_base::ids::Offset;
 use cairn_proto::{
     internal_v1::{ConditionalBatch, ConditionalResult},
     v1::{self, ErrorCode, appends_server::Appends},
 };
-use cairn_replication::{APPEND_ID_HEADER, Isolation, ProduceError, StoredWrite, identify_write};
+use cairn_replication::{Isolation, ProduceError, StoredWrite, identify_write};
 use cairn_service::{Broker, Context};
 use std::{
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
     time::Duration,
 };
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
+use write::{Write, invalid};
 
-const APPEND_ID_BYTES_MAX: usize = 128;
+/// How long a request waits for its quota before the broker checks whether it repeats a stored write.
+const THROTTLE_BEFORE_LOOKUP: Duration = Duration::from_secs(1);
 /// The label of a conflict in the error metrics. The released enum of error codes cannot get a value for it.
 const CONFLICT: &str = "OFFSET_CONFLICT";
 
@@ -69,64 +76,76 @@ impl Handler {
 
 impl Call<'_> {
     async fn append_at(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, Failure> {
-        let v1::AppendRequest { topic, mut records, expected_offset, append_id } = request;
-        let topic = self.topic(Operation::Write, &topic).await?;
-        let expected = expected_offset.filter(|offset| *offset >= 0).ok_or_else(|| {
-            invalid("set expected_offset to the offset that the first record must get: 0 or more")
-        })?;
-        let partitions = partition_count(&topic);
-        let index = only_partition(&records, partitions)?;
-        add_append_id(&mut records, append_id)?;
+        let topic = self.topic(Operation::Write, &request.topic).await?;
+        let write = Write::parse(request, &topic, self.broker().partitions().allows_append_digests())?;
+        let write = &Arc::new(write);
         if !self.broker().partitions().allows_conditional_appends().await {
             return Err(invalid("conditional appends need feature level 3: finish upgrading the cluster"));
         }
-        self.await_quota(QuotaKey::ProducerByteRate).await?;
-        let defaults =
-            Defaults { partitions, keyless_partition: index, timestamp_ms: self.broker().clock().wall_ms() };
-        let encoded = self.convert(move || batches::encode(&records, defaults)).await?.pop();
-        let PartitionBatch { batch, records, .. } = encoded.ok_or_else(no_records)?;
-        self.broker().security().charge_bytes(&self.context, QuotaKey::ProducerByteRate, batch.len());
+        // A throttled writer must be able to learn that its records are stored.
+        let quota = QuotaKey::ProducerByteRate;
+        if !matches!(timeout(THROTTLE_BEFORE_LOOKUP, self.await_quota(quota)).await, Ok(Ok(()))) {
+            if let Ok(StoredWrite::Same(timestamps_ms)) = Box::pin(self.find_earlier_attempt(write)).await {
+                return Ok(success(write, timestamps_ms));
+            }
+            self.await_quota(quota).await?;
+        }
+        if let Some(rejection) = &write.rejection {
+            return match Box::pin(self.find_earlier_attempt(write)).await? {
+                StoredWrite::Same(timestamps_ms) => Ok(success(write, timestamps_ms)),
+                _ => Err(rejection.clone()),
+            };
+        }
+        let PartitionBatch { batch, records, .. } = self.encode_write(write).await?;
+        self.broker().security().charge_bytes(&self.context, quota, batch.len());
 
-        let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(index) };
-        let timestamps_ms = match self.append_until_known(partition, expected, batch).await? {
-            Outcome::Appended { append_time_ms } => {
-                records.iter().map(|(_, sent_ms)| append_time_ms.unwrap_or(*sent_ms)).collect()
+        let expected = write.expected;
+        match self.append_until_known(write, batch).await? {
+            Outcome::Appended { append_time_ms } => Ok(success(
+                write,
+                records.iter().map(|(_, sent_ms)| append_time_ms.unwrap_or(*sent_ms)).collect(),
+            )),
+            Outcome::Conflict { stored: StoredWrite::Same(timestamps_ms), .. } => {
+                Ok(success(write, timestamps_ms))
             }
-            Outcome::Conflict { stored: StoredWrite::Same(timestamps_ms), .. } => timestamps_ms,
-            Outcome::Conflict { stored: StoredWrite::ReusedId, .. } => {
-                return Err(invalid(format!(
-                    "a write with this append_id and different records is stored at offset {expected}: use a new id for each write"
-                )));
+            Outcome::Conflict { stored: StoredWrite::ReusedId, .. } => Err(invalid(format!(
+                "a write with this append_id and different records is stored at offset {expected}: use a new id for each write"
+            ))),
+            Outcome::Conflict { end_offset, stored } => Ok(conflict(expected, end_offset, &stored)),
+        }
+    }
+
+    async fn encode_write(&self, write: &Arc<Write>) -> Result<PartitionBatch, Failure> {
+        let write = Arc::clone(write);
+        let now_ms = self.broker().clock().wall_ms();
+        self.convert(move || write.encode(now_ms)).await
+    }
+
+    /// Identifies the write at the expected offset, without appending anything.
+    async fn find_earlier_attempt(&self, write: &Arc<Write>) -> Result<StoredWrite, Failure> {
+        let sent = &self.encode_write(write).await?.batch;
+        // No log ends at a negative offset, so the leader responds with a conflict, which has its proved and committed end.
+        let probe = &ConditionalBatch { expected_offset: -1, ..leader_request(write, Bytes::new()) };
+        let attempt = |route: Route| async move {
+            match self.send_to_leader(route, probe.clone()).await {
+                Ok(ConditionalResult { end_offset: Some(end), .. }) if end > write.expected => {
+                    self.stored_write(write, sent.clone()).await
+                }
+                // A leader of an earlier release rejects the empty batch.
+                Ok(_) | Err(Failure { code: ErrorCode::CorruptBatch, .. }) => Ok(StoredWrite::Unknown),
+                Err(Failure { code: ErrorCode::OutcomeUnknown, .. }) => Err(leader_changed()),
+                Err(failure) => Err(failure),
             }
-            Outcome::Conflict { end_offset, stored } => return Ok(conflict(expected, end_offset, &stored)),
         };
-        let result = |(offset, timestamp_ms)| v1::SendResult {
-            partition: index,
-            offset,
-            timestamp_ms,
-            ..Default::default()
-        };
-        Ok(v1::AppendResponse {
-            results: (expected..).zip(timestamps_ms).map(result).collect(),
-            ..Default::default()
-        })
+        self.on_leader(write.partition, attempt).await
     }
 
     /// Sends the batch to the current leader until its outcome is known or the deadline passes.
-    async fn append_until_known(
-        &self,
-        partition: TopicPartition,
-        expected: i64,
-        batch: Bytes,
-    ) -> Result<Outcome, Failure> {
+    async fn append_until_known(&self, write: &Write, batch: Bytes) -> Result<Outcome, Failure> {
+        let expected = write.expected;
         // The attempts that may have appended the batch.
         let unresolved = &AtomicU32::new(0);
-        let request = &ConditionalBatch {
-            topic_id: topic_id(partition),
-            partition: partition.partition.get(),
-            expected_offset: expected,
-            batch,
-        };
+        let request = &leader_request(write, batch);
         let attempt = |route: Route| async move {
             unresolved.fetch_add(1, Ordering::Relaxed);
             let result = self.send_to_leader(route, request.clone()).await;
@@ -135,7 +154,7 @@ impl Call<'_> {
                 ..
             }) = result
             {
-                return Err(Failure::new(ErrorCode::NotLeader, "the leader failed or changed"));
+                return Err(leader_changed());
             }
             unresolved.fetch_sub(1, Ordering::Relaxed);
             let ConditionalResult { append_time_ms, end_offset, .. } = result?;
@@ -145,12 +164,12 @@ impl Call<'_> {
                     Outcome::Conflict { end_offset, stored: StoredWrite::Unknown }
                 }
                 Some(end_offset) => {
-                    let stored = self.stored_write(partition, expected, request.batch.clone()).await?;
+                    let stored = self.stored_write(write, request.batch.clone()).await?;
                     Outcome::Conflict { end_offset, stored }
                 }
             })
         };
-        let reason = match self.on_leader(partition, attempt).await {
+        let reason = match self.on_leader(write.partition, attempt).await {
             outcome if unresolved.load(Ordering::Relaxed) == 0 => return outcome,
             Ok(Outcome::Conflict { stored: StoredWrite::Unknown, .. }) => {
                 format!("the partition has no record at offset {expected}")
@@ -181,13 +200,9 @@ impl Call<'_> {
         Ok(result)
     }
 
-    /// Identifies the write at `expected`, which a conflict has shown to be committed.
-    async fn stored_write(
-        &self,
-        partition: TopicPartition,
-        expected: i64,
-        sent: Bytes,
-    ) -> Result<StoredWrite, Failure> {
+    /// Identifies the write at the expected offset, which a conflict has shown to be committed.
+    async fn stored_write(&self, write: &Write, sent: Bytes) -> Result<StoredWrite, Failure> {
+        let Write { partition, expected, .. } = *write;
         let position = Position { offset: expected, last_epoch: None };
         // An open transaction before that offset must not hide the record.
         let read =
@@ -199,7 +214,8 @@ impl Call<'_> {
                 format!("cannot read offset {expected} yet"),
             ));
         }
-        self.convert(move || Ok(identify_write(sent, expected, read.batches))).await
+        let digest = write.digest.clone();
+        self.convert(move || Ok(identify_write(sent, digest.as_deref(), expected, read.batches))).await
     }
 }
 
@@ -229,29 +245,29 @@ pub(in crate::listener) async fn append_on_leader(
     ConditionalResult { error: code.into(), message, append_time_ms: None, end_offset }
 }
 
-/// Returns the partition of all records. A key does not select it, because a retry could then go to another one after the
-/// topic has grown.
-fn only_partition(records: &[v1::NewRecord], partitions: u32) -> Result<u32, Failure> {
-    let mut named = records.iter().map(|record| record.partition.or((partitions == 1).then_some(0)));
-    let first = named.next().ok_or_else(no_records)?;
-    first.filter(|_| named.all(|partition| partition == first)).ok_or_else(|| {
-        invalid(format!("a conditional append writes to one partition, and the topic has {partitions}: give every record the same partition"))
-    })
+fn leader_request(write: &Write, batch: Bytes) -> ConditionalBatch {
+    ConditionalBatch {
+        topic_id: topic_id(write.partition),
+        partition: write.partition.partition.get(),
+        expected_offset: write.expected,
+        batch,
+    }
 }
 
-fn add_append_id(records: &mut [v1::NewRecord], append_id: String) -> Result<(), Failure> {
-    if !(1..=APPEND_ID_BYTES_MAX).contains(&append_id.len()) {
-        return Err(invalid(format!(
-            "set append_id to 1 to {APPEND_ID_BYTES_MAX} bytes that no other write uses, such as a UUID"
-        )));
-    }
-    let header = v1::RecordHeader {
-        key: APPEND_ID_HEADER.into(),
-        value: Some(append_id.into()),
+fn leader_changed() -> Failure {
+    Failure::new(ErrorCode::NotLeader, "the leader failed or changed")
+}
+
+fn success(write: &Write, timestamps_ms: Vec<i64>) -> v1::AppendResponse {
+    let partition = write.partition.partition.get();
+    let results = (write.expected..).zip(timestamps_ms);
+    let results = results.map(|(offset, timestamp_ms)| v1::SendResult {
+        partition,
+        offset,
+        timestamp_ms,
         ..Default::default()
-    };
-    records.first_mut().ok_or_else(no_records)?.headers.push(header);
-    Ok(())
+    });
+    v1::AppendResponse { results: results.collect(), ..Default::default() }
 }
 
 fn conflict(expected: i64, end_offset: i64, stored: &StoredWrite) -> v1::AppendResponse {
@@ -263,12 +279,4 @@ fn conflict(expected: i64, end_offset: i64, stored: &StoredWrite) -> v1::AppendR
         results: Vec::new(),
         conflict: Some(v1::OffsetConflict { end_offset, is_final }),
     }
-}
-
-fn no_records() -> Failure {
-    invalid("records is empty: send at least one record")
-}
-
-fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidRequest, message)
 }

@@ -15,6 +15,11 @@ impl Partitions {
         self.base.newest_image().feature_level.allows(Feature::ConditionalAppends)
     }
 
+    /// Whether every broker can recognize a stored conditional batch that has the digest of its request.
+    pub fn allows_append_digests(&self) -> bool {
+        self.base.newest_image().feature_level.allows(Feature::AppendDigests)
+    }
+
     /// Appends a batch with `acks=all` if its first record gets the offset `expected`. The caller has checked the permission.
     /// Dropping the future does not withdraw the batch.
     ///

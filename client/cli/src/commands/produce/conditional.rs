@@ -8,16 +8,45 @@ use super::{
     text::TextFilter,
 };
 use crate::support::{
-    exit::Exit, failure::Failure, lines::Lines, session::Session, table, values::DurationArg,
+    exit::Exit,
+    failure::Failure,
+    lines::Lines,
+    session::Session,
+    single_record::{Stored, read_at},
+    table,
+    values::DurationArg,
 };
 use bytes::Bytes;
 use cairn_checker::stopwatch::Stopwatch;
-use cairn_client::{AppendError, Record};
+use cairn_client::{AppendError, ConsumedRecord, Record};
 use cairn_values::text::shell_word;
 use std::fmt::Display;
 
 /// The broker's limit for one request.
 const RECORDS_MAX: usize = 10_000;
+const APPEND_ID_HEADER: &str = "cairn-append-id";
+
+/// Returns the first record of an earlier attempt, if the command needs it to encode its input with the same schemas again.
+pub(super) async fn earlier_attempt(
+    args: &ProduceArgs,
+    session: &Session,
+) -> Result<Option<ConsumedRecord>, Failure> {
+    let attempt = args.expect_offset.zip(args.append_id.as_ref());
+    let Some((offset, id)) = attempt.filter(|_| args.schemas.names_subject()) else { return Ok(None) };
+    let has_id = |record: &ConsumedRecord| {
+        record
+            .headers
+            .last(APPEND_ID_HEADER)
+            .and_then(|header| header.value)
+            .is_some_and(|stored| stored == id.as_bytes())
+    };
+    match read_at(&session.client, &args.topic, args.partition.unwrap_or(0), offset).await {
+        Ok(Stored::Record(record)) if has_id(&record) => Ok(Some(record)),
+        Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
+        // The writer may lack the permission to read, and `--create` may not have created the topic yet.
+        _ => Ok(None),
+    }
+}
 
 /// Collects the records of the input, with their line numbers.
 pub(super) struct Reader {
@@ -26,7 +55,7 @@ pub(super) struct Reader {
     text: Option<TextFilter>,
     records: Vec<(u64, Record)>,
     lines: u64,
-    /// What remains of the topic's limit for one batch.
+    /// What remains of the limit for one batch.
     bytes_left: usize,
 }
 

@@ -2,9 +2,9 @@
 
 use crate::support::{failure::Failure, schemas::resolver};
 use bytes::Bytes;
-use cairn_client::SchemaRegistry;
+use cairn_client::{ConsumedRecord, SchemaRegistry};
 use cairn_sandbox::schemas::Selector;
-use cairn_schema::Schema;
+use cairn_schema::{Schema, wire};
 use cairn_values::text::operand;
 use clap::Args;
 
@@ -26,17 +26,34 @@ pub(super) struct SchemaArgs {
 }
 
 impl SchemaArgs {
-    pub(super) async fn encoders(&self, topic: &str, registry: &SchemaRegistry) -> Result<Encoders, Failure> {
+    /// Whether a schema is selected by its subject, whose versions can change.
+    pub(super) fn names_subject(&self) -> bool {
+        self.schema.iter().chain(&self.key_schema).any(|selector| !matches!(selector, Selector::Id(_)))
+    }
+
+    /// `earlier` is the first record of an earlier attempt of the same conditional append. Its schemas replace the subjects'.
+    pub(super) async fn encoders(
+        &self,
+        topic: &str,
+        registry: &SchemaRegistry,
+        earlier: Option<&ConsumedRecord>,
+    ) -> Result<Encoders, Failure> {
         let mut encoders = Encoders::default();
-        for (encoder, part, selector, message) in [
-            (&mut encoders.key, "key", &self.key_schema, &self.key_message),
-            (&mut encoders.value, "value", &self.schema, &self.message),
+        let earlier_key = earlier.and_then(|record| record.key.as_deref());
+        let earlier_value = earlier.and_then(|record| record.value.as_deref());
+        for (encoder, part, selector, message, stored) in [
+            (&mut encoders.key, "key", &self.key_schema, &self.key_message, earlier_key),
+            (&mut encoders.value, "value", &self.schema, &self.message, earlier_value),
         ] {
-            let id = match selector {
-                None => continue,
-                Some(Selector::Id(id)) => *id,
-                Some(Selector::Version(subject, version)) => registry.version(subject, *version).await?.id,
-                Some(Selector::Latest) => latest_id(&format!("{topic}-{part}"), registry).await?,
+            let stored_id = stored.and_then(|payload| Some(wire::split(payload).ok()?.0));
+            let id = match (selector, stored_id) {
+                (None, _) => continue,
+                (Some(Selector::Id(id)), _) => *id,
+                (Some(_), Some(id)) => id,
+                (Some(Selector::Version(subject, version)), None) => {
+                    registry.version(subject, *version).await?.id
+                }
+                (Some(Selector::Latest), None) => latest_id(&format!("{topic}-{part}"), registry).await?,
             };
             let schema = resolver::parse(registry.schema(id).await?)
                 .map_err(|problem| Failure::failed(format!("cannot parse schema {id}: {problem}")))?;

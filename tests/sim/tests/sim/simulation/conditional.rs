@@ -46,7 +46,7 @@ fn retry_is_recognized_while_compaction_keeps_the_first_record() -> anyhow::Resu
         let Retained::Rewritten(kept) = stored.retain(limit, None, |record| record.offset != removed)? else {
             anyhow::bail!("one record should be removed");
         };
-        assert_eq!(identify_write(batch(id, last, 6)?, 10, kept.bytes().clone()), expected);
+        assert_eq!(identify_write(batch(id, last, 6)?, None, 10, kept.bytes().clone()), expected);
     }
     Ok(())
 }
@@ -59,6 +59,16 @@ fn finds_a_condition_on_the_high_watermark() {
 #[test]
 fn finds_a_conflict_from_uncommitted_records() {
     assert_found(false, |options| options.plant = Some(ReplicationPlant::ConflictBeforeCommit));
+}
+
+#[test]
+fn finds_a_stored_write_that_is_rejected_as_invalid() {
+    assert_found(false, |options| options.plant = Some(ReplicationPlant::ValidationBeforeCondition));
+}
+
+#[test]
+fn finds_a_stored_write_that_is_not_recognized_by_its_digest() {
+    assert_found(false, |options| options.plant = Some(ReplicationPlant::AppendDigestIgnored));
 }
 
 #[test]
