@@ -72,8 +72,6 @@ pub enum ReplicationPlant {
     ConflictBeforeCommit,
     /// A leader rejects an invalid conditional batch without checking whether its offset is taken.
     ValidationBeforeCondition,
-    /// A repeated conditional append is compared by its records alone, without the digest of its request.
-    AppendDigestIgnored,
     /// A leader accepts a grant although the log has its transaction's marker.
     GrantNotRechecked,
     /// Deletion stops at a decided transaction even if its marker cannot be committed.

@@ -21,7 +21,7 @@ use cairn_metadata::ClusterState;
 use cairn_record::{BatchBuilder, BatchHeader, BatchOptions};
 use cairn_replication::{
     APPEND_DIGEST_HEADER, APPEND_ID_HEADER, Acks, FetchError, Isolation, ProduceError, ReadRequest,
-    ReplicationPlant, StoredWrite, identify_write,
+    StoredWrite, identify_write,
 };
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
@@ -216,13 +216,8 @@ impl ConditionalWriter {
                 return Ok(());
             }
             Response::Fetched(Ok(read)) if !read.batches.is_empty() => {
-                let uses_digest = env.settings.replicas.plant != Some(ReplicationPlant::AppendDigestIgnored);
-                identify_write(
-                    write.batch.clone(),
-                    uses_digest.then_some(DIGEST),
-                    expected.get(),
-                    read.batches,
-                )
+                let digest = (!env.settings.ignores_append_digests).then_some(DIGEST);
+                identify_write(write.batch.clone(), digest, expected.get(), read.batches)
             }
             Response::Fetched(Err(FetchError::OutOfRange { start, .. })) if start > expected => {
                 StoredWrite::Unknown

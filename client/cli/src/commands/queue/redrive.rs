@@ -127,7 +127,8 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
             return Err(failure.detail("redriven", redriven).detail("missing", missing));
         }
     }
-    redrive.report.print(args, &topic, session.output)
+    redrive.report.print(&args.name, &topic, args.dry_run, session.output)?;
+    if args.discard_unsent { Ok(()) } else { redrive.report.require_all_sent() }
 }
 
 /// Replaces the broker's advice to delete a consumer group, which would lose its position.

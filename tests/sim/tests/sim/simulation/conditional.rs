@@ -68,7 +68,8 @@ fn finds_a_stored_write_that_is_rejected_as_invalid() {
 
 #[test]
 fn finds_a_stored_write_that_is_not_recognized_by_its_digest() {
-    assert_found(false, |options| options.plant = Some(ReplicationPlant::AppendDigestIgnored));
+    let plants = Plants { ignores_append_digests: true, ..Plants::default() };
+    assert_found_with(Scenario { plants, ..scenario(false) });
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Counts what a redrive did, and prints it.
 
-use super::RedriveArgs;
 use crate::support::{
     failure::Failure,
     output::Output,
@@ -33,19 +32,28 @@ impl Skipped {
 }
 
 impl Report {
-    /// Prints the report. Fails if a letter was not sent, unless the user has given it up.
-    pub(super) fn print(&self, args: &RedriveArgs, topic: &str, output: Output) -> Result<(), Failure> {
+    pub(super) fn print(
+        &self,
+        group: &str,
+        topic: &str,
+        is_dry_run: bool,
+        output: Output,
+    ) -> Result<(), Failure> {
         let value = json!({
-            "group": args.name,
+            "group": group,
             "dead_letter_topic": topic,
             "redriven": self.redriven,
             "missing": self.missing,
             "skipped": self.skipped.iter().map(Skipped::json).collect::<Vec<_>>(),
             "blocked_partitions": self.blocked,
-            "dry_run": args.dry_run,
+            "dry_run": is_dry_run,
         });
-        output.print(&value, || self.text(args.dry_run, topic))?;
-        if self.skipped.is_empty() || args.discard_unsent {
+        output.print(&value, || self.text(is_dry_run, topic))
+    }
+
+    /// Fails if a letter was not sent.
+    pub(super) fn require_all_sent(&self) -> Result<(), Failure> {
+        if self.skipped.is_empty() {
             return Ok(());
         }
         let skipped = counted(self.skipped.len() as u64, "dead letter");
