@@ -6,7 +6,7 @@
 //!       12..16  format (u32)
 //!       16..    the JSON of a `Backup`
 //! ```
-//! Numbers are big-endian. A backup holds password verifiers, and nothing about brokers or replicas.
+//! Numbers are big-endian. A backup holds password verifiers and the cluster's secret, and nothing about brokers or replicas.
 //!
 //! Feature level 3 writes format 1. Later levels write format 2, which adds the level: it decides which topics were backed up.
 
@@ -190,8 +190,9 @@ impl Backup {
             entity: entity.clone(),
             values: values.iter().map(|(key, value)| (*key, Some(*value))).collect(),
         });
+        let secret = self.security.secret.clone().map(SecurityChange::CreateSecret);
         // Users come last, so that none logs in before the ACLs that deny it something.
-        acls.chain(quotas).chain(users).collect()
+        acls.chain(quotas).chain(secret).chain(users).collect()
     }
 }
 

@@ -44,7 +44,7 @@ pub use model::registration::Registration;
 pub use model::rejection::Rejection;
 pub use model::restore::{Restore, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic};
 pub use model::schemas::{SCHEMAS_TOPIC, SchemaIds, schemas_topic_configs};
-pub use model::security::{QuotaValues, Quotas, SecurityChange, SecurityState, User};
+pub use model::security::{ClusterSecret, QuotaValues, Quotas, SecurityChange, SecurityState, User};
 pub use model::tiering::{
     AdoptedPointer, ObjectId, TierBase, TierCleanup, TierCommit, TierKind, TierPointer, TierStart,
     TieringChange, TieringState,

@@ -8,6 +8,7 @@ pub mod authority;
 pub mod fuzz;
 pub mod jwt;
 pub mod oidc;
+pub mod private_text;
 pub mod sasl;
 pub mod scram;
 mod subject;

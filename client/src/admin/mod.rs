@@ -13,6 +13,7 @@ mod lag;
 mod leaders;
 mod lineage;
 mod offsets;
+mod private_texts;
 mod queues;
 mod reassignments;
 mod routes;

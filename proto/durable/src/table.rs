@@ -123,6 +123,15 @@ pub const STATES: &[State] = &[
         code: &[],
     },
     State {
+        name: "the secret that encrypts the logs of functions",
+        backup: Metadata,
+        restore: Carried("unless the new cluster has its own"),
+        export: NotNeeded,
+        apply: NotNeeded,
+        mirror: NotNeeded,
+        code: &["SecurityState.secret"],
+    },
+    State {
         name: "super users",
         backup: Metadata,
         restore: Carried("added to the new cluster's"),

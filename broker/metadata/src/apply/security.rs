@@ -54,6 +54,8 @@ impl SecurityState {
             }
             SecurityChange::SetAclMode(mode) => self.acl_mode = *mode,
             SecurityChange::AlterQuotas { entity, values } => self.alter_quotas(entity, values)?,
+            SecurityChange::CreateSecret(_) if self.secret.is_some() => {}
+            SecurityChange::CreateSecret(secret) => self.secret = Some(secret.clone()),
         }
         Ok(())
     }
@@ -119,7 +121,7 @@ impl SecurityState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, snapshot, testing::Cluster};
+    use crate::{ClusterSecret, Command, snapshot, testing::Cluster};
     use cairn_access::{AclMode, EntityName, Operation, Pattern};
     use cairn_base::levels::FeatureLevel;
 
@@ -208,6 +210,23 @@ mod tests {
             snapshot::decode::<()>(&snapshot::encode::<()>(&cluster.state, None)).unwrap().0,
             cluster.state
         );
+    }
+
+    #[test]
+    fn first_secret_stays_and_needs_level_four() {
+        let create =
+            |text: &str| Command::AlterSecurity(SecurityChange::CreateSecret(ClusterSecret(text.into())));
+        let mut old = Cluster::with_brokers(1);
+        let brokers = old.state.registrations().collect();
+        old.apply(Command::RaiseLevel { level: FeatureLevel(3), brokers }).unwrap();
+        assert!(old.apply(create("hunter2")).is_err());
+
+        let mut cluster = cluster();
+        cluster.apply(create("hunter2")).unwrap();
+        cluster.apply(create("later")).unwrap();
+        let state = snapshot::decode::<()>(&snapshot::encode::<()>(&cluster.state, None)).unwrap().0;
+        assert_eq!(state.security.secret, Some(ClusterSecret("hunter2".into())));
+        assert!(!format!("{:?}", state.security).contains("hunter2"));
     }
 
     #[test]

@@ -119,6 +119,17 @@ fn either_cluster_turns_on_the_backup_of_every_topic() {
 }
 
 #[test]
+fn restore_carries_the_secret() {
+    let secret = crate::ClusterSecret("hunter2".into());
+    let mut source = source();
+    source.apply(Command::AlterSecurity(SecurityChange::CreateSecret(secret.clone()))).unwrap();
+    let backup = Backup::decode(&Backup::of(&source.state).unwrap().encode()).unwrap();
+    let mut target = target(8);
+    assert!(restore(&mut target, &backup, usize::MAX));
+    assert_eq!(target.state.security.secret, Some(secret));
+}
+
+#[test]
 fn restore_can_be_resumed_after_every_command() {
     let source = source().state;
     let mut target = target(8);

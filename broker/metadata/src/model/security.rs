@@ -10,6 +10,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::IpAddr,
     sync::Arc,
 };
@@ -31,11 +32,25 @@ pub struct SecurityState {
     pub acls: Arc<Acls>,
     /// The quotas.
     pub quotas: Quotas,
+    /// Encrypts the texts that only a topic's readers may see. The first such text creates it, and it never changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<ClusterSecret>,
 }
 
 impl SecurityState {
     pub(crate) fn is_unused(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+/// Random text that only the brokers know.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterSecret(pub String);
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterSecret").finish_non_exhaustive()
     }
 }
 
@@ -127,6 +142,8 @@ pub enum SecurityChange {
         /// The new values. `None` removes a quota.
         values: BTreeMap<QuotaKey, Option<QuotaValue>>,
     },
+    /// Stores the cluster's secret, unless it has one.
+    CreateSecret(ClusterSecret),
 }
 
 mod shared {

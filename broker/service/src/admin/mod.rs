@@ -13,6 +13,7 @@ pub(super) mod log_dirs;
 #[doc(hidden)]
 pub mod mutation_quota;
 pub(super) mod partitions;
+mod private_texts;
 pub(super) mod quorum;
 pub(super) mod reassignments;
 pub mod security;

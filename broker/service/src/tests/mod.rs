@@ -5,6 +5,7 @@ mod fixture;
 mod groups;
 mod partitions;
 mod permissions;
+mod private_texts;
 mod queues;
 mod requests;
 mod schemas;

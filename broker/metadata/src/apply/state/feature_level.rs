@@ -84,6 +84,9 @@ impl ClusterState {
             {
                 Err(self.needs_level(Feature::MutationQuota, "controller_mutation_rate"))
             }
+            Command::AlterSecurity(crate::SecurityChange::CreateSecret(_)) => {
+                self.require(Feature::MetadataFormat5, "the cluster's secret")
+            }
             Command::AlterTiering(Ownership(_)) => self.require(Feature::StoreOwnership, "a claim"),
             Command::AlterTiering(ReportLosses(_)) => self.require(Feature::LostObjects, "a lost object"),
             Command::CommitTiers { .. }
