@@ -161,7 +161,7 @@ impl Caller {
         let mut names = snapshot.pools_to_read();
         names.retain(|name| !denials.contains_key(name));
         let summarize = move |pool: &Pool| FunctionReport::all(pool, now_ms);
-        let reads: Vec<_> = names.iter().map(|name| self.read_pool(name, summarize)).collect();
+        let reads: Vec<_> = names.iter().map(|name| self.read_pool(name, None, summarize)).collect();
         for (result, name) in join_all(reads).await.into_iter().zip(names) {
             match result {
                 Err(problem) if problem.rejects_caller() => drop(denials.insert(name, (problem.detail, now))),

@@ -17,5 +17,5 @@ pub use deploy::{Deployed, Deployment, Effect};
 pub use error::PoolError;
 pub use manage::{delete, delete_group, set_paused, wait_for_workers_to_leave};
 pub use module::{load_module, module_of};
-pub use read::{StatusReader, read_definitions, read_pool};
+pub use read::{StatusReader, decrypt, read_definitions, read_pool};
 pub use worker::{Event, EventKind, WorkerOptions, run_worker};

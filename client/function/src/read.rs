@@ -9,14 +9,30 @@ use std::time::Duration;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const BUFFER_BYTES: usize = 4 << 20;
 
-/// Reads a pool's definitions and status. A pool that does not exist is empty.
+/// Reads a pool's definitions and status, with the errors that the caller may see. A pool that does not exist is empty.
 ///
 /// # Errors
 /// Fails if a topic cannot be read.
 pub async fn read_pool(client: &Client, pool: &str) -> Result<Pool, PoolError> {
     let mut state = read_definitions(client, pool).await?;
     StatusReader::open(client, pool, &mut state).await?;
+    // A failure must not hide the functions' states, and each error still has its summary.
+    let _ = decrypt(client, &mut state, None).await;
     Ok(state)
+}
+
+/// Decrypts the errors and log lines of one function, or the errors of all if `function` is `None`. The texts of a function whose
+/// input the caller may not read keep their summaries.
+///
+/// # Errors
+/// Fails if no broker responds.
+pub async fn decrypt(client: &Client, state: &mut Pool, function: Option<&str>) -> Result<(), PoolError> {
+    let admin = client.admin();
+    for batch in state.take_encrypted_texts(function) {
+        let response = Box::pin(admin.decrypt_texts(batch.request())).await?;
+        batch.on_decrypted(response);
+    }
+    Ok(())
 }
 
 /// Like [`read_pool`], without the status.

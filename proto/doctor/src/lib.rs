@@ -15,7 +15,7 @@ mod snapshot;
 
 pub use effect::Effect;
 pub use finding::{Finding, FindingId, Severity, broker_list, worst};
-pub use pool_reader::PoolReader;
+pub use pool_reader::{PoolReader, decryption_request};
 pub use pools::{FunctionReport, excerpt};
 pub use remedy::{Fix, plan_fixes};
 pub use rules::{diagnose, repeats_needed};

@@ -3,8 +3,11 @@
 //! The reader never requests the partition that holds the modules. It keeps only the last value of each key and parses that
 //! at the end, so records that compaction has not removed yet cost neither memory nor parsing.
 
-use cairn_pool::{DEFINITIONS_PARTITION, Pool, definitions_topic, status_topic};
-use cairn_proto::v1::{ReadRecordsRequest, ReadRecordsResponse, StoredRecord, read_records_request::Start};
+use cairn_pool::{DEFINITIONS_PARTITION, Pool, TextBatch, definitions_topic, status_topic};
+use cairn_proto::v1::{
+    ReadRecordsRequest, ReadRecordsResponse, StoredRecord, TextsRequest, TopicText,
+    read_records_request::Start,
+};
 use std::collections::BTreeMap;
 
 const PAGE_BYTES_MAX: u32 = 1 << 20;
@@ -108,6 +111,13 @@ impl PoolReader {
             pool.apply_status(Some(&key), Some(&value), timestamp_ms);
         }
         pool
+    }
+}
+
+/// Returns the request that decrypts a batch of a pool's private texts.
+pub fn decryption_request(batch: &TextBatch<'_>) -> TextsRequest {
+    TextsRequest {
+        texts: batch.request().into_iter().map(|(topic, text)| TopicText { topic, text }).collect(),
     }
 }
 

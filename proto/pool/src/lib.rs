@@ -16,6 +16,7 @@ mod definition;
 mod format;
 mod names;
 mod pool;
+mod private;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -32,9 +33,10 @@ pub use names::{
     is_function_group, is_pool_topic, pool_of_status_topic, pool_of_topic, status_key, status_topic,
 };
 pub use pool::Pool;
+pub use private::TextBatch;
 pub use status::{
     Counters, Fault, HEARTBEAT_INTERVAL, Heartbeat, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, LogLine, Loss,
-    STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,
+    Private, STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,
 };
 pub use validate::{CHUNK_BYTES, Invalid, MODULE_BYTES_MAX, OUTPUT_TOPICS_MAX};
 pub use view::{FunctionState, FunctionView, WorkerView};

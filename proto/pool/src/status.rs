@@ -16,6 +16,10 @@ pub const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 pub const LOG_LINES_MAX: usize = 100;
 /// The length at which a log line is truncated.
 pub const LOG_LINE_BYTES_MAX: usize = 1024;
+/// The length at which the private message of an error is truncated.
+const PRIVATE_MESSAGE_BYTES_MAX: usize = 4096;
+/// Ends a text that replaces a private one.
+const PRIVATE_NOTICE: &str = " (the details are encrypted for readers of the input topic)";
 
 /// Shows that a worker is running. The worker writes a tombstone for it when it exits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,14 +64,61 @@ impl Status {
         format::encode(self)
     }
 
-    /// Appends a log line, within [`LOG_LINE_BYTES_MAX`] and [`LOG_LINES_MAX`].
+    /// Appends a log line that every reader of the pool may see, within [`LOG_LINE_BYTES_MAX`] and [`LOG_LINES_MAX`].
     pub fn log(&mut self, timestamp_ms: i64, text: &str) {
+        self.push_line(timestamp_ms, text, None);
+    }
+
+    /// Appends a line from the function's code, which is private.
+    pub fn log_output(&mut self, timestamp_ms: i64, text: &str) {
+        self.push_line(timestamp_ms, &format!("the function logged a line{PRIVATE_NOTICE}"), Some(text));
+    }
+
+    /// Appends a line of `prefix` and the error. The error's private message stays private.
+    pub fn log_fault(&mut self, prefix: &str, fault: &Fault) {
+        let private = match &fault.private {
+            Private::Plain(message) => {
+                let complete = Fault { message: message.clone(), ..fault.clone() };
+                Some(format!("{prefix}{complete}"))
+            }
+            Private::None | Private::Encrypted(_) => None,
+        };
+        self.push_line(fault.timestamp_ms, &format!("{prefix}{fault}"), private.as_deref());
+    }
+
+    fn push_line(&mut self, timestamp_ms: i64, text: &str, private: Option<&str>) {
         let sequence = self.logs.last().map_or(0, |last| last.sequence + 1);
-        let text = text.get(..text.floor_char_boundary(LOG_LINE_BYTES_MAX)).unwrap_or_default().to_owned();
+        let text = truncated(text, LOG_LINE_BYTES_MAX);
+        let private =
+            private.map_or(Private::None, |text| Private::Plain(truncated(text, LOG_LINE_BYTES_MAX)));
         if self.logs.len() >= LOG_LINES_MAX {
             self.logs.remove(0);
         }
-        self.logs.push(LogLine { sequence, timestamp_ms, text });
+        self.logs.push(LogLine { sequence, timestamp_ms, text, private });
+    }
+}
+
+fn truncated(text: &str, bytes_max: usize) -> String {
+    text.get(..text.floor_char_boundary(bytes_max)).unwrap_or_default().to_owned()
+}
+
+/// The complete form of an error's message or a log line, which only readers of the function's input may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Private {
+    /// The text is complete.
+    #[default]
+    None,
+    /// A broker has encrypted the complete text.
+    Encrypted(String),
+    /// The complete text in a worker's memory. It is never serialized.
+    #[serde(skip)]
+    Plain(String),
+}
+
+impl Private {
+    fn is_omitted(&self) -> bool {
+        !matches!(self, Self::Encrypted(_))
     }
 }
 
@@ -118,7 +169,7 @@ impl AddAssign for Counters {
 /// An error of a function.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// The reason. It can contain text from records and from the function's code.
+    /// The reason, or a summary of a private one.
     pub message: String,
     /// The input partition, if the error concerns one.
     pub partition: Option<u32>,
@@ -126,6 +177,18 @@ pub struct Fault {
     pub offset: Option<i64>,
     /// When the error occurred, in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
+    /// The reason, if it can quote a record.
+    #[serde(default, skip_serializing_if = "Private::is_omitted")]
+    pub private: Private,
+}
+
+impl Fault {
+    /// Makes the message private. Users who may not read the input see `summary` instead.
+    #[must_use]
+    pub fn hide(self, summary: &str) -> Self {
+        let private = Private::Plain(truncated(&self.message, PRIVATE_MESSAGE_BYTES_MAX));
+        Self { message: format!("{summary}{PRIVATE_NOTICE}"), private, ..self }
+    }
 }
 
 impl std::fmt::Display for Fault {
@@ -161,6 +224,9 @@ pub struct LogLine {
     pub sequence: u64,
     /// When the worker received the line, in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// The line.
+    /// The line, or a summary of a private one.
     pub text: String,
+    /// The line, if it can quote a record.
+    #[serde(default, skip_serializing_if = "Private::is_omitted")]
+    pub private: Private,
 }

@@ -70,7 +70,7 @@ pub(crate) struct FunctionCounters {
 
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct FunctionError {
-    /// It can contain text from records and from the function's code.
+    /// It can quote a record if the caller may read the input topic. Other callers get a summary.
     pub(crate) message: String,
     pub(crate) partition: Option<u32>,
     /// The offset of the input record, if one caused the error.
@@ -131,7 +131,7 @@ impl From<cairn_pool::Counters> for FunctionCounters {
 
 impl From<cairn_pool::Fault> for FunctionError {
     fn from(fault: cairn_pool::Fault) -> Self {
-        let cairn_pool::Fault { message, partition, offset, timestamp_ms } = fault;
+        let cairn_pool::Fault { message, partition, offset, timestamp_ms, .. } = fault;
         Self { message, partition, offset, timestamp_ms }
     }
 }
@@ -224,7 +224,7 @@ impl Caller {
         let mut reads = Vec::new();
         for &name in &pools {
             let owned = name.to_owned();
-            reads.push(self.read_pool(name, move |pool: &Pool| {
+            reads.push(self.read_pool(name, None, move |pool: &Pool| {
                 let views = pool.definitions.keys().filter_map(|function| pool.function(function, now_ms));
                 views.map(|view| FunctionSummary::new(&owned, &view)).collect::<Vec<_>>()
             }));
@@ -271,9 +271,10 @@ pub(crate) async fn describe_function(
     let unknown = Problem::not_found(format!("pool {pool} has no function {name:?}"));
     let now_ms = caller.backend.now_ms();
     let pool_name = pool.clone();
+    let function_name = name.clone();
     let describe =
-        move |pool: &Pool| pool.function(&name, now_ms).map(|view| Function::new(&pool_name, &view));
-    let mut function = caller.read_pool(&pool, describe).await?.ok_or(unknown)?;
+        move |pool: &Pool| pool.function(&function_name, now_ms).map(|view| Function::new(&pool_name, &view));
+    let mut function = caller.read_pool(&pool, Some(name.as_str()), describe).await?.ok_or(unknown)?;
     let visible = caller.visible_topics().await?;
     caller.measure_functions(std::slice::from_mut(&mut function.summary), &visible).await?;
     Ok(Json(function))

@@ -21,13 +21,21 @@ enum Form {
 /// The outcome of an input record that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failed {
+    /// It can quote the record.
     pub(super) reason: String,
+    /// The kind of failure, for users who may not read the input.
+    pub(super) summary: &'static str,
     form: Form,
 }
 
 impl Failed {
     pub(super) fn new(reason: String) -> Self {
-        Self { reason, form: Form::Complete }
+        Self { reason, summary: "the function failed on the record", form: Form::Complete }
+    }
+
+    /// Like `new`, for a record whose output a topic has rejected.
+    pub(super) fn rejected(reason: String) -> Self {
+        Self { summary: "an output topic rejected an output", ..Self::new(reason) }
     }
 
     /// Selects a smaller form of the dead letter. Returns false if there is none.

@@ -1,5 +1,6 @@
 //! Why a session ended, and how long the runner waits before the next. Does no I/O.
 
+use cairn_pool::Fault;
 use std::{fmt::Display, time::Duration};
 
 const BACKOFF_FIRST: Duration = Duration::from_secs(1);
@@ -22,13 +23,15 @@ pub(super) enum Cause {
 pub(super) struct Failure {
     pub(super) cause: Cause,
     pub(super) message: String,
+    /// Replaces a message that can quote a record, for users who may not read the input.
+    pub(super) summary: Option<String>,
     /// The input partition and offset that the function cannot pass.
     pub(super) position: Option<(u32, i64)>,
 }
 
 impl Failure {
     pub(super) fn new(cause: Cause, message: String) -> Self {
-        Self { cause, message, position: None }
+        Self { cause, message, summary: None, position: None }
     }
 
     /// Returns the failure for an error of the client. `action` continues the word "cannot".
@@ -38,6 +41,17 @@ impl Failure {
 
     pub(super) fn at(self, partition: u32, offset: i64) -> Self {
         Self { position: Some((partition, offset)), ..self }
+    }
+
+    /// Marks the message as one that can quote a record.
+    pub(super) fn private(self, summary: impl Into<String>) -> Self {
+        Self { summary: Some(summary.into()), ..self }
+    }
+
+    /// Returns the error with its complete message.
+    pub(super) fn fault(&self, timestamp_ms: i64) -> Fault {
+        let (partition, offset) = self.position.unzip();
+        Fault { message: self.message.clone(), partition, offset, timestamp_ms, ..Fault::default() }
     }
 
     /// Returns the pause after `earlier` failed attempts, or `None` if only a changed offset can help.
@@ -54,8 +68,15 @@ impl Failure {
 
 impl From<cairn_sandbox::Error> for Failure {
     fn from(error: cairn_sandbox::Error) -> Self {
-        let is_code = matches!(error, cairn_sandbox::Error::Invalid(_));
-        Self::new(if is_code { Cause::Code } else { Cause::Environment }, error.to_string())
+        // A module writes its own errors, and can build the subject of a registry request from a record.
+        let message = error.to_string();
+        match error {
+            cairn_sandbox::Error::Invalid(_) => {
+                Self::new(Cause::Code, message).private("the code cannot start")
+            }
+            _ => Self::new(Cause::Environment, message)
+                .private("cannot use the sandbox or the schema registry"),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
     statuses::Statuses,
 };
 use cairn_client::Client;
-use cairn_pool::{DEFINITIONS_PARTITION, Definition, Status, definitions_topic};
+use cairn_pool::{DEFINITIONS_PARTITION, Definition, Status, WorkerState, definitions_topic};
 use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -76,9 +76,29 @@ impl Function {
         self.shared.statuses.update(&self.name, change);
     }
 
-    /// Reports an event in the worker's output and in the function's log.
+    /// Reports an event in the worker's output and in the function's log. The message must not quote a record.
     pub(super) fn report(&self, kind: EventKind, message: String) {
         self.update_status(|status| status.log(now_ms(), &message));
+        (self.shared.report)(Event { kind, function: Some(self.name.clone()), message });
+    }
+
+    /// Shows a failure in the status, and reports it like an event. The worker's output gets the complete message.
+    pub(super) fn report_failure(&self, failure: &Failure) {
+        let (state, kind, prefix) = match failure.cause {
+            Cause::Stop => (WorkerState::Stopped, EventKind::Stopped, "stopped: "),
+            Cause::Environment | Cause::Code => (WorkerState::Failing, EventKind::Failing, "failing: "),
+        };
+        let fault = failure.fault(now_ms());
+        let message = format!("{prefix}{fault}");
+        let fault = match &failure.summary {
+            Some(summary) => fault.hide(summary),
+            None => fault,
+        };
+        self.update_status(|status| {
+            status.state = state;
+            status.log_fault(prefix, &fault);
+            status.error = Some(fault);
+        });
         (self.shared.report)(Event { kind, function: Some(self.name.clone()), message });
     }
 

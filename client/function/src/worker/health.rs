@@ -1,11 +1,7 @@
 //! Whether a function is failing, and the state that its status shows. A failure stays visible while the function retries.
 
-use super::{
-    EventKind,
-    failure::{Cause, Failure},
-    function::{Function, now_ms},
-};
-use cairn_pool::{Fault, WorkerState};
+use super::{EventKind, failure::Failure, function::Function};
+use cairn_pool::WorkerState;
 use std::time::Duration;
 
 /// The health of one revision of a function.
@@ -38,19 +34,7 @@ impl<'a> Health<'a> {
         let backoff = failure.backoff(self.failures);
         self.failures = self.failures.saturating_add(1);
         if self.failure.as_ref() != Some(&failure) {
-            let (state, kind) = match failure.cause {
-                Cause::Stop => (WorkerState::Stopped, EventKind::Stopped),
-                Cause::Environment | Cause::Code => (WorkerState::Failing, EventKind::Failing),
-            };
-            let (partition, offset) = failure.position.unzip();
-            let fault = Fault { message: failure.message.clone(), partition, offset, timestamp_ms: now_ms() };
-            let message =
-                format!("{}: {fault}", if kind == EventKind::Stopped { "stopped" } else { "failing" });
-            self.function.update_status(|status| {
-                status.state = state;
-                status.error = Some(fault);
-            });
-            self.function.report(kind, message);
+            self.function.report_failure(&failure);
             self.failure = Some(failure);
         }
         backoff

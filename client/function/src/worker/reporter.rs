@@ -1,10 +1,13 @@
 //! Writes the worker's heartbeat and its functions' statuses to the status topic, outside any transaction.
+//!
+//! A heartbeat vouches for the worker's stored statuses, so the reporter writes it only after those are current.
 
-use super::{definitions::Definitions, function::Shared};
+use super::{definitions::Definitions, function::Shared, statuses::Report};
 use cairn_client::{ProduceError, Producer, Record};
 use cairn_pool::{
     HEARTBEAT_INTERVAL, Heartbeat, STATUS_REFRESH_INTERVAL, heartbeat_key, status_key, status_topic,
 };
+use futures_util::future::join_all;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
     sync::{oneshot, watch},
@@ -17,6 +20,8 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const AWAITED_STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an exiting worker waits for its last write.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a status waits for a broker to encrypt its private texts. It is then written without them.
+const ENCRYPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports while the pool exists. When `finished` completes, writes the last statuses and removes the heartbeat.
 pub(super) async fn run(
@@ -34,10 +39,13 @@ pub(super) async fn run(
     }
     let pool_exists = definitions.borrow().pool_exists;
     if pool_exists {
-        let mut records = reporter.statuses(true);
-        records.push(reporter.heartbeat());
+        let write = async {
+            let (mut records, _) = reporter.statuses(true, EXIT_TIMEOUT / 2).await;
+            records.push(reporter.heartbeat());
+            reporter.write(records).await
+        };
         // If this fails, the heartbeat expires instead.
-        let _ = timeout(EXIT_TIMEOUT, reporter.write(records)).await;
+        let _ = timeout(EXIT_TIMEOUT, write).await;
     }
 }
 
@@ -53,22 +61,32 @@ impl Reporter<'_> {
         let mut heartbeat_at = Instant::now();
         let mut refresh_at = Instant::now();
         let mut last_problem = String::new();
+        let mut last_encryption_problem = String::new();
         while definitions.wait_for(|definitions| definitions.pool_exists).await.is_ok() {
             let now = Instant::now();
             let waiters = self.shared.statuses.take_waiters();
-            let mut records = self.statuses(now >= refresh_at);
+            let (records, encryption) = self.statuses(now >= refresh_at, ENCRYPTION_TIMEOUT).await;
             let pause = if records.is_empty() { Duration::ZERO } else { STATUS_INTERVAL };
             if now >= refresh_at {
                 refresh_at = now + STATUS_REFRESH_INTERVAL;
             }
-            if now >= heartbeat_at {
-                heartbeat_at = now + HEARTBEAT_INTERVAL;
-                records.push(self.heartbeat().value(heartbeat.clone()));
+            match encryption {
+                Ok(()) => last_encryption_problem.clear(),
+                Err(reason) => {
+                    refresh_at = now;
+                    let message =
+                        format!("cannot encrypt errors and log lines, so they lack their details: {reason}");
+                    self.shared.report_retry(&mut last_encryption_problem, message);
+                }
             }
-            let result = self.write(records).await;
+            let mut result = self.write(records).await;
             for waiter in waiters {
                 // The function may have ended meanwhile.
                 let _ = waiter.send(result.as_ref().copied().map_err(ToString::to_string));
+            }
+            if result.is_ok() && now >= heartbeat_at {
+                heartbeat_at = now + HEARTBEAT_INTERVAL;
+                result = self.write(vec![self.heartbeat().value(heartbeat.clone())]).await;
             }
             match result {
                 Ok(()) => {
@@ -98,11 +116,30 @@ impl Reporter<'_> {
         Record::to(&*self.topic).key(heartbeat_key(&self.shared.options.id))
     }
 
-    fn statuses(&self, all: bool) -> Vec<Record> {
-        let record = |(function, value): (String, Vec<u8>)| {
-            Record::to(&*self.topic).key(status_key(&function, &self.shared.options.id)).value(value)
+    /// Returns the records of the statuses that are due, and whether a broker has encrypted all their private texts within `limit`.
+    async fn statuses(&self, all: bool, limit: Duration) -> (Vec<Record>, Result<(), String>) {
+        let mut reports = self.shared.statuses.take(all);
+        let mut calls = Vec::new();
+        for report in &mut reports {
+            calls.push(self.encrypt(report));
+        }
+        let encryption = match timeout(limit, join_all(calls)).await {
+            Ok(results) => results.into_iter().collect(),
+            Err(_elapsed) => Err(format!("no broker responded within {limit:?}")),
         };
-        self.shared.statuses.take(all).into_iter().map(record).collect()
+        let record = |report: &Report| {
+            let key = status_key(&report.function, &self.shared.options.id);
+            Record::to(&*self.topic).key(key).value(report.status.encode())
+        };
+        (reports.iter().map(record).collect(), encryption)
+    }
+
+    async fn encrypt(&self, report: &mut Report) -> Result<(), String> {
+        let Some(batch) = report.status.take_plain_texts(&report.input) else { return Ok(()) };
+        let admin = self.shared.client.admin();
+        let response = Box::pin(admin.encrypt_texts(batch.request())).await;
+        batch.on_encrypted(response.map_err(|error| error.to_string())?);
+        Ok(())
     }
 
     async fn write(&self, records: Vec<Record>) -> Result<(), ProduceError> {

@@ -77,7 +77,7 @@ pub(super) fn apply(rules: &[Rules], outcomes: &mut [Outcome]) -> Option<usize> 
         let violation =
             outcome.iter().flatten().find_map(|output| rules.get(output.topic)?.violation(output));
         if let Some(reason) = violation {
-            *outcome = Err(Failed::new(reason));
+            *outcome = Err(Failed::rejected(reason));
             first.get_or_insert(index);
         }
     }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::load_module;
 use cairn_client::{GroupConsumer, GroupError, OffsetReset};
-use cairn_pool::{Status, WorkerState};
+use cairn_pool::WorkerState;
 use cairn_sandbox::Spec;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
@@ -32,8 +32,7 @@ const FETCH_BUFFER_BYTES: usize = 8 << 20;
 pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::Receiver<Definitions>) {
     let current = || definitions.borrow().functions.get(&name).cloned();
     while let Some(definition) = current() {
-        let incarnation = definition.incarnation;
-        let revision = definition.revision;
+        shared.statuses.start(&name, &definition);
         let group = cairn_pool::group(&shared.options.pool, &name);
         let function = Function {
             shared: Arc::clone(&shared),
@@ -42,14 +41,6 @@ pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::R
             definition,
             definitions: definitions.clone(),
         };
-        function.update_status(|status| {
-            if status.incarnation != incarnation {
-                *status = Status { incarnation, ..Status::default() };
-            }
-            status.revision = revision;
-            status.state = WorkerState::Starting;
-            status.error = None;
-        });
         let overdue = async {
             function.ended().await;
             sleep(END_TIMEOUT).await;

@@ -259,7 +259,7 @@ impl<'a, 'f> Session<'a, 'f> {
         let lines = self.sandbox.as_mut().map(Sandbox::take_logs).unwrap_or_default();
         if !lines.is_empty() {
             let now = now_ms();
-            self.function.update_status(|status| lines.iter().for_each(|line| status.log(now, line)));
+            self.function.update_status(|status| lines.iter().for_each(|line| status.log_output(now, line)));
         }
     }
 }

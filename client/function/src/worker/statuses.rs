@@ -1,6 +1,6 @@
 //! The status of each function in this worker, and which of them the reporter has yet to write. Does no I/O.
 
-use cairn_pool::Status;
+use cairn_pool::{Definition, Status, WorkerState};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::{Notify, oneshot};
@@ -8,9 +8,19 @@ use tokio::sync::{Notify, oneshot};
 #[derive(Debug, Default)]
 struct Entry {
     status: Status,
+    /// The function's input topic.
+    input: String,
     is_written: bool,
     /// The function's task has ended, so the entry is removed once it is written.
     has_ended: bool,
+}
+
+/// A copy of a status for the reporter.
+pub(super) struct Report {
+    pub(super) function: String,
+    /// The topic whose readers may see the status's private texts.
+    pub(super) input: String,
+    pub(super) status: Status,
 }
 
 /// Receives the result of a write of the statuses.
@@ -27,11 +37,28 @@ pub(super) struct Statuses {
 }
 
 impl Statuses {
+    /// Records that the worker starts a revision of a function.
+    pub(super) fn start(&self, function: &str, definition: &Definition) {
+        self.update_entry(function, |entry| {
+            if entry.status.incarnation != definition.incarnation {
+                entry.status = Status { incarnation: definition.incarnation, ..Status::default() };
+            }
+            entry.input.clone_from(&definition.spec.input);
+            entry.status.revision = definition.revision;
+            entry.status.state = WorkerState::Starting;
+            entry.status.error = None;
+        });
+    }
+
     /// Changes a function's status.
     pub(super) fn update(&self, function: &str, change: impl FnOnce(&mut Status)) {
+        self.update_entry(function, |entry| change(&mut entry.status));
+    }
+
+    fn update_entry(&self, function: &str, change: impl FnOnce(&mut Entry)) {
         let mut entries = self.entries.lock();
         let entry = entries.entry(function.to_owned()).or_default();
-        change(&mut entry.status);
+        change(entry);
         entry.is_written = false;
         entry.has_ended = false;
         self.changed.notify_one();
@@ -58,14 +85,18 @@ impl Statuses {
         }
     }
 
-    /// Returns the encoded statuses that have changed, or all of them if `all` is set. The caller must set `all` unless it has
+    /// Returns the statuses that have changed, or all of them if `all` is set. The caller must set `all` unless it has
     /// written the result of its previous call.
-    pub(super) fn take(&self, all: bool) -> Vec<(String, Vec<u8>)> {
+    pub(super) fn take(&self, all: bool) -> Vec<Report> {
         let mut taken = Vec::new();
         self.entries.lock().retain(|function, entry| {
             let is_due = all || !entry.is_written;
             if is_due {
-                taken.push((function.clone(), entry.status.encode()));
+                taken.push(Report {
+                    function: function.clone(),
+                    input: entry.input.clone(),
+                    status: entry.status.clone(),
+                });
             }
             entry.is_written = true;
             is_due || !entry.has_ended

@@ -2,9 +2,11 @@
 
 use super::errors::root_cause;
 use cairn_client::Security;
-use cairn_doctor::{FunctionReport, PoolReader, Snapshot};
+use cairn_doctor::{FunctionReport, PoolReader, Snapshot, decryption_request};
 use cairn_pool::Pool;
-use cairn_proto::v1::{ErrorCode, ReadRecordsResponse, records_client::RecordsClient};
+use cairn_proto::v1::{
+    ErrorCode, ReadRecordsResponse, private_texts_client::PrivateTextsClient, records_client::RecordsClient,
+};
 use futures_util::{StreamExt as _, stream};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -35,7 +37,7 @@ pub(super) async fn collect(snapshot: &mut Snapshot, security: &Security, limit:
 
 async fn read(security: &Security, address: &str, name: &str) -> Result<Pool, String> {
     let channel = security.channel(address, "cairn-cli").map_err(|error| root_cause(&error))?;
-    let mut client = RecordsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let mut client = RecordsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let mut reader = PoolReader::new(name);
     while let Some(request) = reader.request() {
         let page = client.read(request).await.map_err(|status| root_cause(&status))?.into_inner();
@@ -45,5 +47,12 @@ async fn read(security: &Security, address: &str, name: &str) -> Result<Pool, St
             _ => return Err(page.message),
         })?;
     }
-    Ok(reader.finish())
+    let mut pool = reader.finish();
+    let mut client = PrivateTextsClient::new(channel);
+    for batch in pool.take_encrypted_texts(None) {
+        // The findings need only the errors' summaries.
+        let Ok(response) = client.decrypt_texts(decryption_request(&batch)).await else { break };
+        batch.on_decrypted(response.into_inner().texts);
+    }
+    Ok(pool)
 }

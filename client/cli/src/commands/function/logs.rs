@@ -2,7 +2,7 @@
 
 use super::target::Named;
 use crate::support::{failure::Failure, session::Session, table::printable, values};
-use cairn_function::{PoolError, StatusReader, read_definitions};
+use cairn_function::{PoolError, StatusReader, decrypt, read_definitions};
 use cairn_pool::FunctionView;
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
@@ -22,6 +22,7 @@ pub(super) async fn run(
     let mut incarnation = None;
     let mut deadline = Instant::now() + DEFINITION_INTERVAL;
     loop {
+        decrypt(&session.client, &mut state, Some(name.as_str())).await?;
         let view =
             state.function(name, values::now_ms()).ok_or_else(|| PoolError::UnknownFunction(name.clone()))?;
         let current = view.definition.as_ref().map(|definition| definition.incarnation);

@@ -121,20 +121,20 @@ impl Session<'_, '_> {
             if let Err(failed) = outcome
                 && faults.len() < LOGGED_FAILURES_MAX
             {
-                let partition = Some(input.partition);
-                let offset = Some(input.offset);
-                faults.push(Fault {
+                let fault = Fault {
                     message: failed.reason.clone(),
-                    partition,
-                    offset,
+                    partition: Some(input.partition),
+                    offset: Some(input.offset),
                     timestamp_ms: now_ms(),
-                });
+                    ..Fault::default()
+                };
+                faults.push(fault.hide(failed.summary));
             }
         }
         let is_healthy = self.health.failure().is_none();
         self.function.update_status(|status| {
             status.counters += counters;
-            faults.iter().rev().for_each(|fault| status.log(fault.timestamp_ms, &fault.to_string()));
+            faults.iter().rev().for_each(|fault| status.log_fault("", fault));
             status.error = faults.into_iter().next().filter(|_| is_healthy).or(status.error.take());
         });
         self.inputs.remove_first(count);
@@ -159,13 +159,16 @@ impl Session<'_, '_> {
             self.outcomes.modify(|outcomes| match outcomes.first_mut().filter(|_| count == 1) {
                 Some(Err(failed)) => is_too_large && failed.shrink(),
                 Some(outcome) => {
-                    *outcome = Err(Failed::new(format!("an output topic rejected an output: {reason}")));
+                    *outcome = Err(Failed::rejected(format!("an output topic rejected an output: {reason}")));
                     true
                 }
                 None => false,
             });
+        if can_continue {
+            return Ok(());
+        }
         let action = format!("write a dead letter to {}", spec.dead_letter_topic);
-        if can_continue { Ok(()) } else { Err(Failure::cannot(&action, &reason)) }
+        Err(Failure::cannot(&action, &reason).private(format!("cannot {action}: the topic rejects it")))
     }
 
     async fn on_abort(&mut self, count: usize, time: Duration, failure: Failure) -> Result<Flow, Failure> {
@@ -185,25 +188,21 @@ impl Session<'_, '_> {
         let (partition, offset) =
             self.inputs.records().first().map_or((0, 0), |input| (input.partition, input.offset));
         let failed = self.outcomes.list().first().and_then(|outcome| outcome.as_ref().err());
-        let reason = failed.map_or("", |failed| &failed.reason);
-        let failure = match spec.on_error {
+        let message = |reason: &str| match spec.on_error {
             OnError::Stop => {
                 let skip =
                     format!("{} --partition {partition} --to {}", self.function.reset_command(), offset + 1);
-                Failure::new(
-                    Cause::Stop,
-                    format!("{reason}; deploy corrected code, or skip the record with `{skip}`"),
-                )
+                format!("{reason}; deploy corrected code, or skip the record with `{skip}`")
             }
-            OnError::DeadLetter | OnError::Skip => {
-                let message = format!(
-                    "{} consecutive records failed: {reason}; deploy corrected code, or deploy with \
-                     --max-consecutive-failures 0 to continue past bad records",
-                    spec.max_consecutive_failures
-                );
-                Failure::new(Cause::Code, message)
-            }
+            OnError::DeadLetter | OnError::Skip => format!(
+                "{} consecutive records failed: {reason}; deploy corrected code, or deploy with \
+                 --max-consecutive-failures 0 to continue past bad records",
+                spec.max_consecutive_failures
+            ),
         };
-        failure.at(partition, offset)
+        let cause = if spec.on_error == OnError::Stop { Cause::Stop } else { Cause::Code };
+        let reason = failed.map_or("", |failed| &failed.reason);
+        let summary = failed.map_or("", |failed| failed.summary);
+        Failure::new(cause, message(reason)).private(message(summary)).at(partition, offset)
     }
 }

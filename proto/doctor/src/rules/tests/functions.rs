@@ -71,7 +71,7 @@ impl Fixture {
         self.leave();
         self.status.state = state;
         self.status.error =
-            Some(Fault { message: SECRET.into(), partition: Some(2), offset, timestamp_ms: 0 });
+            Some(Fault { message: SECRET.into(), partition: Some(2), offset, ..Fault::default() });
     }
 }
 
