@@ -20,7 +20,7 @@ use serde_json::Value;
 use std::{fs, process::Child};
 use tempfile::NamedTempFile;
 
-/// One broker with a client.
+/// A cluster with a client.
 struct Site {
     cluster: Cluster,
     client: Client,
@@ -29,9 +29,14 @@ struct Site {
 }
 
 impl Site {
+    /// Starts one broker.
     async fn start() -> Result<Self> {
+        Self::start_with(ClusterOptions::of(1)).await
+    }
+
+    async fn start_with(options: ClusterOptions) -> Result<Self> {
         let fixture = crate::fixture()?;
-        let options = ClusterOptions::of(1)
+        let options = options
             .argument("--offsets-topic-partitions", "1")
             .argument("--group-session-timeout-min-ms", "1s")
             .expecting_warnings();

@@ -16,6 +16,8 @@ mod failure;
 mod function;
 mod health;
 mod policy;
+mod probe;
+mod progress;
 mod reporter;
 mod restored;
 mod rules;

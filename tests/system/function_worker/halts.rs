@@ -3,7 +3,9 @@
 use super::{Site, error_of};
 use anyhow::Result;
 use cairn_client::Schema;
+use cairn_tests::cluster::ClusterOptions;
 use serde_json::json;
+use std::time::Duration;
 
 const NOTHING: [u32; 0] = [];
 
@@ -75,5 +77,27 @@ async fn function_backs_off_while_a_topic_or_its_schema_is_missing() -> Result<(
         site.wait_for(name, "/state", "running").await?;
         site.expect(&format!("{name}-dead-letters"), NOTHING).await?;
     }
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn function_with_an_unwritable_output_is_failing_until_it_commits() -> Result<()> {
+    let mut site = Site::start_with(ClusterOptions::of(3)).await?;
+    site.create(&["in"]).await?;
+    site.run("cairn topic create out --partitions 1 --config min.insync.replicas=3")?;
+    site.run("cairn function deploy f --from in --to out --jq .")?;
+    site.write("in", [1]).await?;
+    site.cluster.kill(3)?;
+    let worker = site.worker("--transaction-timeout 3s")?;
+    worker.wait_for("failing").await?;
+    // Another transaction times out meanwhile, and its rewind empties the window.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let events = worker.events()?;
+    assert!(!events.iter().any(|event| event == "recovered"), "{events:?}");
+    site.wait_for("f", "/state", "failing").await?;
+
+    site.cluster.start_one(3)?;
+    site.expect("out", [1]).await?;
+    site.wait_for("f", "/state", "running").await?;
     worker.terminate()
 }

@@ -8,6 +8,7 @@
 
 mod committing;
 mod reading;
+mod watching;
 
 use super::{
     dead_letter::Failed,
@@ -15,6 +16,8 @@ use super::{
     function::{Function, now_ms},
     health::Health,
     policy::Policy,
+    probe::{self, Probe},
+    progress::Stalls,
     window::{Inputs, Outcomes},
     writer::Writer,
 };
@@ -23,7 +26,10 @@ use cairn_pool::WorkerState;
 use cairn_sandbox::{Input, Sandbox, Spec};
 use futures_util::FutureExt as _;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 /// The shortest time between the starts of two transactions, while the sandbox keeps up with the input.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,8 +39,6 @@ const BACKLOG_COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 const CONSUMER_DELAY: Duration = Duration::from_millis(1);
 /// The interval of the idle checks.
 const TICK_INTERVAL: Duration = Duration::from_secs(2);
-/// A failure ends when a later session has had nothing to do for this long.
-const RECOVERY_TIME: Duration = Duration::from_secs(4);
 
 /// The session's next piece of work.
 enum Step {
@@ -73,7 +77,9 @@ pub(super) struct Session<'a, 'f> {
     idle_positions: Vec<Option<i64>>,
     /// The number of transactions that were aborted since the last commit.
     aborts: u32,
-    has_committed: bool,
+    stalls: Stalls,
+    /// The session has stopped reading at some time since the last tick.
+    has_paused_reading: bool,
     /// The group has revoked partitions since the last idle tick.
     was_revoked: bool,
     started_at: Instant,
@@ -104,7 +110,8 @@ impl<'a, 'f> Session<'a, 'f> {
             read_error: None,
             idle_positions: Vec::new(),
             aborts: 0,
-            has_committed: false,
+            stalls: Stalls::default(),
+            has_paused_reading: false,
             was_revoked: false,
             started_at: now,
             commit_at: now,
@@ -115,7 +122,15 @@ impl<'a, 'f> Session<'a, 'f> {
     /// Runs until the revision ends, the member must rejoin, or the function fails. Then leaves the group.
     pub(super) async fn run(mut self) -> Result<(), Failure> {
         self.health.set_state(WorkerState::Idle);
-        let result = Box::pin(self.process()).await;
+        let function = self.function;
+        let (publish, probes) = watch::channel(None);
+        let result = tokio::select! {
+            result = Box::pin(self.process(&probes)) => result,
+            never = Box::pin(probe::run(function, &publish)) => match never {},
+        };
+        if let Err(failure) = &result {
+            self.on_failure(failure);
+        }
         self.stop_sandbox();
         self.function.update_status(|status| status.partitions.clear());
         // If the coordinator does not receive the request to leave, the member's session expires instead.
@@ -123,7 +138,7 @@ impl<'a, 'f> Session<'a, 'f> {
         result
     }
 
-    async fn process(&mut self) -> Result<(), Failure> {
+    async fn process(&mut self, probes: &watch::Receiver<Option<Probe>>) -> Result<(), Failure> {
         let function = self.function;
         loop {
             let step = tokio::select! {
@@ -133,7 +148,12 @@ impl<'a, 'f> Session<'a, 'f> {
             };
             let flow = match step {
                 Step::Commit => self.commit_next().await?,
-                Step::Tick => self.tick().await?,
+                Step::Tick => {
+                    if let Some(probe) = &*probes.borrow() {
+                        self.check_progress(probe);
+                    }
+                    self.tick().await?
+                }
                 Step::Release => self.release().await?,
                 Step::Resolve(error) => self.resolve(error).await?,
                 Step::Rejoin => Flow::Rejoin,
@@ -156,6 +176,9 @@ impl<'a, 'f> Session<'a, 'f> {
             self.submit().await?;
             let commit_at = self.commit_deadline().max(earliest_commit);
             let may_read = self.inputs.has_room() && self.read_error.is_none();
+            if !may_read {
+                self.has_paused_reading = true;
+            }
             let has_outcomes = !self.outcomes.list().is_empty();
             let event = tokio::select! {
                 biased;
@@ -217,15 +240,11 @@ impl<'a, 'f> Session<'a, 'f> {
         }
     }
 
-    /// Ends a failure that has not recurred, and scales an idle function to zero.
+    /// Commits positions that have moved without input, and scales an idle function to zero.
     async fn tick(&mut self) -> Result<Flow, Failure> {
         let now = Instant::now();
-        let is_idle = self.inputs.records().is_empty();
         self.tick_at = now + TICK_INTERVAL;
-        if now >= self.started_at + RECOVERY_TIME && (is_idle || self.has_committed) {
-            self.health.recover();
-        }
-        if !is_idle {
+        if !self.inputs.records().is_empty() {
             return Ok(Flow::Continue);
         }
         let assignment = self.consumer.assignment();

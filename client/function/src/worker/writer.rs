@@ -76,11 +76,11 @@ impl<'a> Writer<'a> {
     ) -> Result<(), WriteError> {
         let mut producer = match self.producer.take() {
             Some(producer) => producer,
-            None => self.start_producer().await?,
+            None => health.watch(Box::pin(self.start_producer())).await?,
         };
-        let mut result = self.write(&mut producer, consumer, inputs, outcomes).await;
+        let mut result = health.watch(Box::pin(self.write(&mut producer, consumer, inputs, outcomes))).await;
         while let Err(TransactionError::OutcomeUnknown { reason }) = &result {
-            health.fail(Failure::cannot("confirm a commit", reason));
+            health.report(Failure::cannot("confirm a commit", reason));
             sleep(COMMIT_RETRY_INTERVAL).await;
             result = producer.retry_commit().await;
         }

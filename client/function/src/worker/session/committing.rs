@@ -105,10 +105,7 @@ impl Session<'_, '_> {
         let inputs = self.inputs.records().get(..count).unwrap_or_default();
         let outcomes = self.outcomes.list().get(..count).unwrap_or_default();
         self.policy.on_commit(outcomes, time, self.function.shared.options.transaction_timeout);
-        let blocked = self.health.failure().and_then(|failure| failure.position);
-        if blocked.is_none_or(|(partition, _)| inputs.iter().any(|input| input.partition == partition)) {
-            self.health.recover();
-        }
+        self.health.on_commit(inputs);
         let mut counters = Counters::default();
         let mut faults = Vec::new();
         let has_dead_letters = self.function.definition.spec.dead_letters().is_some();
@@ -131,7 +128,7 @@ impl Session<'_, '_> {
                 faults.push(fault.hide(failed.summary));
             }
         }
-        let is_healthy = self.health.failure().is_none();
+        let is_healthy = self.health.is_healthy();
         self.function.update_status(|status| {
             status.counters += counters;
             faults.iter().rev().for_each(|fault| status.log_fault("", fault));
@@ -139,7 +136,6 @@ impl Session<'_, '_> {
         });
         self.inputs.remove_first(count);
         self.outcomes.remove_first(count);
-        self.has_committed = true;
     }
 
     /// Finds the input whose record a topic has rejected. If the topics' rules do not name it, the next transaction takes half of
@@ -175,7 +171,10 @@ impl Session<'_, '_> {
         if time > self.function.shared.options.transaction_timeout / 2 {
             // The link is slow, or a partition accepts no writes, for example because of a full disk.
             self.policy.shrink(count, 8);
-            self.health.fail(failure.clone());
+            self.health.report(failure.clone());
+        }
+        if self.health.failure().is_some() {
+            self.block_window();
         }
         self.aborts += 1;
         if self.aborts >= ABORTS_MAX { Err(failure) } else { self.rewind().await }

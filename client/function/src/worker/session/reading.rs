@@ -1,6 +1,6 @@
 //! A session's input: reading records, rebalances, new partitions, and offsets that are no longer readable.
 
-use super::{Flow, Session};
+use super::{Flow, Session, TICK_INTERVAL};
 use crate::worker::{
     EventKind,
     failure::Failure,
@@ -10,7 +10,7 @@ use crate::worker::{
 use cairn_client::{ConsumeError, GroupConsumer, GroupEvent, GroupPartition, StartAt};
 use cairn_pool::Loss;
 use futures_util::FutureExt as _;
-use tokio::task::coop::unconstrained;
+use tokio::{task::coop::unconstrained, time::Instant};
 
 /// The most records that one call reads, so that the sandbox gets the first of them early.
 const READ_RECORDS_MAX: usize = 2048;
@@ -67,6 +67,8 @@ impl Session<'_, '_> {
             .rewind()
             .await
             .map_err(|error| Failure::cannot("fetch the committed offsets", &error))?;
+        // Before the records return, a tick would take the function for idle, and its empty commit would reset the count of aborts.
+        self.tick_at = Instant::now() + TICK_INTERVAL;
         Ok(Flow::Continue)
     }
 
