@@ -1,9 +1,10 @@
 //! `cairn function worker` against a real broker: failed records, faults that keep a function's position, changes to the input,
-//! and several workers.
+//! several workers, and redrives.
 
 mod halts;
 mod outcomes;
 mod positions;
+mod redrive;
 mod workers;
 
 use anyhow::{Context as _, Result, ensure};

@@ -29,16 +29,10 @@ pub(crate) struct Editor<'a> {
 
 impl<'a> Editor<'a> {
     /// Fences all earlier changes, and returns the definitions that they left.
-    ///
-    /// A deposed leader may report an old end offset, but cannot acknowledge a write. The editor therefore writes a record,
-    /// aborts it, and reads up to its offset.
     pub(crate) async fn open(client: &'a Client, pool: &'a str) -> Result<(Self, Pool), PoolError> {
         let builder = client.producer().transactional(deployer_id(pool));
         let mut producer = Box::pin(builder.transaction_timeout(TRANSACTION_TIMEOUT).build()).await?;
-        let mut transaction = producer.begin();
-        let end = write(&mut transaction, vec![definition_record(pool, BARRIER_KEY, None)]).await?;
-        transaction.abort().await?;
-        let state = read_definitions_before(client, pool, end).await?;
+        let state = read_after_fencing(client, pool, &mut producer).await?;
         Ok((Self { client, pool, producer }, state))
     }
 
@@ -76,6 +70,21 @@ impl<'a> Editor<'a> {
     }
 }
 
+/// Reads the definitions topic with everything that the predecessors of a new producer have committed.
+///
+/// A deposed leader may report an old end offset, but cannot acknowledge a write. The function therefore writes a record, aborts it,
+/// and reads up to its offset.
+pub(crate) async fn read_after_fencing(
+    client: &Client,
+    pool: &str,
+    producer: &mut TransactionalProducer,
+) -> Result<Pool, PoolError> {
+    let mut transaction = producer.begin();
+    let end = write(&mut transaction, vec![definition_record(pool, BARRIER_KEY, None)]).await?;
+    transaction.abort().await?;
+    read_definitions_before(client, pool, end).await
+}
+
 /// Waits for the commit marker, so that the caller's next command sees the change.
 async fn wait_until_visible(client: &Client, pool: &str, offset: Option<i64>) {
     let admin = client.admin();
@@ -87,7 +96,7 @@ async fn wait_until_visible(client: &Client, pool: &str, offset: Option<i64>) {
     }
 }
 
-fn definition_record(pool: &str, key: &str, definition: Option<&Definition>) -> Record {
+pub(crate) fn definition_record(pool: &str, key: &str, definition: Option<&Definition>) -> Record {
     let record = Record::to(definitions_topic(pool)).partition(DEFINITIONS_PARTITION).key(key.to_owned());
     match definition {
         Some(definition) => record.value(definition.encode()),

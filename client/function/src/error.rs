@@ -38,6 +38,14 @@ pub enum PoolError {
     /// An output topic is one that only brokers write to.
     #[error("a function cannot write to the internal topic {0}")]
     InternalTopic(String),
+    /// The function's dead-letter topic does not exist.
+    #[error("the function has no dead letters: topic {0} does not exist")]
+    NoDeadLetters(String),
+    /// The stored position of a redrive is unreadable, or may not match the dead-letter topic.
+    #[error(
+        "cannot tell which dead letters in {0} were already retried: the topic was truncated or restored twice since the last redrive, or that redrive's position is unreadable"
+    )]
+    UnknownRedrivePosition(String),
     /// A topic's leader sent nothing for too long.
     #[error("timed out reading topic {0}")]
     Timeout(String),

@@ -1,14 +1,17 @@
 //! Deploys functions and runs them exactly once.
 //!
 //! A [`Deployment`] stores a function in its pool's topics, whose records `cairn-pool` defines. Each [worker](run_worker) of the pool
-//! follows those topics, and runs its share of every function's input partitions.
+//! follows those topics, and runs its share of every function's input partitions. A [`Redrive`] retries a function's dead letters.
 
 mod deploy;
 mod editor;
 mod error;
+mod letter;
 mod manage;
 mod module;
 mod read;
+mod records;
+mod redrive;
 mod start;
 mod topics;
 mod worker;
@@ -18,4 +21,5 @@ pub use error::PoolError;
 pub use manage::{delete, delete_group, set_paused, wait_for_workers_to_leave};
 pub use module::{load_module, module_of};
 pub use read::{StatusReader, decrypt, read_definitions, read_pool};
+pub use redrive::{Redrive, RedriveFailure, RedriveOptions, RedriveSummary};
 pub use worker::{Event, EventKind, WorkerOptions, run_worker};

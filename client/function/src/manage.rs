@@ -90,8 +90,8 @@ pub async fn wait_for_workers_to_leave(client: &Client, pool: &str, name: &str) 
     Err(GroupError::NotEmpty { group }.into())
 }
 
-/// Fails before the editor would write to a pool that may not exist.
-async fn require_function(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
+/// Fails before a caller would write to a pool that may not exist.
+pub(crate) async fn require_function(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
     let exists = read_definitions(client, pool).await?.definitions.contains_key(name);
     exists.then_some(()).ok_or_else(|| unknown(name))
 }

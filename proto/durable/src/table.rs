@@ -92,6 +92,15 @@ pub const STATES: &[State] = &[
         mirror: Omitted(""),
         code: &["MODULES_PARTITION"],
     },
+    State {
+        name: "the positions of function redrives",
+        backup: Automatic,
+        restore: Carried("capped at the restored ends"),
+        export: NotNeeded,
+        apply: NotNeeded,
+        mirror: Omitted(""),
+        code: &["REDRIVE_PREFIX"],
+    },
     FUNCTION_STATUS,
     MIRROR_PROGRESS,
     State {

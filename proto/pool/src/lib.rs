@@ -3,6 +3,7 @@
 //! | topic | partition | key | value |
 //! |---|---|---|---|
 //! | [`definitions_topic`] | 0 | the function's name | a [`Definition`] |
+//! | [`definitions_topic`] | 0 | a [`redrive_key`] | a [`RedrivePosition`] |
 //! | [`definitions_topic`] | 1 | `FUNCTION/INDEX` | a chunk of the function's WebAssembly module |
 //! | [`status_topic`] | 0 | `/WORKER` | a [`Heartbeat`] |
 //! | [`status_topic`] | 0 | `FUNCTION/WORKER` | a [`Status`] |
@@ -17,6 +18,7 @@ mod format;
 mod names;
 mod pool;
 mod private;
+mod redrive;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -30,10 +32,12 @@ pub use format::Unreadable;
 pub use names::{
     DEFAULT_POOL, DEFINITIONS_PARTITION, MODULES_PARTITION, check_function_name, check_pool_name, chunk_key,
     dead_letter_topic, definitions_topic, deployer_id, function_of_dead_letter_topic, group, heartbeat_key,
-    is_function_group, is_pool_topic, pool_of_status_topic, pool_of_topic, status_key, status_topic,
+    is_function_group, is_pool_topic, pool_of_status_topic, pool_of_topic, redrive_id, redrive_key,
+    status_key, status_topic,
 };
 pub use pool::Pool;
 pub use private::TextBatch;
+pub use redrive::RedrivePosition;
 pub use status::{
     Counters, Fault, HEARTBEAT_INTERVAL, Heartbeat, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, LogLine, Loss,
     Private, STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,

@@ -13,6 +13,7 @@ const DEFINITIONS_PREFIX: &str = "cairn-functions-";
 const STATUS_PREFIX: &str = "cairn-function-status-";
 const GROUP_PREFIX: &str = "cairn-function-";
 const DEAD_LETTERS_SUFFIX: &str = "-dead-letters";
+pub(crate) const REDRIVE_PREFIX: &str = "/redrive/";
 const NAME_BYTES_MAX: usize = 64;
 
 /// Returns the topic that stores a pool's definitions and modules.
@@ -64,6 +65,18 @@ pub fn is_function_group(group: &str) -> bool {
 #[must_use]
 pub fn deployer_id(pool: &str) -> String {
     definitions_topic(pool)
+}
+
+/// Returns the transactional id of a function's redrives. It starts with the function's group, like those of the workers.
+#[must_use]
+pub fn redrive_id(pool: &str, function: &str) -> String {
+    format!("{}+redrive", group(pool, function))
+}
+
+/// Returns the key of a [`RedrivePosition`](crate::RedrivePosition). It is no function's name, so earlier releases ignore it.
+#[must_use]
+pub fn redrive_key(function: &str, input: &str, dead_letter_topic: &str) -> String {
+    format!("{REDRIVE_PREFIX}{function}/{input}/{dead_letter_topic}")
 }
 
 /// Returns a function's default dead-letter topic.

@@ -1,6 +1,8 @@
 //! Folds the committed records of a pool's topics. An unreadable record affects only its own key.
 
-use crate::{Definition, Spec, Status, Unreadable, WORKER_TIMEOUT, check_function_name, format};
+use crate::{
+    Definition, Spec, Status, Unreadable, WORKER_TIMEOUT, check_function_name, format, names::REDRIVE_PREFIX,
+};
 use std::collections::BTreeMap;
 
 /// The latest value of each key in a pool's topics.
@@ -8,6 +10,8 @@ use std::collections::BTreeMap;
 pub struct Pool {
     /// The definitions by function. An unreadable record replaces the definition before it, as compaction would.
     pub definitions: BTreeMap<String, Result<Definition, Unreadable>>,
+    /// The encoded position of each redrive, by its key.
+    pub(crate) redrives: BTreeMap<String, Vec<u8>>,
     /// The timestamp of each worker's last heartbeat.
     heartbeats: BTreeMap<String, i64>,
     /// The reports by function and worker.
@@ -23,9 +27,17 @@ pub(crate) struct Report {
 
 impl Pool {
     /// Applies a record of the [definitions partition](crate::DEFINITIONS_PARTITION), and returns the function that it
-    /// changed. Ignores a record whose key is not a function name, because no function depends on it.
+    /// changed. Ignores a record that is neither a function's nor a redrive's, because no function depends on it.
     pub fn apply_definition<'a>(&mut self, key: Option<&'a [u8]>, value: Option<&[u8]>) -> Option<&'a str> {
-        let name = str::from_utf8(key?).ok().filter(|name| check_function_name(name).is_ok())?;
+        let name = str::from_utf8(key?).ok()?;
+        if name.starts_with(REDRIVE_PREFIX) {
+            match value {
+                Some(value) => self.redrives.insert(name.to_owned(), value.to_vec()),
+                None => self.redrives.remove(name),
+            };
+            return None;
+        }
+        check_function_name(name).ok()?;
         match value {
             Some(value) => self.definitions.insert(name.to_owned(), Definition::decode(value)),
             None => self.definitions.remove(name),

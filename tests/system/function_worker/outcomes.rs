@@ -17,7 +17,7 @@ const DEPLOY: &str = r#"
         --jq 'if .loop then until(false; .) elif .crash then (def f: 1 + f; f) elif .fail then (1, error(.fail)) else .pad // .n end'
 "#;
 
-fn header(letter: &ConsumedRecord, name: &str) -> String {
+pub(super) fn header(letter: &ConsumedRecord, name: &str) -> String {
     let value = letter.headers.last(&format!("__dlq.errors.{name}")).and_then(|header| header.value);
     String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
 }

@@ -7,6 +7,7 @@ mod errors;
 mod list;
 mod logs;
 pub(crate) mod manage;
+mod redrive;
 pub(crate) mod target;
 pub(crate) mod test;
 pub(crate) mod worker;
@@ -24,6 +25,7 @@ Examples:
   cairn function deploy redact --from users --to clean --wasm redact.wasm --env MODE=strict
   echo '{\"amount\":150}' | cairn function test --jq .amount   try an expression without a cluster
   cairn function list                                        show each function's state and lag
+  cairn function redrive big --dry-run                       try the current code on the dead letters
 ";
 
 /// Subcommands of `function`.
@@ -49,6 +51,8 @@ pub(crate) enum FunctionCommand {
     Pause(Named),
     /// Continue a paused function, or restart one that has stopped
     Resume(Named),
+    /// Run a function's current version on its dead letters
+    Redrive(redrive::RedriveArgs),
     /// Delete a function and its position; its topics remain
     #[command(visible_alias = "rm")]
     Delete {
@@ -73,6 +77,7 @@ pub(crate) async fn run(command: &FunctionCommand, session: &Session) -> Result<
         FunctionCommand::Logs { function, follow } => Box::pin(logs::run(function, *follow, session)).await,
         FunctionCommand::Pause(function) => Box::pin(manage::pause(function, session)).await,
         FunctionCommand::Resume(function) => Box::pin(manage::resume(function, session)).await,
+        FunctionCommand::Redrive(args) => Box::pin(redrive::run(args, session)).await,
         FunctionCommand::Delete { function, yes } => Box::pin(manage::delete(function, *yes, session)).await,
         FunctionCommand::Test(args) => {
             Box::pin(test::run(args, Some(session.client.schemas()), session.output)).await

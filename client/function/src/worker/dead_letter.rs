@@ -1,10 +1,13 @@
-//! A failed record, and the dead letter that reports it. The headers are those of a queue's dead letters.
+//! A failed record, and the dead letter that reports it. The headers are those of a queue's dead letters, and the
+//! record's timestamp.
 
-use bytes::Bytes;
+use crate::{
+    letter::{HEADER_PREFIX, WITHOUT_COPY},
+    records::with_content,
+};
 use cairn_client::{ConsumedRecord, Record};
 use std::sync::Arc;
 
-const HEADER_PREFIX: &str = "__dlq.errors.";
 /// The length of the reason in the smallest form of a dead letter.
 const SHORT_REASON_BYTES: usize = 40;
 
@@ -62,12 +65,13 @@ impl Failed {
         } else {
             let bytes_max = if self.form == Form::Short { SHORT_REASON_BYTES } else { usize::MAX };
             let reason = self.reason.get(..self.reason.floor_char_boundary(bytes_max)).unwrap_or_default();
-            format!("{reason}; the record is too large to copy")
+            format!("{reason}{WITHOUT_COPY}")
         };
         let added = [
             ("topic", input.topic.to_string()),
             ("partition", input.partition.to_string()),
             ("offset", input.offset.to_string()),
+            ("timestamp", input.timestamp_ms.to_string()),
             ("group", group.to_owned()),
             ("delivery.count", "1".to_owned()),
             ("message", message),
@@ -76,23 +80,4 @@ impl Failed {
             .into_iter()
             .fold(letter, |letter, (name, value)| letter.header(format!("{HEADER_PREFIX}{name}"), value))
     }
-}
-
-/// Adds a key, a value and headers to a record, each of which may be null.
-pub(super) fn with_content(
-    mut record: Record,
-    key: Option<Bytes>,
-    value: Option<Bytes>,
-    headers: impl Iterator<Item = (Arc<str>, Option<Bytes>)>,
-) -> Record {
-    if let Some(key) = key {
-        record = record.key(key);
-    }
-    if let Some(value) = value {
-        record = record.value(value);
-    }
-    headers.fold(record, |record, (name, value)| match value {
-        Some(value) => record.header(name, value),
-        None => record.null_header(name),
-    })
 }

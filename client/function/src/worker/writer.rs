@@ -1,16 +1,13 @@
 //! Writes outcomes and the offsets of their inputs in one transaction.
 
 use super::{
-    dead_letter::with_content,
     failure::Failure,
     function::Function,
     health::Health,
     window::{Inputs, Outcome},
 };
-use cairn_client::{
-    ConsumedRecord, GroupConsumer, ProduceError, Record, TransactionError, TransactionalProducer,
-};
-use cairn_sandbox::Output;
+use crate::records::{Rejection, output_record};
+use cairn_client::{GroupConsumer, TransactionError, TransactionalProducer};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::yield_now, time::sleep};
 
@@ -33,14 +30,10 @@ pub(super) enum WriteError {
 
 impl From<TransactionError> for WriteError {
     fn from(error: TransactionError) -> Self {
-        let rejected =
-            |error: &ProduceError, is_too_large| Self::Rejected { reason: error.to_string(), is_too_large };
+        if let Some(Rejection { reason, is_too_large }) = Rejection::of(&error) {
+            return Self::Rejected { reason, is_too_large };
+        }
         match &error {
-            TransactionError::Produce(cause @ ProduceError::InvalidRecord { .. }) => rejected(cause, false),
-            TransactionError::Produce(
-                cause @ (ProduceError::RecordTooLarge { .. }
-                | ProduceError::Refused { code: "BATCH_TOO_LARGE", .. }),
-            ) => rejected(cause, true),
             TransactionError::Produce(cause) => Self::Failed(Failure::cannot("write a record", cause)),
             _ if error.may_have_committed() => Self::Unknown(Failure::cannot("confirm a commit", &error)),
             TransactionError::Aborted { .. } | TransactionError::Fenced { .. } => {
@@ -120,7 +113,10 @@ impl<'a> Writer<'a> {
         let mut transaction = producer.begin();
         let mut sent = 0_usize;
         for (input, outcome) in inputs.records().iter().zip(outcomes) {
-            let outputs = outcome.iter().flatten().filter_map(|output| self.record(input, output));
+            let outputs = outcome
+                .iter()
+                .flatten()
+                .filter_map(|output| output_record(&self.outputs, input.timestamp_ms, output));
             let failed = outcome.as_ref().err().zip(self.dead_letters.as_ref());
             let letter = failed.map(|(failed, topic)| failed.dead_letter(topic, input, &self.function.group));
             for record in outputs.chain(letter) {
@@ -134,19 +130,12 @@ impl<'a> Writer<'a> {
         transaction.commit_offsets_before(consumer, &inputs.first_after(outcomes.len())).await?;
         transaction.commit().await
     }
-
-    /// Returns the record for an output. The sandbox has checked the index of its topic.
-    fn record(&self, input: &ConsumedRecord, output: &Output) -> Option<Record> {
-        let record = Record::to(Arc::clone(self.outputs.get(output.topic)?));
-        let record = if input.timestamp_ms < 0 { record } else { record.timestamp_ms(input.timestamp_ms) };
-        let headers = output.headers.iter().map(|(name, value)| (Arc::from(name.as_str()), value.clone()));
-        Some(with_content(record, output.key.clone(), output.value.clone(), headers))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_client::ProduceError;
 
     #[test]
     fn only_a_records_content_counts_as_a_rejection() {

@@ -25,6 +25,10 @@ impl From<PoolError> for Failure {
             PoolError::Unreadable(_) => {
                 Self::failed(message).advise("deploy the function again, or delete it")
             }
+            PoolError::NoDeadLetters(_) => Self::new(Exit::NotFound, message)
+                .advise("to keep failed records from now on, deploy the function with --on-error dead-letter"),
+            PoolError::UnknownRedrivePosition(_) => Self::failed(message)
+                .advise("add --all to retry every dead letter in the topic; that can repeat outputs of earlier redrives"),
             PoolError::UnusableTopic(topic) => Self::failed(message)
                 .advise(format!("inspect it with: cairn topic describe {}", operand(&topic))),
             PoolError::Group(GroupError::NotEmpty { group }) => Self::failed(format!(

@@ -1,0 +1,109 @@
+//! `cairn function redrive`: runs a function's current version on its dead letters, and reports the outcomes.
+
+use super::target::Named;
+use crate::support::{
+    failure::Failure,
+    progress::Progress,
+    session::Session,
+    table::{counted, printable},
+};
+use cairn_client::TransactionError;
+use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary};
+use cairn_pool::{definitions_topic, redrive_id};
+use cairn_proto::access::NOT_AUTHORIZED;
+use serde::Serialize;
+
+/// Arguments of `function redrive`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RedriveArgs {
+    #[command(flatten)]
+    function: Named,
+    /// Run the code on the dead letters, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Also retry the dead letters of earlier redrives; this repeats their outputs
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    function: &'a str,
+    pool: &'a str,
+    dry_run: bool,
+    #[serde(flatten)]
+    summary: &'a RedriveSummary,
+}
+
+pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Failure> {
+    let Named { name, pool } = &args.function;
+    let options =
+        RedriveOptions { pool: pool.pool.clone(), name: name.clone(), dry_run: args.dry_run, all: args.all };
+    let opened = Box::pin(Redrive::open(&session.client, &options)).await;
+    let mut redrive = opened.map_err(|error| explain(error, &options))?;
+    let progress = Progress::steps();
+    progress.message("offsets of the dead-letter topic");
+    let on_progress = |summary: &RedriveSummary| {
+        progress.set(summary.offsets_passed, summary.offsets_total);
+        let retried = counted(summary.redriven + summary.failed + summary.missing, "dead letter");
+        let percent = summary.offsets_passed * 100 / summary.offsets_total.max(1);
+        session.output.print_progress(&format!("{percent} %: retried {retried}"));
+    };
+    let result = Box::pin(redrive.run(&on_progress)).await;
+    drop(progress);
+    let summary = redrive.summary();
+    result.map_err(|error| explain(error, &options).detail("redriven", summary.redriven))?;
+    let report = Report { function: name, pool: &pool.pool, dry_run: args.dry_run, summary };
+    session.output.print(&report, || text(summary, args.dry_run))?;
+    let remaining = summary.failed + summary.missing;
+    if remaining == 0 || args.dry_run {
+        return Ok(());
+    }
+    let advice = format!(
+        "they are at the end of the dead-letter topic again; after a fix, retry them with: {}",
+        pool.command("redrive", name)
+    );
+    Err(Failure::failed(format!("{} could not be processed", counted(remaining, "dead letter")))
+        .advise(advice))
+}
+
+fn text(summary: &RedriveSummary, is_dry_run: bool) -> String {
+    let RedriveSummary { dead_letter_topic, version, redriven, outputs, failed, missing, .. } = summary;
+    let mut text = format!(
+        "version {version} {} {} from '{dead_letter_topic}' into {}\n",
+        if is_dry_run { "would process" } else { "processed" },
+        counted(*redriven, "dead letter"),
+        counted(*outputs, "output")
+    );
+    if failed + missing > 0 {
+        text += &format!("{failed} failed again, and {missing} cannot be retried\n");
+    }
+    for RedriveFailure { partition, offset, reason } in &summary.failures {
+        text += &format!("partition {partition}, offset {offset}: {}\n", printable(reason));
+    }
+    text
+}
+
+/// Replaces the texts that are meant for a change of the pool.
+fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
+    const CONTINUE: &str = "run the command again; it continues after the last commit, and repeats no output";
+    let failure = match error {
+        PoolError::Transaction(TransactionError::Fenced { may_have_committed: false, .. }) => {
+            Failure::failed("another redrive of the function has started, or a transaction has timed out")
+                .advise(CONTINUE)
+        }
+        error @ PoolError::Transaction(TransactionError::Aborted { .. }) => {
+            Failure::from(error).advise(CONTINUE)
+        }
+        error => Failure::from(error),
+    };
+    if !failure.message.contains(NOT_AUTHORIZED) {
+        return failure;
+    }
+    failure.advise(format!(
+        "a redrive needs read and write on the topic {} and on the dead-letter topic, write on the outputs and on the\n\
+         transactional id {}, and read on the input for letters without a copy; grant them with: cairn acl allow",
+        definitions_topic(&options.pool),
+        redrive_id(&options.pool, &options.name)
+    ))
+}

@@ -1,0 +1,186 @@
+//! Reads a function's dead letter, and builds the one that replaces it when a retry fails. Does no I/O.
+
+use crate::records::with_content;
+use cairn_client::{ConsumedRecord, Header, Record};
+use cairn_sandbox::Input;
+use std::{str::FromStr, sync::Arc};
+
+/// Starts the name of each header that a dead letter adds to its record.
+pub(crate) const HEADER_PREFIX: &str = "__dlq.errors.";
+/// Ends the message of a dead letter that lacks its record's key, value and headers. Released workers write it too.
+pub(crate) const WITHOUT_COPY: &str = "; the record is too large to copy";
+
+/// A dead letter of one function.
+#[derive(Debug)]
+pub(crate) struct Letter {
+    /// The letter itself, in the dead-letter topic.
+    pub(crate) record: ConsumedRecord,
+    /// The partition of the record that failed.
+    pub(crate) partition: u32,
+    /// The offset of that record.
+    pub(crate) offset: i64,
+    /// The timestamp of that record. The letters of feature level 3 lack it.
+    pub(crate) timestamp_ms: Option<i64>,
+}
+
+impl Letter {
+    /// Returns `None` unless `group` has written the record about the topic `input`. Functions and queues may share a dead-letter topic.
+    pub(crate) fn parse(record: ConsumedRecord, group: &str, input: &str) -> Option<Self> {
+        if header::<String>(&record, "group")? != group || header::<String>(&record, "topic")? != input {
+            return None;
+        }
+        let partition = header(&record, "partition")?;
+        let offset = header::<i64>(&record, "offset").filter(|offset| *offset >= 0)?;
+        let timestamp_ms = header(&record, "timestamp");
+        Some(Self { record, partition, offset, timestamp_ms })
+    }
+
+    /// Returns the record that failed, or `None` if the letter has no copy of it.
+    pub(crate) fn copy(&self) -> Option<Input> {
+        if self.lacks_copy() {
+            return None;
+        }
+        let headers = self.record.headers.iter();
+        Some(Input {
+            partition: self.partition,
+            offset: self.offset,
+            timestamp_ms: self.input_timestamp_ms(),
+            key: self.record.key.clone(),
+            value: self.record.value.clone(),
+            headers: headers.filter(|header| added_name(header).is_none()).collect(),
+        })
+    }
+
+    /// Whether a record of the input topic is the one that failed. A restored or recreated topic may have another at its offset.
+    pub(crate) fn is_about(&self, original: &ConsumedRecord) -> bool {
+        original.offset == self.offset
+            && match self.timestamp_ms {
+                Some(timestamp_ms) => original.timestamp_ms == timestamp_ms,
+                None => original.timestamp_ms <= self.record.timestamp_ms,
+            }
+    }
+
+    /// Returns the same letter again. It gets the current time, like every dead letter.
+    pub(crate) fn unchanged(&self) -> Record {
+        self.without(&[])
+    }
+
+    /// Returns the letter for another failure of the record.
+    pub(crate) fn failed_again(&self, reason: &str) -> Record {
+        let count = header::<u32>(&self.record, "delivery.count").unwrap_or(1).saturating_add(1);
+        let message = if self.lacks_copy() { format!("{reason}{WITHOUT_COPY}") } else { reason.to_owned() };
+        let replaced = [
+            ("timestamp", self.input_timestamp_ms().to_string()),
+            ("delivery.count", count.to_string()),
+            ("message", message),
+        ];
+        let names: Vec<&[u8]> = replaced.iter().map(|(name, _)| name.as_bytes()).collect();
+        let mut letter = self.without(&names);
+        for (name, value) in replaced {
+            letter = letter.header(format!("{HEADER_PREFIX}{name}"), value);
+        }
+        letter
+    }
+
+    fn without(&self, names: &[&[u8]]) -> Record {
+        let ConsumedRecord { topic, key, value, headers, .. } = &self.record;
+        let kept =
+            headers.iter().filter(|header| added_name(header).is_none_or(|name| !names.contains(&name)));
+        let kept = kept.map(|header| (Arc::from(String::from_utf8_lossy(&header.key)), header.value));
+        with_content(Record::to(Arc::clone(topic)), key.clone(), value.clone(), kept)
+    }
+
+    fn lacks_copy(&self) -> bool {
+        self.record.key.is_none()
+            && self.record.value.is_none()
+            && header::<String>(&self.record, "message")
+                .is_some_and(|message| message.ends_with(WITHOUT_COPY))
+    }
+
+    fn input_timestamp_ms(&self) -> i64 {
+        self.timestamp_ms.unwrap_or(self.record.timestamp_ms)
+    }
+}
+
+/// Returns the name of a header that a dead letter has added, without its prefix.
+fn added_name(header: &Header) -> Option<&[u8]> {
+    header.key.strip_prefix(HEADER_PREFIX.as_bytes())
+}
+
+fn header<T: FromStr>(record: &ConsumedRecord, name: &str) -> Option<T> {
+    let value = record.headers.last(&format!("{HEADER_PREFIX}{name}"))?.value?;
+    str::from_utf8(&value).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter as feature level 3 wrote it, without the record's timestamp.
+    fn record(value: Option<&'static str>, message: &str) -> ConsumedRecord {
+        let added = [
+            ("topic", "orders"),
+            ("partition", "2"),
+            ("offset", "7"),
+            ("group", "g"),
+            ("delivery.count", "1"),
+            ("message", message),
+        ];
+        let added = added.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value.to_owned()));
+        let headers = [("trace".to_owned(), "t".to_owned())].into_iter().chain(added);
+        ConsumedRecord {
+            topic: "dead".into(),
+            partition: 0,
+            offset: 0,
+            timestamp_ms: 100,
+            key: None,
+            value: value.map(Into::into),
+            headers: headers
+                .map(|(key, value)| Header { key: key.into(), value: Some(value.into()) })
+                .collect(),
+        }
+    }
+
+    fn letter(value: Option<&'static str>, message: &str) -> Letter {
+        Letter::parse(record(value, message), "g", "orders").unwrap()
+    }
+
+    #[test]
+    fn letters_of_other_groups_and_inputs_are_ignored() {
+        assert!(Letter::parse(record(None, ""), "other", "orders").is_none());
+        assert!(Letter::parse(record(None, ""), "g", "payments").is_none());
+    }
+
+    #[test]
+    fn copy_has_the_origin_and_only_the_records_own_headers() {
+        let input = letter(Some("1"), "no").copy().unwrap();
+        assert_eq!((input.partition, input.offset, input.timestamp_ms), (2, 7, 100));
+        assert_eq!(input.headers, [Header { key: "trace".into(), value: Some("t".into()) }]);
+        assert!(letter(None, "no").copy().is_some(), "a record may have neither key nor value");
+        assert!(letter(None, &format!("no{WITHOUT_COPY}")).copy().is_none());
+    }
+
+    #[test]
+    fn later_record_at_the_same_offset_is_not_the_original() {
+        let mut letter = letter(None, WITHOUT_COPY);
+        let original = |offset, timestamp_ms| ConsumedRecord { offset, timestamp_ms, ..record(None, "") };
+        assert!(letter.is_about(&original(7, 90)));
+        assert!(!letter.is_about(&original(8, 90)) && !letter.is_about(&original(7, 101)));
+        letter.timestamp_ms = Some(80);
+        assert!(letter.is_about(&original(7, 80)) && !letter.is_about(&original(7, 90)));
+    }
+
+    #[test]
+    fn new_letter_counts_the_failure_and_still_shows_that_it_lacks_a_copy() {
+        let expected = Record::to("dead")
+            .header("trace", "t")
+            .header("__dlq.errors.topic", "orders")
+            .header("__dlq.errors.partition", "2")
+            .header("__dlq.errors.offset", "7")
+            .header("__dlq.errors.group", "g")
+            .header("__dlq.errors.timestamp", "100")
+            .header("__dlq.errors.delivery.count", "2")
+            .header("__dlq.errors.message", "again; the record is too large to copy");
+        assert_eq!(letter(None, WITHOUT_COPY).failed_again("again"), expected);
+    }
+}

@@ -1,0 +1,55 @@
+//! The records that a function writes, and the errors with which a topic rejects one. The worker and a redrive share them.
+
+use bytes::Bytes;
+use cairn_client::{ProduceError, Record, TransactionError};
+use cairn_sandbox::Output;
+use std::sync::Arc;
+
+/// A topic has rejected one of a transaction's records because of its content.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    pub(crate) reason: String,
+    pub(crate) is_too_large: bool,
+}
+
+impl Rejection {
+    /// Returns `None` for any other error, which must not fail a record.
+    pub(crate) fn of(error: &TransactionError) -> Option<Self> {
+        let TransactionError::Produce(cause) = error else { return None };
+        let is_too_large = match cause {
+            ProduceError::InvalidRecord { .. } => false,
+            ProduceError::RecordTooLarge { .. } | ProduceError::Refused { code: "BATCH_TOO_LARGE", .. } => {
+                true
+            }
+            _ => return None,
+        };
+        Some(Self { reason: cause.to_string(), is_too_large })
+    }
+}
+
+/// Returns the record for an output, with its input's timestamp. The sandbox has checked the output's index into `topics`.
+pub(crate) fn output_record(topics: &[Arc<str>], timestamp_ms: i64, output: &Output) -> Option<Record> {
+    let record = Record::to(Arc::clone(topics.get(output.topic)?));
+    let record = if timestamp_ms < 0 { record } else { record.timestamp_ms(timestamp_ms) };
+    let headers = output.headers.iter().map(|(name, value)| (Arc::from(name.as_str()), value.clone()));
+    Some(with_content(record, output.key.clone(), output.value.clone(), headers))
+}
+
+/// Adds a key, a value and headers to a record, each of which may be null.
+pub(crate) fn with_content(
+    mut record: Record,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: impl Iterator<Item = (Arc<str>, Option<Bytes>)>,
+) -> Record {
+    if let Some(key) = key {
+        record = record.key(key);
+    }
+    if let Some(value) = value {
+        record = record.value(value);
+    }
+    headers.fold(record, |record, (name, value)| match value {
+        Some(value) => record.header(name, value),
+        None => record.null_header(name),
+    })
+}

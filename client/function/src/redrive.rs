@@ -1,0 +1,265 @@
+//! Retries a function's dead letters with its current version, in the caller's process and with the caller's permissions.
+//!
+//! * A transaction holds the outputs of some letters, a new letter for each of them that still fails, and the position after
+//!   exactly those letters. A letter therefore has one outcome, however a redrive ends.
+//! * A redrive fences earlier ones of its function before it reads their position.
+//! * A redrive ends at the offsets that the topic had at its start, so it never reads its own letters.
+//!
+//! Decision 085 gives the reasons for this design.
+
+mod position;
+mod retry;
+mod writer;
+
+use crate::{
+    PoolError,
+    letter::Letter,
+    manage::require_function,
+    read::{BUFFER_BYTES, next_run},
+    read_definitions,
+};
+use cairn_client::{AdminError, Client, OffsetAt, Record, StartAt};
+use cairn_pool::{RedrivePosition, redrive_key};
+use position::Log;
+use retry::{Outcome, Retry, Runner};
+use serde::Serialize;
+use std::{ops::Range, time::Duration};
+use tokio::time::Instant;
+use writer::{LETTERS_MAX, Writer};
+
+/// A redrive commits once it holds this many bytes of records, or has worked for [`COMMIT_INTERVAL`].
+const COMMIT_BYTES: usize = 4 << 20;
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of failures that a summary describes.
+const FAILURES_MAX: usize = 10;
+
+/// What to redrive.
+#[derive(Clone, Debug)]
+pub struct RedriveOptions {
+    /// The function's pool.
+    pub pool: String,
+    /// The function's name.
+    pub name: String,
+    /// Whether to run the code without writing anything.
+    pub dry_run: bool,
+    /// Whether to ignore the stored position, and so also retry the letters that earlier redrives have retried.
+    pub all: bool,
+}
+
+/// What a redrive has committed so far. A dry run counts what it would commit.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct RedriveSummary {
+    /// The topic with the letters.
+    pub dead_letter_topic: String,
+    /// The version of the function that runs.
+    pub version: u64,
+    /// Letters on which the function has succeeded.
+    pub redriven: u64,
+    /// The outputs of those letters.
+    pub outputs: u64,
+    /// Letters that have failed again.
+    pub failed: u64,
+    /// Letters without a copy, whose record is gone from the input.
+    pub missing: u64,
+    /// The first ten letters that failed again or are missing.
+    pub failures: Vec<RedriveFailure>,
+    /// How many offsets of the dead-letter topic the redrive has passed.
+    #[serde(skip)]
+    pub offsets_passed: u64,
+    /// How many it must pass in all.
+    #[serde(skip)]
+    pub offsets_total: u64,
+}
+
+/// A record that remains a dead letter.
+#[derive(Clone, Debug, Serialize)]
+pub struct RedriveFailure {
+    /// The record's partition in the input topic.
+    pub partition: u32,
+    /// The record's offset in the input topic.
+    pub offset: i64,
+    /// It can quote the record.
+    pub reason: String,
+}
+
+impl RedriveSummary {
+    fn add(&mut self, retry: Retry) {
+        let reason = match retry.outcome {
+            Outcome::Done(outputs) => {
+                self.redriven += 1;
+                self.outputs += outputs.len() as u64;
+                return;
+            }
+            Outcome::Failed(reason) => {
+                self.failed += 1;
+                reason
+            }
+            Outcome::Missing => {
+                self.missing += 1;
+                "the dead letter has no copy of the record, and the input topic no longer has it".to_owned()
+            }
+        };
+        if self.failures.len() < FAILURES_MAX {
+            self.failures.push(RedriveFailure {
+                partition: retry.letter.partition,
+                offset: retry.letter.offset,
+                reason,
+            });
+        }
+    }
+}
+
+/// One pass over a function's dead letters.
+#[derive(Debug)]
+pub struct Redrive {
+    client: Client,
+    group: String,
+    input: String,
+    runner: Runner,
+    /// `None` in a dry run.
+    writer: Option<Writer>,
+    /// The key under which the pool stores `position`.
+    key: String,
+    position: RedrivePosition,
+    /// Where the redrive ends in each partition.
+    ends: Vec<i64>,
+    summary: RedriveSummary,
+}
+
+impl Redrive {
+    /// Starts the function's code, and finds the letters to retry. Unless this is a dry run, it fences any running redrive of the function.
+    ///
+    /// # Errors
+    /// See [`PoolError`].
+    pub async fn open(client: &Client, options: &RedriveOptions) -> Result<Self, PoolError> {
+        let RedriveOptions { pool, name, .. } = options;
+        let (writer, mut state) = if options.dry_run {
+            (None, Box::pin(read_definitions(client, pool)).await?)
+        } else {
+            Box::pin(require_function(client, pool, name)).await?;
+            let (writer, state) = Box::pin(Writer::open(client, pool, name)).await?;
+            (Some(writer), state)
+        };
+        let definition =
+            state.definitions.remove(name).ok_or_else(|| PoolError::UnknownFunction(name.clone()))??;
+        let topic = definition.spec.dead_letter_topic.clone();
+        let input = definition.spec.input.clone();
+        let described = Box::pin(describe(client, &topic)).await;
+        let log = match described {
+            Err(AdminError::UnknownTopic { .. }) => return Err(PoolError::NoDeadLetters(topic)),
+            log => log?,
+        };
+        let key = redrive_key(name, &input, &topic);
+        let stored = if options.all { Ok(None) } else { state.redrive_position(&key) };
+        let position = stored.ok().and_then(|stored| position::start(stored, &log));
+        let position = position.ok_or_else(|| PoolError::UnknownRedrivePosition(topic.clone()))?;
+        let ends: Vec<i64> = log.partitions.iter().map(|range| range.end).collect();
+        let summary = RedriveSummary {
+            dead_letter_topic: topic,
+            version: definition.version,
+            offsets_total: position.offsets.iter().zip(&ends).map(|(start, end)| end.abs_diff(*start)).sum(),
+            ..RedriveSummary::default()
+        };
+        let runner = Box::pin(Runner::start(client, pool, name, definition)).await?;
+        let group = cairn_pool::group(pool, name);
+        Ok(Self { client: client.clone(), group, input, runner, writer, key, position, ends, summary })
+    }
+
+    /// Returns what the redrive has committed, also after an error.
+    #[must_use]
+    pub fn summary(&self) -> &RedriveSummary {
+        &self.summary
+    }
+
+    /// Retries the letters, and calls `on_progress` at least once a second while it makes progress.
+    ///
+    /// # Errors
+    /// See [`PoolError`]. After an error or a cancellation, another redrive continues after the last commit.
+    pub async fn run(&mut self, on_progress: &impl Fn(&RedriveSummary)) -> Result<(), PoolError> {
+        let ranges: Vec<Range<i64>> =
+            self.position.offsets.iter().zip(&self.ends).map(|(start, end)| *start..*end).collect();
+        for (partition, range) in (0_u32..).zip(ranges) {
+            Box::pin(self.run_partition(partition, range, on_progress)).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_partition(
+        &mut self,
+        partition: u32,
+        range: Range<i64>,
+        on_progress: &impl Fn(&RedriveSummary),
+    ) -> Result<(), PoolError> {
+        let topic = self.summary.dead_letter_topic.clone();
+        let builder = self.client.consumer().assign(&*topic, [partition]).from(StartAt::Offset(range.start));
+        let mut consumer = Box::pin(builder.buffer_bytes(BUFFER_BYTES).build()).await?;
+        let mut retries = Vec::new();
+        let mut bytes = 0;
+        let mut commit_at = Instant::now() + COMMIT_INTERVAL;
+        while consumer.position(&topic, partition).is_some_and(|position| position < range.end) {
+            for record in next_run(&mut consumer, &topic).await? {
+                let record = record?;
+                let offset = record.offset;
+                if offset >= range.end {
+                    break;
+                }
+                if let Some(letter) = Letter::parse(record, &self.group, &self.input) {
+                    let retry = Box::pin(self.runner.retry(letter)).await?;
+                    bytes += retry.records().iter().map(Record::payload_bytes).sum::<usize>();
+                    retries.push(retry);
+                }
+                if retries.len() >= LETTERS_MAX || bytes >= COMMIT_BYTES || Instant::now() >= commit_at {
+                    Box::pin(self.commit(std::mem::take(&mut retries), partition, offset + 1)).await?;
+                    on_progress(&self.summary);
+                    bytes = 0;
+                    commit_at = Instant::now() + COMMIT_INTERVAL;
+                }
+            }
+        }
+        Box::pin(self.commit(retries, partition, range.end)).await
+    }
+
+    /// Commits `retries`, which are all of the function's letters from the position in `partition` up to `end`.
+    async fn commit(&mut self, mut retries: Vec<Retry>, partition: u32, end: i64) -> Result<(), PoolError> {
+        loop {
+            let offsets: Vec<i64> = retries.iter().map(|retry| retry.letter.record.offset).collect();
+            let position_after = |count: usize| {
+                let mut position = self.position.clone();
+                if let Some(offset) = position.offsets.get_mut(partition as usize) {
+                    *offset = offsets.get(count).copied().unwrap_or(end);
+                }
+                position
+            };
+            let count = match &mut self.writer {
+                Some(writer) => writer.commit(&mut retries, &self.key, position_after).await?,
+                None => retries.len(),
+            };
+            let position = position_after(count);
+            let moved = position.offsets.iter().zip(&self.position.offsets);
+            self.summary.offsets_passed += moved.map(|(new, old)| new.abs_diff(*old)).sum::<u64>();
+            self.position = position;
+            for retry in retries.drain(..count) {
+                self.summary.add(retry);
+            }
+            if retries.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn describe(client: &Client, topic: &str) -> Result<Log, AdminError> {
+    let admin = client.admin();
+    let summary = admin.describe_topic(topic).await?.summary;
+    let numbers = Vec::from_iter(0..summary.partitions);
+    let starts = admin.list_offsets(topic, &numbers, OffsetAt::Earliest).await?;
+    let ends = admin.last_stable_offsets(topic, &numbers).await?;
+    let mut partitions = Vec::new();
+    for (start, end) in starts.iter().zip(&ends) {
+        let start = start.offset.unwrap_or(0);
+        partitions.push(start..start.max(end.offset.unwrap_or(0)));
+    }
+    let lineage = Box::pin(admin.lineage(Some(topic))).await?;
+    let cluster_id = admin.routed_cluster_id().unwrap_or_default();
+    Ok(Log { cluster_id, topic_id: summary.topic_id, partitions, lineage })
+}

@@ -1,0 +1,136 @@
+//! Runs a function's code on one dead letter, and decides what to write for it.
+
+use crate::{PoolError, letter::Letter, load_module, read::next_run, records::output_record};
+use cairn_client::{Client, ConsumeError, ConsumedRecord, Record, StartAt};
+use cairn_pool::Definition;
+use cairn_sandbox::{Input, Launcher, Sandbox};
+use std::sync::Arc;
+
+/// The result of running the code on a letter.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// The outputs.
+    Done(Vec<Record>),
+    /// Why the record has failed again.
+    Failed(String),
+    /// The letter has no copy of the record, and the input topic no longer has it.
+    Missing,
+}
+
+/// A letter with its outcome.
+#[derive(Debug)]
+pub(super) struct Retry {
+    pub(super) letter: Letter,
+    pub(super) outcome: Outcome,
+    /// The dead-letter topic has rejected the letter with its new reason.
+    keeps_reason: bool,
+}
+
+impl Retry {
+    /// Returns the outputs, or else the letter that a later redrive will retry.
+    pub(super) fn records(&self) -> Vec<Record> {
+        match &self.outcome {
+            Outcome::Done(outputs) => outputs.clone(),
+            Outcome::Failed(reason) if !self.keeps_reason => vec![self.letter.failed_again(reason)],
+            Outcome::Failed(_) | Outcome::Missing => vec![self.letter.unchanged()],
+        }
+    }
+
+    /// Selects other records after a topic has rejected one of them. Returns false if there are none.
+    pub(super) fn on_rejection(&mut self, reason: &str) -> bool {
+        match self.outcome {
+            Outcome::Done(_) => {
+                self.outcome = Outcome::Failed(format!("an output topic rejected an output: {reason}"));
+            }
+            Outcome::Failed(_) if !self.keeps_reason => self.keeps_reason = true,
+            Outcome::Failed(_) | Outcome::Missing => return false,
+        }
+        true
+    }
+}
+
+/// One version of a function in a sandbox.
+#[derive(Debug)]
+pub(super) struct Runner {
+    client: Client,
+    definition: Definition,
+    outputs: Vec<Arc<str>>,
+    sandbox: Sandbox,
+}
+
+impl Runner {
+    pub(super) async fn start(
+        client: &Client,
+        pool: &str,
+        name: &str,
+        definition: Definition,
+    ) -> Result<Self, PoolError> {
+        let module = Box::pin(load_module(client, pool, name, &definition)).await?;
+        let spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
+        let sandbox = Box::pin(Sandbox::start(spec, Launcher::current(), Some(client.schemas()))).await?;
+        let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
+        Ok(Self { client: client.clone(), definition, outputs, sandbox })
+    }
+
+    /// Fails only for a cause that is not the record's fault, such as an outage or a missing permission.
+    pub(super) async fn retry(&mut self, mut letter: Letter) -> Result<Retry, PoolError> {
+        let input = match letter.copy() {
+            Some(input) => input,
+            None => {
+                let Some(original) = Box::pin(self.original(&letter)).await? else {
+                    return Ok(Retry { letter, outcome: Outcome::Missing, keeps_reason: false });
+                };
+                letter.timestamp_ms = Some(original.timestamp_ms);
+                Input::from(&original)
+            }
+        };
+        let timestamp_ms = input.timestamp_ms;
+        self.sandbox.submit([input]);
+        let outcome = match self.sandbox.next().await? {
+            Some(Ok(outputs)) => {
+                let records =
+                    outputs.iter().filter_map(|output| output_record(&self.outputs, timestamp_ms, output));
+                Outcome::Done(records.collect())
+            }
+            Some(Err(reason)) => Outcome::Failed(reason),
+            None => Outcome::Failed("the sandbox returned no outcome".to_owned()),
+        };
+        Ok(Retry { letter, outcome, keeps_reason: false })
+    }
+
+    /// Reads the record that failed from the input topic. Returns `None` if it is gone.
+    async fn original(&self, letter: &Letter) -> Result<Option<ConsumedRecord>, PoolError> {
+        let topic = self.definition.spec.input.as_str();
+        if letter.timestamp_ms.is_none() {
+            // Without the timestamp, a record of a recreated topic could pass for the original.
+            let topic_id = self.client.admin().routed_topic_id(topic).await?;
+            if topic_id.as_ref() != Some(&self.definition.input_topic_id) {
+                return Ok(None);
+            }
+        }
+        match read_at(&self.client, topic, letter.partition, letter.offset).await {
+            Err(PoolError::Consume(
+                ConsumeError::UnknownTopic { .. }
+                | ConsumeError::UnknownPartition { .. }
+                | ConsumeError::OffsetOutOfRange { .. }
+                | ConsumeError::Damaged { .. },
+            )) => Ok(None),
+            record => Ok(record?.filter(|record| letter.is_about(record))),
+        }
+    }
+}
+
+/// Returns the record at `offset`. If there is none, the result is a later record or `None`.
+async fn read_at(
+    client: &Client,
+    topic: &str,
+    partition: u32,
+    offset: i64,
+) -> Result<Option<ConsumedRecord>, PoolError> {
+    let builder = client.consumer().assign(topic, [partition]).from(StartAt::Offset(offset));
+    let mut consumer = Box::pin(builder.buffer_bytes(1).build()).await?;
+    if consumer.end_offset(topic, partition) <= Some(offset) {
+        return Ok(None);
+    }
+    Ok(next_run(&mut consumer, topic).await?.next().transpose()?)
+}

@@ -1,0 +1,72 @@
+//! `cairn function redrive` gives each dead letter one further outcome, and leaves the input and other functions alone.
+
+use super::{Site, outcomes::header};
+use anyhow::Result;
+use cairn_tests::command_line::finish;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const DEPLOY: &str = "cairn function deploy --from in --dead-letter-topic dead";
+
+impl Site {
+    /// Redrives the function `f`, and returns how many letters succeeded, failed again and are missing.
+    fn redrive(&self, options: &str, code: i32) -> Result<Value> {
+        let line = format!("cairn --output json function redrive f {options}");
+        let report = self.cairn.run_in_shell(&line)?.expect_code(code)?.json()?;
+        Ok(json!([report["redriven"], report["failed"], report["missing"]]))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_letter_is_processed_once_or_kept_for_the_next_redrive() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["in", "other"]).await?;
+    site.run("cairn topic create out dead --partitions 1 --config max.message.bytes=2000")?;
+    site.run(&format!("{DEPLOY} f --to out --jq error && {DEPLOY} g --to other --jq error"))?;
+    // The letters of the two large records have no copy, and the first of those records is deleted.
+    let pad = "x".repeat(3000);
+    let values = [
+        json!({ "n": 0, "pad": pad }),
+        json!({ "n": 1 }),
+        json!({ "n": 2, "pad": pad }),
+        json!({ "n": 3, "fails": true }),
+        json!({ "n": 4, "inflates": true }),
+        json!({ "n": 5 }),
+    ];
+    site.write("in", &values).await?;
+    let inputs = site.read("in", 6).await?;
+    let worker = site.worker("")?;
+    site.read("dead", 12).await?;
+    worker.terminate()?;
+    site.client.admin().delete_records("in", 0, Some(1)).await?;
+
+    let code = r#"if .fails then error("still") elif .inflates then [range(1000)] else .n end"#;
+    site.run(&format!("{DEPLOY} f --to out --jq '{code}'"))?;
+    assert_eq!(site.redrive("--dry-run", 0)?, json!([4, 1, 1]));
+    assert_eq!(site.redrive("", 1)?, json!([3, 2, 1]));
+    site.expect("out", [1, 2, 5]).await?;
+    assert_eq!(site.read("out", 3).await?[0].timestamp_ms, inputs[1].timestamp_ms);
+    let letters = site.read("dead", 15).await?;
+    let kept: Vec<_> = letters[12..]
+        .iter()
+        .map(|letter| ["offset", "delivery.count"].map(|name| header(letter, name)))
+        .collect();
+    assert_eq!(kept, [["0", "1"], ["3", "2"], ["4", "2"]]);
+    assert!(
+        header(&letters[13], "message").contains("still")
+            && header(&letters[14], "message").contains("rejected")
+    );
+
+    // A later redrive fences an earlier one, so either may fail. The third one finishes their work.
+    site.run(&format!("{DEPLOY} f --to out --jq .n"))?;
+    let first = site.cairn.command(["function", "redrive", "f"]).spawn()?;
+    site.cairn.run(["function", "redrive", "f"])?;
+    finish(first, b"", Duration::from_secs(60))?;
+    site.cairn.run(["function", "redrive", "f"])?.expect_code(1)?;
+    site.expect("out", [1, 2, 5, 3, 4]).await?;
+    assert_eq!(site.redrive("", 1)?, json!([0, 0, 1]));
+    let ends = site.client.admin().last_stable_offsets("in", &[0]).await?;
+    assert_eq!(ends[0].offset, Some(6));
+    assert!(site.read("other", 0).await?.is_empty());
+    Ok(())
+}
