@@ -18,6 +18,7 @@ mod health;
 mod policy;
 mod probe;
 mod progress;
+mod recent;
 mod reporter;
 mod restored;
 mod rules;

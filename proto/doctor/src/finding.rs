@@ -95,6 +95,7 @@ finding_ids! {
     FunctionFailing "function-failing" Warning,
     FunctionStopped "function-stopped" Warning,
     FunctionInputLost "function-input-lost" Warning,
+    FunctionRecordsFailing "function-records-failing" Warning,
     RebalanceStorm "rebalance-storm" Warning,
     ConsumerStalled "consumer-stalled" Warning,
     RetentionRisk "retention-risk" Warning,

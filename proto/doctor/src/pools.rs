@@ -31,6 +31,10 @@ pub struct FunctionReport {
     pub input: Option<String>,
     /// The output topics and the dead-letter topic.
     pub written: Vec<String>,
+    /// Where failed records go. `None` if the function skips them or stops.
+    pub dead_letter_topic: Option<String>,
+    /// The records that have failed within [`cairn_pool::RECENT_PERIOD`], in the live workers that run the current revision.
+    pub recent_failures: u64,
     /// The last error. Its message can quote a record, the code or an environment variable.
     pub error: Option<Fault>,
     /// The last loss that each worker has found since the function was last deployed, paused or resumed.
@@ -49,6 +53,12 @@ impl FunctionReport {
         let written = view.definition.iter().flat_map(|definition| definition.spec.written_topics());
         let written = written.map(str::to_owned).collect();
         let revision = view.definition.as_ref().map(|definition| definition.revision);
+        let dead_letter_topic =
+            view.definition.as_ref().and_then(|definition| definition.spec.dead_letters()).map(str::to_owned);
+        let current =
+            view.workers.iter().filter(|worker| worker.live && Some(worker.status.revision) == revision);
+        let recent_failures =
+            current.map(|worker| worker.status.recent_failures).fold(0, u64::saturating_add);
         let losses = view.workers.into_iter().filter_map(|worker| worker.status.last_loss);
         let shorten =
             |error: Fault| Fault { message: excerpt(&error.message, ERROR_CHARACTERS_MAX), ..error };
@@ -57,6 +67,8 @@ impl FunctionReport {
             state: view.state,
             input: view.definition.map(|definition| definition.spec.input),
             written,
+            dead_letter_topic,
+            recent_failures,
             error: view.error.map(shorten),
             losses: losses.filter(|loss| Some(loss.revision) == revision).collect(),
             counters: view.counters,

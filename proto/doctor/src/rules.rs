@@ -59,6 +59,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     functions::failing,
     functions::stopped,
     functions::lost_input,
+    functions::failing_records,
     groups::rebalance_storms,
     groups::stalled,
     groups::gone,

@@ -40,7 +40,7 @@ pub use private::TextBatch;
 pub use redrive::RedrivePosition;
 pub use status::{
     Counters, Fault, HEARTBEAT_INTERVAL, Heartbeat, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, LogLine, Loss,
-    Private, STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,
+    Private, RECENT_PERIOD, STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,
 };
 pub use validate::{CHUNK_BYTES, Invalid, MODULE_BYTES_MAX, OUTPUT_TOPICS_MAX};
 pub use view::{FunctionState, FunctionView, WorkerView};

@@ -12,6 +12,8 @@ pub const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const STATUS_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// A worker rewrites an unchanged [`Status`] at least this often, so that retention does not delete it.
 pub const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a failed record counts in [`Status::recent_failures`].
+pub const RECENT_PERIOD: Duration = Duration::from_secs(300);
 /// The number of log lines that a [`Status`] keeps.
 pub const LOG_LINES_MAX: usize = 100;
 /// The length at which a log line is truncated.
@@ -49,6 +51,9 @@ pub struct Status {
     pub partitions: Vec<u32>,
     /// The worker's committed totals for this incarnation.
     pub counters: Counters,
+    /// The dead letters and skipped records of this revision within [`RECENT_PERIOD`]. A dead worker no longer lowers it.
+    #[serde(default)]
+    pub recent_failures: u64,
     /// Why the function is failing or stopped. In any other state, the last record that failed.
     pub error: Option<Fault>,
     /// The last input that was gone before the worker read it.

@@ -104,6 +104,19 @@ impl Scenario {
         self.shows("lenient", &[("/lag", json!(0)), ("/counters/input", json!(5))]).await
     }
 
+    async fn resolve_dead_letters(&self) -> Result<()> {
+        self.deploy("lenient", "")?;
+        self.shows("lenient", &[("/version", json!(3)), ("/workers/0/state", json!("idle"))]).await?;
+        self.produce("lenient", &vec![json!("bad"); 10]).await?;
+        let finding = self.only_finding("function-records-failing").await?;
+        let fix = async {
+            run(&self.cairn, "cairn function deploy lenient --from lenient --to out --pool team --jq .")?;
+            self.run_advice(&finding)
+        };
+        self.doctor.resolve("function-records-failing", fix).await?;
+        run(&self.cairn, "test $(cairn consume out --exit-at-end | grep -c bad) = 10")
+    }
+
     async fn resolve_loss(&self) -> Result<()> {
         run(&self.cairn, "cairn function pause strict --pool team")?;
         self.shows("strict", &[("/workers/0/state", json!("paused"))]).await?;
@@ -164,6 +177,7 @@ async fn faults_of_functions_are_named_and_resolved() -> Result<()> {
 
     scenario.resolve_stop().await?;
     scenario.resolve_failures(fixture.path()).await?;
+    scenario.resolve_dead_letters().await?;
     scenario.resolve_loss().await?;
     scenario.resolve_garbage().await?;
 

@@ -118,7 +118,7 @@ impl Reporter<'_> {
 
     /// Returns the records of the statuses that are due, and whether a broker has encrypted all their private texts within `limit`.
     async fn statuses(&self, all: bool, limit: Duration) -> (Vec<Record>, Result<(), String>) {
-        let mut reports = self.shared.statuses.take(all);
+        let mut reports = self.shared.statuses.take(all, Instant::now());
         let mut calls = Vec::new();
         for report in &mut reports {
             calls.push(self.encrypt(report));

@@ -1,15 +1,20 @@
 //! The status of each function in this worker, and which of them the reporter has yet to write. Does no I/O.
 
+use super::recent::RecentFailures;
 use cairn_pool::{Definition, Status, WorkerState};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
 
 #[derive(Debug, Default)]
 struct Entry {
     status: Status,
     /// The function's input topic.
     input: String,
+    recent_failures: RecentFailures,
     is_written: bool,
     /// The function's task has ended, so the entry is removed once it is written.
     has_ended: bool,
@@ -44,6 +49,7 @@ impl Statuses {
                 entry.status = Status { incarnation: definition.incarnation, ..Status::default() };
             }
             entry.input.clone_from(&definition.spec.input);
+            entry.recent_failures = RecentFailures::default();
             entry.status.revision = definition.revision;
             entry.status.state = WorkerState::Starting;
             entry.status.error = None;
@@ -53,6 +59,11 @@ impl Statuses {
     /// Changes a function's status.
     pub(super) fn update(&self, function: &str, change: impl FnOnce(&mut Status)) {
         self.update_entry(function, |entry| change(&mut entry.status));
+    }
+
+    /// Records that the function has committed failed records.
+    pub(super) fn add_failures(&self, function: &str, count: u64, now: Instant) {
+        self.update_entry(function, |entry| entry.recent_failures.add(count, now));
     }
 
     fn update_entry(&self, function: &str, change: impl FnOnce(&mut Entry)) {
@@ -87,9 +98,14 @@ impl Statuses {
 
     /// Returns the statuses that have changed, or all of them if `all` is set. The caller must set `all` unless it has
     /// written the result of its previous call.
-    pub(super) fn take(&self, all: bool) -> Vec<Report> {
+    pub(super) fn take(&self, all: bool, now: Instant) -> Vec<Report> {
         let mut taken = Vec::new();
         self.entries.lock().retain(|function, entry| {
+            let recent_failures = entry.recent_failures.count(now);
+            if entry.status.recent_failures != recent_failures {
+                entry.status.recent_failures = recent_failures;
+                entry.is_written = false;
+            }
             let is_due = all || !entry.is_written;
             if is_due {
                 taken.push(Report {

@@ -1,17 +1,22 @@
-//! Rules for functions: one that fails, has stopped or has lost input, and a pool without workers. A paused function is no fault.
+//! Rules for functions: one that fails, has stopped, has lost input or gives up on many records, and a pool without workers. A
+//! paused function is no fault.
 
 use crate::{
     finding::{Finding, FindingId},
     pools::FunctionReport,
     snapshot::Snapshot,
 };
-use cairn_pool::{Fault, FunctionState, Loss, WORKER_TIMEOUT, group, is_function_group, status_topic};
+use cairn_pool::{
+    Fault, FunctionState, Loss, RECENT_PERIOD, WORKER_TIMEOUT, group, is_function_group, status_topic,
+};
 use cairn_proto::v1::GroupReport;
 use cairn_values::{format::counted, text::shell_word};
 use std::collections::BTreeMap;
 
 /// Each rule reports this many functions, and counts the rest.
 const FUNCTIONS_MAX: usize = 20;
+/// A function is reported once this many of its records have failed recently.
+const RECENT_FAILURES_MIN: u64 = 10;
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", cairn_proto::schemas::TOPIC];
 /// Replaces the generic advice, which includes deleting the group.
 const UNEXAMINED_ADVICE: &str = "The group belongs to a function, which may be paused. Its pool could not be read: check it with `cairn function list`.";
@@ -160,6 +165,33 @@ pub(super) fn lost_input(snapshot: &Snapshot) -> Vec<Finding> {
                     ),
                     function.command("describe"),
                 )
+        })
+    })
+}
+
+pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
+    each(snapshot, |function| {
+        let FunctionReport { state, recent_failures, dead_letter_topic, error, .. } = function.report;
+        // A blocked function has its own finding.
+        if *recent_failures < RECENT_FAILURES_MIN
+            || !matches!(state, FunctionState::Running | FunctionState::Idle)
+        {
+            return None;
+        }
+        let records = counted(*recent_failures, "record");
+        let predicate = format!("failed on {records} in the last {} minutes", RECENT_PERIOD.as_secs() / 60);
+        let finding = function
+            .finding(FindingId::FunctionRecordsFailing, &predicate)
+            .evidence(error.iter().map(|error| format!("the last was {error}")));
+        Some(match dead_letter_topic {
+            Some(topic) => finding.impact(format!("the records wait in {topic}, and have no outputs")).remedy(
+                format!("Read the errors, and deploy code that handles these records. Then run `{}`.", function.command("redrive")),
+                function.command("logs"),
+            ),
+            None => finding.impact("the function skips these records, and keeps no copy").remedy(
+                "Read the errors, and deploy code that handles these records. To keep such records, deploy with --on-error dead-letter.",
+                function.command("logs"),
+            ),
         })
     })
 }

@@ -134,6 +134,10 @@ impl Session<'_, '_> {
             faults.iter().rev().for_each(|fault| status.log_fault("", fault));
             status.error = faults.into_iter().next().filter(|_| is_healthy).or(status.error.take());
         });
+        let failures = outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64;
+        if failures > 0 {
+            self.function.shared.statuses.add_failures(&self.function.name, failures, Instant::now());
+        }
         self.inputs.remove_first(count);
         self.outcomes.remove_first(count);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::FunctionReport;
-use cairn_pool::{Code, Definition, Fault, Jq, Loss, Pool, Spec, Status, WorkerState};
+use cairn_pool::{Code, Definition, Fault, Jq, Loss, OnError, Pool, Spec, Status, WorkerState};
 
 const SECRET: &str = "hunter2";
 
@@ -198,6 +198,27 @@ fn loss_is_reported_until_the_next_revision_whatever_the_workers_clock_shows() {
         let loss = Loss { revision, from: 5, to: 9, timestamp_ms: i64::MIN, ..Loss::default() };
         check_function(expected, |function| function.status.last_loss = Some(loss));
     }
+}
+
+#[test]
+fn many_recent_failures_of_the_current_revision_are_reported_once() {
+    let id = ["function-records-failing"];
+    check_function(&[], |function| function.status.recent_failures = 9);
+    let findings = check_function(&id, |function| function.status.recent_failures = 10);
+    assert!(findings[0].advice.ends_with("`cairn function redrive f --pool p`."));
+    let findings = check_function(&id, |function| {
+        function.status.recent_failures = 10;
+        function.definition.spec.on_error = OnError::Skip;
+    });
+    assert!(findings[0].impact.contains("skips") && !findings[0].advice.contains("redrive"));
+    check_function(&[], |function| {
+        function.status.recent_failures = 10;
+        function.status.revision = 1;
+    });
+    check_function(&["function-failing"], |function| {
+        function.status.recent_failures = 10;
+        function.fail(WorkerState::Failing, Some(17));
+    });
 }
 
 #[test]
