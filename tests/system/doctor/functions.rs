@@ -114,7 +114,8 @@ impl Scenario {
             self.run_advice(&finding)
         };
         self.doctor.resolve("function-records-failing", fix).await?;
-        run(&self.cairn, "test $(cairn consume out --exit-at-end | grep -c bad) = 10")
+        let check = "test $(cairn consume out --exit-at-end | grep -c bad) = 10";
+        eventually("the outputs of the dead letters", async || run(&self.cairn, check).map(Some)).await
     }
 
     async fn resolve_loss(&self) -> Result<()> {

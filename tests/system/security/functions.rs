@@ -35,6 +35,7 @@ async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
         0,
         "7\nnot JSON\n",
     )?;
+    expect(deployer, "cairn function redrive big", 1, "1 failed again")?;
     expect(deployer, "cairn function pause big && cairn function describe big", 0, "lag         0\n")?;
 
     // An export that needed no permission to read records before the pool existed still succeeds.
