@@ -40,7 +40,7 @@ fn json(cairn: &CommandLine, arguments: &str) -> Result<Vec<Value>> {
 }
 
 /// Waits until the output of a shell line contains `text`.
-async fn wait_for(cairn: &CommandLine, line: &str, text: &str) -> Result<()> {
+pub(crate) async fn wait_for(cairn: &CommandLine, line: &str, text: &str) -> Result<()> {
     eventually(text, async || expect(cairn, line, 0, text).map(Some)).await
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Letter {
     pub(crate) partition: u32,
     /// The offset of that record.
     pub(crate) offset: i64,
-    /// The timestamp of that record. The letters of feature level 3 lack it.
+    /// The timestamp of that record. The letters of release 0.1.1 lack it.
     pub(crate) timestamp_ms: Option<i64>,
 }
 
@@ -116,7 +116,7 @@ fn header<T: FromStr>(record: &ConsumedRecord, name: &str) -> Option<T> {
 mod tests {
     use super::*;
 
-    /// A letter as feature level 3 wrote it, without the record's timestamp.
+    /// A letter as release 0.1.1 wrote it, without the record's timestamp.
     fn record(value: Option<&'static str>, message: &str) -> ConsumedRecord {
         let added = [
             ("topic", "orders"),

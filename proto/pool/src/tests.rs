@@ -4,7 +4,7 @@ use crate::{cycle::find_cycle, *};
 use std::collections::BTreeMap;
 
 fn spec(name: &str, input: &str, output: &str) -> Spec {
-    let code = Code::Jq(Jq { expression: ".".to_owned(), ..Jq::default() });
+    let code = Code::Jq(Jq { expression: ".".to_owned(), numbers_as_strings: true, ..Jq::default() });
     Spec::new(name, input.to_owned(), vec![output.to_owned()], code)
 }
 
@@ -66,7 +66,7 @@ fn unreadable_records_affect_only_their_own_function() {
     no_outputs.spec.outputs.clear();
     pool.apply_definition(Some(b"garbage"), Some(b"\xff"));
     pool.apply_definition(Some(b"invalid"), Some(&no_outputs.encode()));
-    pool.apply_definition(Some(b"newer"), Some(br#"{"format":2}"#));
+    pool.apply_definition(Some(b"newer"), Some(br#"{"format":99}"#));
     assert_eq!(pool.apply_definition(None, Some(b"x")), None);
     assert_eq!(pool.apply_definition(Some(b"not a name"), Some(b"x")), None);
     pool.apply_status(Some(b"\xff"), Some(b"x"), 0);
@@ -75,7 +75,7 @@ fn unreadable_records_affect_only_their_own_function() {
     let views = pool.functions(0);
     let states: Vec<_> = views.iter().map(|view| view.state.name()).collect();
     assert_eq!(states, ["no-worker", "unreadable", "unreadable", "unreadable"]);
-    assert!(views[3].error.as_ref().unwrap().message.contains("format 2, which needs a newer version"));
+    assert!(views[3].error.as_ref().unwrap().message.contains("format 99, which needs a newer version"));
 
     pool.apply_status(Some(b"/w"), Some(b"any format"), 0);
     assert_eq!(pool.function("f", 0).unwrap().state, FunctionState::Unreadable);
@@ -137,11 +137,11 @@ fn cycles_include_dead_letter_topics() {
 fn deployment_keeps_the_input_and_overwrites_no_newer_format() {
     let mut pool = pool();
     pool.apply_definition(Some(b"garbage"), Some(b"{"));
-    pool.apply_definition(Some(b"newer"), Some(br#"{"format":2}"#));
+    pool.apply_definition(Some(b"newer"), Some(br#"{"format":99}"#));
     let check = |name, input, output| pool.check_deployment(name, &spec(name, input, output));
     assert_eq!([check("f", "a", "c"), check("garbage", "a", "c")], [Ok(()), Ok(())]);
     assert_eq!(check("f", "x", "b"), Err(Conflict::InputChanged("a".to_owned())));
-    assert_eq!(check("newer", "a", "b"), Err(Conflict::Newer(2)));
+    assert_eq!(check("newer", "a", "b"), Err(Conflict::Newer(99)));
     assert!(matches!(check("g", "b", "a"), Err(Conflict::Cycle(_))));
 }
 

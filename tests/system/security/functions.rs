@@ -1,7 +1,7 @@
 //! The ACLs that the manual lists for a pool's workers and its deployer.
 
 use super::{PASSWORD, Secured, cairn};
-use crate::function_deploy::{Background, expect, manual_script, run};
+use crate::function_deploy::{Background, expect, manual_script, run, wait_for};
 use anyhow::Result;
 
 #[tokio::test]
@@ -36,6 +36,26 @@ async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
         "7\nnot JSON\n",
     )?;
     expect(deployer, "cairn function redrive big", 1, "1 failed again")?;
+
+    // A foreign schema fails its record. The input's own schema blocks the function while its reference is denied.
+    run(
+        admin,
+        r#"set -e
+        echo 'syntax = "proto3"; message Salary {}' | cairn schema register salaries-value -
+        printf '\0\0\0\0\1\0\n{"id": 8}\n' | cairn produce orders"#,
+    )?;
+    expect(admin, "cairn consume big-orders -n 2", 0, "7\n8\n")?;
+    run(
+        admin,
+        r#"set -e
+        echo 'syntax = "proto3"; import "s.proto"; message Order { int32 id = 1; Salary s = 2; }' |
+            cairn schema register orders-value - --reference s.proto=salaries-value:1
+        printf '\0\0\0\0\2\0\10\11\n{"id": 10}\n' | cairn produce orders"#,
+    )?;
+    wait_for(admin, "cairn function describe big", "partition 0, offset 4: cannot use the schema registry")
+        .await?;
+    run(admin, "cairn acl allow worker --operation describe --topic salaries")?;
+    expect(admin, "cairn consume big-orders -n 4", 0, "7\n8\n9\n10\n")?;
     expect(deployer, "cairn function pause big && cairn function describe big", 0, "lag         0\n")?;
 
     // An export that needed no permission to read records before the pool existed still succeeds.

@@ -2,7 +2,7 @@
 //! revoked permission ends the access at once.
 
 use super::security::SecurityError;
-use crate::{Access, Admin, AdmissionError, Context, TopicError, with_timeout};
+use crate::{Access, Admin, AdmissionError, Context, TopicError, host, with_timeout};
 use cairn_access::{AclMode, Operation};
 use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterSecret, Command, SecurityChange};
@@ -26,7 +26,7 @@ impl Admin {
         }
         if image.security.secret.is_none() {
             let change = SecurityChange::CreateSecret(ClusterSecret(cairn_security::random_text()));
-            let proposal = self.metadata.propose(Command::AlterSecurity(change));
+            let proposal = host::propose(&self.metadata, Command::AlterSecurity(change));
             with_timeout(timeout, proposal).await.ok_or(TopicError::TimedOut)?.map_err(TopicError::from)?;
             // Another broker's secret may have been committed first.
             image = self.metadata.image();

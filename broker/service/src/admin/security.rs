@@ -167,7 +167,7 @@ impl Admin {
         if may_revoke && mode != ChangeMode::Forced {
             self.keep_an_administrator(context, &self.metadata.image(), &command)?;
         }
-        Ok(self.metadata.propose(command).await.map_err(TopicError::from)?.index)
+        Ok(crate::host::propose(&self.metadata, command).await.map_err(TopicError::from)?.index)
     }
 
     pub(super) fn keep_an_administrator(

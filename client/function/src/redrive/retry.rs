@@ -55,6 +55,7 @@ pub(super) struct Runner {
     client: Client,
     definition: Definition,
     outputs: Vec<Arc<str>>,
+    spec: cairn_sandbox::Spec,
     sandbox: Sandbox,
 }
 
@@ -67,12 +68,12 @@ impl Runner {
     ) -> Result<Self, PoolError> {
         let module = Box::pin(load_module(client, pool, name, &definition)).await?;
         let spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
-        let sandbox = Box::pin(Sandbox::start(spec, Launcher::current(), Some(client.schemas()))).await?;
+        let sandbox = start_sandbox(client, &spec).await?;
         let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
-        Ok(Self { client: client.clone(), definition, outputs, sandbox })
+        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox })
     }
 
-    /// Fails only for a cause that is not the record's fault, such as an outage or a missing permission.
+    /// Fails only for a cause that is not the record's fault, such as an outage.
     pub(super) async fn retry(&mut self, mut letter: Letter) -> Result<Retry, PoolError> {
         let input = match letter.copy() {
             Some(input) => input,
@@ -86,7 +87,16 @@ impl Runner {
         };
         let timestamp_ms = input.timestamp_ms;
         self.sandbox.submit([input]);
-        let outcome = match self.sandbox.next().await? {
+        let next = self.sandbox.next().await;
+        let outcome = match next {
+            // The letter may have a foreign schema, which must not block the later ones.
+            Err(cairn_sandbox::Error::Denied { message, .. }) => {
+                self.sandbox = start_sandbox(&self.client, &self.spec).await?;
+                Some(Err(message))
+            }
+            outcome => outcome?,
+        };
+        let outcome = match outcome {
             Some(Ok(outputs)) => {
                 let records =
                     outputs.iter().filter_map(|output| output_record(&self.outputs, timestamp_ms, output));
@@ -118,6 +128,10 @@ impl Runner {
             record => Ok(record?.filter(|record| letter.is_about(record))),
         }
     }
+}
+
+async fn start_sandbox(client: &Client, spec: &cairn_sandbox::Spec) -> Result<Sandbox, cairn_sandbox::Error> {
+    Box::pin(Sandbox::start(spec.clone(), Launcher::current(), Some(client.schemas()))).await
 }
 
 /// Returns the record at `offset`. If there is none, the result is a later record or `None`.

@@ -70,13 +70,14 @@ impl From<cairn_sandbox::Error> for Failure {
     fn from(error: cairn_sandbox::Error) -> Self {
         // A module writes its own errors, and can build the subject of a registry request from a record.
         let message = error.to_string();
-        match error {
+        let failure = match &error {
             cairn_sandbox::Error::Invalid(_) => {
                 Self::new(Cause::Code, message).private("the code cannot start")
             }
             _ => Self::new(Cause::Environment, message)
                 .private("cannot use the sandbox or the schema registry"),
-        }
+        };
+        Self { position: error.position(), ..failure }
     }
 }
 

@@ -144,8 +144,14 @@ impl<'a, 'f> Session<'a, 'f> {
             let step = tokio::select! {
                 biased;
                 () = function.ended() => return self.commit_finished().await.map(drop),
-                step = self.next_step() => step?,
+                step = self.next_step() => step,
             };
+            // An operator may move the function past the blocked record, so the records before it are committed first.
+            if step.as_ref().is_err_and(|failure| failure.position.is_some()) {
+                self.stop_sandbox();
+                self.commit_finished().await?;
+            }
+            let step = step?;
             let flow = match step {
                 Step::Commit => self.commit_next().await?,
                 Step::Tick => {

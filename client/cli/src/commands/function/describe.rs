@@ -107,6 +107,10 @@ fn spec_fields(spec: &Spec) -> Fields {
             let optional =
                 [("key", &jq.key), ("route", &jq.route), ("schema", &jq.schema), ("message", &jq.message)];
             fields.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))));
+            if jq.numbers_as_strings {
+                let mark = "strings, for Protobuf's 64-bit integers and Avro's decimals; deploy with --numbers typed to change that";
+                fields.push(("numbers", mark.to_owned()));
+            }
         }
         Code::Wasm(module) => {
             fields.push(("wasm", format!("{}, SHA-256 {}", table::bytes(module.bytes), module.sha256)));
