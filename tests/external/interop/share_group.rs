@@ -61,10 +61,15 @@ pub(crate) fn check(adapters: &[&Adapter], bootstrap: &str, name: &str) -> Resul
         Ok(Member { process, untried: values.iter().flat_map(|value| value.split(' ')).collect() })
     };
     let mut members: Vec<Member> = adapters.iter().map(start).collect::<Result<_>>()?;
+    let started = Instant::now();
+    // Partitions move until the last member has joined, and the delivery counts must not depend on that.
+    while observer.assigned_share_members(name)? < members.len() {
+        ensure!(started.elapsed() < TIMEOUT, "not all members have joined");
+        std::thread::sleep(PRODUCE_INTERVAL);
+    }
 
     let mut deliveries = Deliveries::default();
     let mut end = 0;
-    let started = Instant::now();
     loop {
         let untried: Vec<_> = members.iter().map(|member| &member.untried).collect();
         ensure!(

@@ -1,5 +1,10 @@
 //! The members of one share group. Partitions are not exclusive, so a member confirms nothing, and its assignment is a
-//! function of the members and the topics.
+//! function of the members and the topics. Kafka clients divide the partitions among themselves. Native clients lock only
+//! what they can work on, so they get all partitions and take none away from the others.
+
+mod division;
+#[cfg(test)]
+mod tests;
 
 use super::ShareError;
 use crate::native::{Lookup, TOPICS_MAX};
@@ -8,6 +13,7 @@ use cairn_base::{
     ids::{MetadataIndex, PartitionIndex, TopicId, TopicPartition},
 };
 use cairn_metadata::{TOPIC_NAME_LENGTH_MAX, group_config::ShareSettings};
+use division::Division;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -16,8 +22,12 @@ use std::{
 
 /// The assignor's name, as Kafka's tools expect it.
 pub const ASSIGNOR: &str = "simple";
-/// A member gets all partitions of its topics if they are at most this many.
+/// A native member gets all partitions of its topics if they are at most this many.
 const ALL_PARTITIONS_MAX: u64 = 64;
+/// A Kafka member's partitions go to the others after this many heartbeat intervals and [`ABSENCE_GRACE`] without a
+/// heartbeat. Otherwise those of a killed worker would wait for the session timeout.
+const ABSENT_AFTER_INTERVALS: u32 = 3;
+const ABSENCE_GRACE: Duration = Duration::from_secs(2);
 /// Maximum length of a member id and of a rack.
 const NAME_BYTES_MAX: usize = 1024;
 /// Limit on the total size of the members' ids and profiles.
@@ -38,6 +48,8 @@ pub struct ShareHeartbeat {
     pub client_host: String,
     /// Names of the subscribed topics.
     pub topics: Option<BTreeSet<String>>,
+    /// Whether the heartbeat came through the Kafka protocol.
+    pub is_kafka: bool,
 }
 
 /// The response to a [`ShareHeartbeat`].
@@ -104,6 +116,8 @@ pub(super) struct Member {
     pub(super) is_stored: bool,
     pub(super) epoch: i32,
     pub(super) expires: Monotonic,
+    /// `None` until this coordinator has received a heartbeat, because the member's record does not have it.
+    is_kafka: Option<bool>,
 }
 
 /// A topic name that members subscribe to.
@@ -120,7 +134,10 @@ pub(super) struct Membership {
     pub(super) epoch: i32,
     pub(super) members: BTreeMap<Arc<str>, Member>,
     subscriptions: BTreeMap<String, Subscription>,
-    /// The metadata version in which the topics were looked up. `None` if the subscriptions have changed since.
+    division: Division,
+    /// Whether this coordinator has received the heartbeat of a Kafka member.
+    has_kafka_heartbeat: bool,
+    /// The metadata version in which the topics were looked up. `None` if the subscriptions or the division have changed since.
     resolved_at: Option<MetadataIndex>,
     bytes: usize,
 }
@@ -132,7 +149,7 @@ impl ShareHeartbeat {
     pub const LEAVE: i32 = -1;
 
     /// Checks what does not depend on the group's state.
-    pub(super) fn validate(&self) -> Result<(), ShareError> {
+    pub(crate) fn validate(&self) -> Result<(), ShareError> {
         let topics = self.topics.as_ref().map_or(0, BTreeSet::len);
         let problem = if self.member_id.is_empty() || self.member_id.len() > NAME_BYTES_MAX {
             format!("a member id must be 1 to {NAME_BYTES_MAX} bytes long")
@@ -166,7 +183,7 @@ impl Membership {
         catalog: &Catalog<'_>,
         members_max: usize,
     ) -> Result<Option<ShareProfile>, ShareError> {
-        let ShareHeartbeat { member_id, epoch, rack, client_id, client_host, topics } = heartbeat;
+        let ShareHeartbeat { member_id, epoch, rack, client_id, client_host, topics, .. } = heartbeat;
         let current = self.members.get(member_id.as_str()).map(|member| &*member.profile);
         match current {
             None if *epoch != ShareHeartbeat::JOIN => return Err(ShareError::UnknownMember),
@@ -198,7 +215,17 @@ impl Membership {
         Ok(Some(profile))
     }
 
-    /// Adds a member or replaces its profile.
+    /// Whether a member subscribes to this topic name.
+    pub(super) fn is_subscribed(&self, topic: &str) -> bool {
+        self.subscriptions.contains_key(topic)
+    }
+
+    /// The subscribed topics that existed at the last [`Self::resolve_topics`].
+    pub(super) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.subscriptions.values().filter_map(|subscription| Some(subscription.topic?.0))
+    }
+
+    /// Adds a member or replaces its profile. Unless the group is loading, [`Self::record_heartbeat`] must follow.
     pub(super) fn insert(&mut self, id: &Arc<str>, profile: Arc<ShareProfile>, is_stored: bool) {
         let earlier = self.take(id);
         for topic in &profile.topics {
@@ -210,7 +237,36 @@ impl Membership {
         self.resolved_at = self.resolved_at.filter(|_| keeps_topics);
         self.bytes += profile.bytes(id);
         let (epoch, expires) = earlier.map(|earlier| (earlier.epoch, earlier.expires)).unwrap_or_default();
-        self.members.insert(Arc::clone(id), Member { profile, is_stored, epoch, expires });
+        self.members.insert(Arc::clone(id), Member { profile, is_stored, epoch, expires, is_kafka: None });
+    }
+
+    /// Records that a member is present, and finds the Kafka members that are not. Assignments reach members only in
+    /// responses to heartbeats, so this needs no timer. [`Self::resolve_topics`] must follow.
+    pub(super) fn record_heartbeat(
+        &mut self,
+        id: &Arc<str>,
+        is_kafka: bool,
+        interval: Duration,
+        now: Monotonic,
+    ) {
+        let Some(member) = self.members.get_mut(id) else { return };
+        member.is_kafka = Some(is_kafka);
+        let deadline = Monotonic(now.0 + interval * ABSENT_AFTER_INTERVALS + ABSENCE_GRACE);
+        let has_moved = if is_kafka {
+            self.division.insert(id, &member.profile.topics, deadline)
+        } else {
+            self.division.remove(id)
+        };
+        // After a failover, the first Kafka member would get all partitions. The others count as present for a while.
+        if is_kafka && !std::mem::replace(&mut self.has_kafka_heartbeat, true) {
+            for (id, member) in self.members.iter().filter(|(_, member)| member.is_kafka.is_none()) {
+                self.division.insert(id, &member.profile.topics, deadline);
+            }
+        }
+        let has_lost_members = self.division.remove_absent(now);
+        if has_moved || has_lost_members {
+            self.resolved_at = None;
+        }
     }
 
     /// Removes a member. The caller begins a new epoch.
@@ -221,6 +277,7 @@ impl Membership {
             // A map that has become empty keeps its last node.
             self.members = BTreeMap::new();
             self.subscriptions = BTreeMap::new();
+            self.division = Division::default();
         }
         Some(member)
     }
@@ -228,6 +285,7 @@ impl Membership {
     fn take(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.bytes -= member.profile.bytes(id);
+        self.division.remove(id);
         for topic in &member.profile.topics {
             if let Some(subscription) = self.subscriptions.get_mut(topic) {
                 subscription.members.retain(|other| **other != *id);
@@ -241,7 +299,7 @@ impl Membership {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    /// Begins a new epoch if the subscriptions or their topics have changed. Returns whether it did.
+    /// Begins a new epoch if the subscriptions, their topics or the division have changed. Returns whether it did.
     pub(super) fn resolve_topics(&mut self, catalog: &Catalog<'_>) -> bool {
         let earlier = self.resolved_at.replace(catalog.index);
         if earlier == self.resolved_at {
@@ -258,16 +316,20 @@ impl Membership {
         has_changed
     }
 
-    /// Returns a member's partitions. If its topics have more than 64, it gets a consecutive range of each topic, which
-    /// wraps around. The ranges start at even distances, and each spans at least two such distances, so every partition
-    /// has two members wherever its topic has two.
+    /// Returns a member's partitions. If a native member's topics have more than 64, it gets a consecutive range of each
+    /// topic, which wraps around. The ranges start at even distances, and each spans at least two such distances, so every
+    /// partition has two members wherever its topic has two.
     pub(super) fn assignment<'a>(
         &'a self,
         id: &str,
         lookup: Lookup<'_>,
     ) -> Vec<(&'a String, TopicPartition)> {
-        let names = self.members.get(id).into_iter().flat_map(|member| &member.profile.topics);
-        let topics: Vec<_> = names.filter_map(|name| Some((name, lookup(name)?))).collect();
+        let Some(member) = self.members.get(id) else { return Vec::new() };
+        let topics: Vec<_> =
+            member.profile.topics.iter().filter_map(|name| Some((name, lookup(name)?))).collect();
+        if member.is_kafka == Some(true) || self.division.contains(id) {
+            return self.division.assignment(id, &topics);
+        }
         let total: u64 = topics.iter().map(|(_, (_, count))| u64::from(*count)).sum();
         let mut assigned = Vec::new();
         for (name, (topic, count)) in topics {

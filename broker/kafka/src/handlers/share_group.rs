@@ -31,6 +31,7 @@ pub(super) async fn heartbeat(
         client_id: call.context.client_id.to_string(),
         client_host: call.client_host(),
         topics: request.subscribed_topic_names.map(BTreeSet::from_iter),
+        is_kafka: true,
     };
     match call
         .shared

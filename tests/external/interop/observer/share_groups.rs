@@ -2,7 +2,10 @@
 
 use super::Observer;
 use anyhow::{Context as _, Result, bail};
-use cairn_proto::kafka::{ErrorCode, ExtendedResponse};
+use cairn_proto::{
+    kafka::{ErrorCode, ExtendedResponse, share_group::ShareGroupDescribeRequest},
+    kafka_message,
+};
 use cairn_tests::{kafka::expect_code, kafka_share};
 
 impl Observer {
@@ -12,6 +15,16 @@ impl Observer {
 
     pub(crate) fn configure_group(&mut self, group: &str, settings: &[(&str, &str)]) -> Result<()> {
         self.runtime.block_on(kafka_share::configure_group(&mut self.kafka, group, settings))
+    }
+
+    /// Returns how many of a share group's members have received their current assignment.
+    pub(crate) fn assigned_share_members(&mut self, group: &str) -> Result<usize> {
+        let request = kafka_message!(ShareGroupDescribeRequest { group_ids: vec![group.into()] });
+        let response = self.call_extended(1, request)?;
+        let ExtendedResponse::ShareGroupDescribe(response) = response else { bail!("{response:?}") };
+        // A group that does not exist yet has no members.
+        let found = response.groups.first().context("a group")?;
+        Ok(found.members.iter().filter(|member| member.member_epoch == found.group_epoch).count())
     }
 
     /// Returns the start offset and the lag of each partition that a share group has read.
