@@ -1,6 +1,6 @@
 //! What a handler receives and returns.
 
-use super::{Shared, share_sessions::ShareSessions};
+use super::Shared;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
     DecodeError, EncodeError, ExtendedRequest, ExtendedResponse, Frame, RequestBody, ResponseBody,
@@ -74,8 +74,6 @@ pub(super) struct Call {
     pub(super) version: i16,
     /// A number that is higher for each new connection.
     pub(super) connection: u64,
-    /// The connection's share sessions.
-    pub(super) share_sessions: Arc<ShareSessions>,
     pub(super) correlation_id: i32,
     pub(super) api: i16,
     /// The request's memory permit, unless a handler has taken it.

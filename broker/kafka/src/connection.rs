@@ -8,7 +8,6 @@ use super::{
     dispatch::{Reply, Request, Throttle, context},
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
-    share_sessions::ShareSessions,
     timer::LazyTimer,
 };
 use bytes::{BufMut as _, BytesMut};
@@ -62,7 +61,6 @@ pub(super) struct Connection {
     produce_timer: LazyTimer,
     /// The principal and the latest client id.
     context: Arc<Context>,
-    share_sessions: Arc<ShareSessions>,
     draining: CancellationToken,
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
@@ -77,6 +75,12 @@ enum Event {
     Received(Option<ReceivedFrame>),
     Resumed,
     Closing,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.shared.share_sessions.end_connection(self.number);
+    }
 }
 
 impl Connection {
@@ -103,7 +107,6 @@ impl Connection {
             pending: VecDeque::new(),
             produce_timer,
             context: context(Principal::Anonymous),
-            share_sessions: Arc::default(),
             draining,
             consumer: None,
         }
@@ -244,7 +247,7 @@ impl Connection {
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }
-        Ok(match request.start(&self.shared, &mut self.context, self.number, &self.share_sessions)? {
+        Ok(match request.start(&self.shared, &mut self.context, self.number)? {
             Reply::Pending(produce, throttle) => {
                 self.pending.push_back(produce);
                 throttle.is_some().then(|| self.apply_throttle(throttle).map(Ok).boxed())

@@ -11,7 +11,6 @@ use super::{
         produce::{self, PendingProduce},
     },
     mutation_quota,
-    share_sessions::ShareSessions,
 };
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
@@ -146,7 +145,6 @@ impl Request {
         shared: &Arc<Shared>,
         context: &mut Arc<Context>,
         connection: u64,
-        share_sessions: &Arc<ShareSessions>,
     ) -> Result<Reply, DispatchError> {
         self.update_context(context);
         let Self { header, body, api, bytes, memory, .. } = self;
@@ -163,7 +161,6 @@ impl Request {
                     version: header.version,
                     correlation_id: header.correlation_id,
                     connection,
-                    share_sessions: Arc::clone(share_sessions),
                     api,
                     memory,
                     reads_remote: false.into(),

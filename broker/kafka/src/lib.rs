@@ -38,6 +38,7 @@ use fetch_sessions::FetchSessions;
 use futures_util::future::BoxFuture;
 use metering::ApiMeters;
 use parking_lot::Mutex;
+use share_sessions::ShareSessions;
 use std::{
     collections::HashMap,
     mem::{Discriminant, discriminant},
@@ -65,6 +66,7 @@ struct Shared {
     broker: Broker,
     options: KafkaOptions,
     fetch_sessions: FetchSessions,
+    share_sessions: ShareSessions,
     meters: ApiMeters,
     /// Counts the connections so far.
     connections: std::sync::atomic::AtomicU64,
@@ -118,6 +120,7 @@ async fn run_server(
         broker,
         options,
         fetch_sessions,
+        share_sessions: ShareSessions::default(),
         warned_at,
     });
     let mut connections = JoinSet::new();

@@ -1,10 +1,15 @@
-//! Quotas and revoked permissions on the gRPC calls of queues. `grpc_rules` checks the permissions of each call.
+//! Quotas and revoked permissions on the gRPC calls of queues, and the owner of a Kafka share session. `grpc_rules` checks
+//! the permissions of each call.
 
-use super::{PASSWORD, Secured, TOPIC, USER};
+use super::{PASSWORD, Secured, TOPIC, USER, sasl};
 use crate::queues::next;
 use anyhow::{Context as _, Result};
 use cairn_client::{AckError, Acl, ConsumeError, Operation, Pattern, QuotaEntity, QuotaKey, Record};
-use cairn_proto::v1::{TakeRequest, queues_client::QueuesClient};
+use cairn_proto::{
+    kafka::{ErrorCode, ExtendedRequest},
+    v1::{TakeRequest, queues_client::QueuesClient},
+};
+use cairn_tests::{kafka::KafkaConnection, kafka_share::ShareMember};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -39,5 +44,32 @@ async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
     producer.send_and_wait(Record::to(TOPIC).value("secret")).await?;
     let denied = timeout(Duration::from_secs(60), queue.next_message()).await?.context("the queue ended")?;
     assert!(matches!(denied, Err(ConsumeError::Refused { code: "NOT_AUTHORIZED", .. })), "{denied:?}");
+    Ok(())
+}
+
+async fn first_error(kafka: &mut KafkaConnection, request: impl Into<ExtendedRequest>) -> Result<ErrorCode> {
+    Ok(kafka.call_extended(1, request).await?.frame(0, 1)?.first_error().unwrap_or(ErrorCode::NONE))
+}
+
+#[tokio::test]
+async fn another_user_cannot_close_or_replace_a_share_session() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    secured
+        .grant(&[(Operation::Read, Pattern::topic(TOPIC)), (Operation::Read, Pattern::group("workers"))])
+        .await?;
+    let topic_id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
+    let mut member = ShareMember::new("workers", "a", topic_id);
+    let mut namesake = member.clone();
+    let mut user = secured.user_kafka().await?;
+    let mut admin = secured.kafka().await?;
+    assert!(sasl::plain(&mut admin, "admin", &secured.files.admin_password()?).await?.error_code.is_none());
+
+    assert_eq!(first_error(&mut user, member.fetch(0, &[])).await?, ErrorCode::NONE);
+    assert_eq!(first_error(&mut admin, namesake.close(&[])).await?, ErrorCode::SHARE_SESSION_NOT_FOUND);
+    for _ in 0..2 {
+        assert_eq!(first_error(&mut admin, namesake.fetch(0, &[])).await?, ErrorCode::NONE);
+    }
+    let mut second = secured.user_kafka().await?;
+    assert_eq!(first_error(&mut second, member.acknowledge(&[])).await?, ErrorCode::NONE);
     Ok(())
 }

@@ -138,10 +138,12 @@ async fn acknowledge(
             "only ShareFetch can open a share session".into(),
         ));
     }
-    let session = call.share_sessions.take(&member, request.share_session_epoch)?;
-    let applied = Acknowledgements::apply(call, view, &session.queue, &request.topics, request.is_renew_ack);
-    let acquisition_lock_timeout_ms = millis(session.queue.lock_duration());
-    call.share_sessions.put_back(session);
+    let session = call.shared.share_sessions.advance(&member, request.share_session_epoch)?;
+    let applied =
+        Acknowledgements::apply(call, view, &session.acknowledger, &request.topics, request.is_renew_ack);
+    let acquisition_lock_timeout_ms = millis(session.acknowledger.lock_duration());
+    // A closed session releases its locks now, not after the writes.
+    drop(session);
 
     let success = |key: PartitionKey| (key, kafka_message!(AcknowledgedPartition { partition_index: key.1 }));
     let mut results: BTreeMap<_, _> = applied.0.iter().map(|(key, _)| success(*key)).collect();
@@ -170,7 +172,7 @@ pub(super) fn check_request(
     let id = member.filter(|id| (1..=MEMBER_ID_BYTES_MAX).contains(&id.len()));
     let id = id.ok_or_else(|| invalid("a member id must be 1 to 1024 bytes long"))?;
     call.shared.broker.admission().check_subscription_count(partitions(topics).count()).map_err(api_error)?;
-    Ok(Member { group, id })
+    Ok(Member { principal: call.context.principal.name().to_owned(), group, id })
 }
 
 pub(super) fn invalid(problem: &str) -> ApiError {

@@ -9,7 +9,7 @@ use crate::{
     error_code::{ApiError, api_error},
     leader_hint::LeaderHints,
     names::millis,
-    share_sessions::{CLOSE, OPEN, PartitionKey, ShareSession},
+    share_sessions::{Fetcher, Member, OPEN, PartitionKey, ShareSession},
 };
 use cairn_access::QuotaKey;
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -23,7 +23,11 @@ use cairn_service::{
     AdmissionError, ClusterView,
     queues::{AcquiredRange, Delivered, FetchLimits, Fetched, Locks, QueueSession},
 };
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// The acquire mode in which `max_records` is exact (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
@@ -36,6 +40,14 @@ impl Results {
     fn of(&mut self, key: PartitionKey) -> &mut FetchedPartition {
         self.0.entry(key).or_insert_with(|| kafka_message!(FetchedPartition { partition_index: key.1 }))
     }
+}
+
+/// What a request has read.
+#[derive(Default)]
+struct Outcome {
+    fetched: Vec<Fetched>,
+    /// The session's partitions that cannot be read.
+    failures: Vec<(PartitionKey, Failure)>,
 }
 
 pub(super) async fn handle(
@@ -65,13 +77,16 @@ async fn fetch(
     view: &ClusterView<'_>,
     mut request: ShareFetchRequest,
 ) -> Result<ShareFetchResponse, ApiError> {
-    let mut session = take_session(call, &mut request)?;
-    let applied = Acknowledgements::apply(call, view, &session.queue, &request.topics, request.is_renew_ack);
-    let mut failures = update_partitions(call, view, &mut session, &request)?;
+    let member = check_request(call, request.group_id.take(), request.member_id.take(), &request.topics)?;
+    let session = find_session(call, &member, &request)?;
+    let applied =
+        Acknowledgements::apply(call, view, &session.acknowledger, &request.topics, request.is_renew_ack);
+    let outcome = read(call, view, &session, &request).await;
     // An error ends the session, which releases its locks.
-    let fetched = acquire(call, &mut session.queue, &request).await?;
-    let acquisition_lock_timeout_ms = millis(session.queue.lock_duration());
-    call.share_sessions.put_back(session);
+    let Outcome { fetched, mut failures } =
+        outcome.inspect_err(|_| call.shared.share_sessions.end(&member, &session))?;
+    let acquisition_lock_timeout_ms = millis(session.acknowledger.lock_duration());
+    drop(session);
 
     let mut results = Results::default();
     let mut hints = LeaderHints::new(view.listener);
@@ -102,26 +117,49 @@ async fn fetch(
     }))
 }
 
-fn take_session(call: &Call, request: &mut ShareFetchRequest) -> Result<ShareSession, ApiError> {
-    let member = check_request(call, request.group_id.take(), request.member_id.take(), &request.topics)?;
+fn find_session(
+    call: &Call,
+    member: &Member,
+    request: &ShareFetchRequest,
+) -> Result<Arc<ShareSession>, ApiError> {
     if request.share_session_epoch != OPEN {
-        return call.share_sessions.take(&member, request.share_session_epoch);
+        return call.shared.share_sessions.advance(member, request.share_session_epoch);
     }
     if partitions(&request.topics).any(|(_, batches)| !batches.is_empty()) {
         return Err(invalid("a request that opens a share session cannot acknowledge records"));
     }
     let queue = call.shared.broker.queues().queue_session(&call.context, &member.group, Locks::Session);
-    call.share_sessions.open(member, queue.map_err(api_error)?)
+    call.shared.share_sessions.open(member, call.connection, queue.map_err(api_error)?)
+}
+
+/// Updates the session's partitions and acquires records. Reads nothing once the session has ended.
+async fn read(
+    call: &Call,
+    view: &ClusterView<'_>,
+    session: &ShareSession,
+    request: &ShareFetchRequest,
+) -> Result<Outcome, ApiError> {
+    let read = async {
+        let mut fetcher = session.fetcher.lock().await;
+        let failures = update_partitions(call, view, &mut fetcher, request)?;
+        let fetched = acquire(call, &mut fetcher.queue, request).await?;
+        Ok::<_, ApiError>(Outcome { fetched, failures })
+    };
+    tokio::select! {
+        biased;
+        () = session.ended.cancelled() => Ok(Outcome::default()),
+        outcome = read => outcome,
+    }
 }
 
 /// Adds and removes the request's partitions. Returns those of the session that it cannot read.
 fn update_partitions(
     call: &Call,
     view: &ClusterView<'_>,
-    session: &mut ShareSession,
+    fetcher: &mut Fetcher,
     request: &ShareFetchRequest,
 ) -> Result<Vec<(PartitionKey, Failure)>, ApiError> {
-    let ShareSession { queue, pending, .. } = session;
+    let Fetcher { queue, pending } = fetcher;
     pending.extend(partitions(&request.topics).map(|(key, _)| key));
     for topic in &request.forgotten_topics_data {
         for index in &topic.partitions {
@@ -154,8 +192,7 @@ async fn acquire(
         is_strict: request.share_acquire_mode == RECORD_LIMIT,
         bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).max(1),
     };
-    let only_acknowledges =
-        request.share_session_epoch == CLOSE || request.is_renew_ack || limits.records_max == 0;
+    let only_acknowledges = request.is_renew_ack || limits.records_max == 0;
     if only_acknowledges || queue.partitions().next().is_none() {
         return Ok(Vec::new());
     }
