@@ -15,6 +15,7 @@ mod partitions;
 mod producing;
 mod sequences;
 mod share_groups;
+mod share_members;
 mod topics;
 mod transactions;
 mod traps;

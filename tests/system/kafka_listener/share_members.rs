@@ -84,13 +84,13 @@ async fn session_works_on_any_connection_and_ends_with_its_own() -> Result<()> {
     let (fetched, released) = tokio::join!(fetch(&mut own, waiting), released);
     released?;
     assert_eq!(fetched?, [(1, 2)]);
+    assert_eq!(code(&mut own, a.acknowledge(&[(1, 1, &[ACCEPT])])).await?, ErrorCode::NONE);
 
     drop(own);
     let mut b = ShareMember::new(GROUP, "b", topic_id);
     let mut first = server.connect().await?;
-    assert_eq!(fetch(&mut first, b.fetch(1, &[])).await?, [(1, 3)]);
+    assert_eq!(fetch(&mut first, b.fetch(1, &[])).await?, [(2, 2)]);
     assert_eq!(code(&mut server.kafka, a.acknowledge(&[])).await?, ErrorCode::SHARE_SESSION_NOT_FOUND);
-    assert_eq!(fetch(&mut first, b.fetch(1, &[(1, 1, &[ACCEPT])])).await?, [(2, 2)]);
 
     // A reopened session belongs to its new connection.
     b.epoch = 0;
