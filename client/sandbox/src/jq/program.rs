@@ -1,100 +1,76 @@
-//! Compiles and runs one jq expression with jaq.
+//! Compiles and runs one jq expression with jaq's interpreter.
 
 use super::{
-    builtins::{self, Data, Globals},
-    rewrite,
+    builtins::{self, Data, Globals, State},
+    link, parse,
+    value::Value,
 };
 use crate::outbox::Outbox;
 use jaq_core::{
-    Compiler, Ctx, Filter, Vars,
+    Compiler, Ctx, Exn, Filter, Vars,
     compile::Undefined,
-    load::{
-        Arena, File, Lexer, Loader, Parser,
-        lex::Token,
-        parse::{Def, Term},
-    },
+    load::{Arena, File, Loader, parse::Def},
 };
 use jaq_json::Val;
 
 /// The name under which the expression joins the built-in definitions. The loader accepts a syntax tree only there.
 const MAIN: &str = "_function";
 
+/// The values of the global variables, in the order of the names that [`Program::compile`] received.
+pub(super) struct Variables(Vars<Value>);
+
+impl Variables {
+    pub(super) fn new(values: impl IntoIterator<Item = Val>) -> Self {
+        Self(Vars::new(values.into_iter().map(Value)))
+    }
+}
+
 /// A compiled expression.
 pub(super) struct Program<'a> {
     filter: Filter<Data>,
     log: &'a Outbox,
+    state: State,
 }
 
 impl<'a> Program<'a> {
     pub(super) fn compile(source: &str, variables: &[&'static str], log: &'a Outbox) -> Result<Self, String> {
-        let source = source.strip_prefix('\u{feff}').unwrap_or(source);
-        let mut body = parse(source)?;
-        rewrite::term(&mut body);
-        let mut definitions: Vec<Def<&str>> = builtins::definitions();
-        definitions.push(Def { name: MAIN, args: Vec::new(), body });
         let arena = Arena::default();
-        let modules = Loader::new(definitions).load(&arena, File { code: MAIN, path: () });
+        let mut body = parse::expression(source.strip_prefix('\u{feff}').unwrap_or(source), &arena)?;
+        let mut linked = link::link(&mut body, &arena)?;
+        linked.definitions.push(Def { name: MAIN, args: Vec::new(), body });
+        let modules = Loader::new(linked.definitions).load(&arena, File { code: MAIN, path: () });
         let modules = modules.map_err(|errors| format!("{errors:?}"))?;
         let compiler =
-            Compiler::default().with_funs(builtins::natives()).with_global_vars(variables.iter().copied());
+            Compiler::default().with_funs(linked.natives).with_global_vars(variables.iter().copied());
         let filter = compiler.compile(modules).map_err(|errors| {
             let problems = errors.iter().flat_map(|(_, errors)| errors).map(|(name, kind)| match kind {
                 Undefined::Filter(arity) => format!("{name}/{arity} is not defined"),
+                Undefined::Var if !name.starts_with('$') => format!("the label ${name} is not defined"),
                 _ => format!("{name} is not defined"),
             });
             problems.collect::<Vec<_>>().join(", ")
         })?;
-        Ok(Self { filter, log })
+        Ok(Self { filter, log, state: State::default() })
     }
 
     /// Returns the results lazily. `halt` ends them, and `halt_error` is an error.
-    pub(super) fn run(&self, input: Val, variables: &Vars<Val>) -> impl Iterator<Item = Result<Val, String>> {
-        let context = Ctx::<Data>::new(Globals { lut: &self.filter.lut, log: self.log }, variables.clone());
-        self.filter.id.run((context, input)).map_while(|result| {
-            match result.map_err(|exception| exception.get_err()) {
-                Ok(value) => Some(Ok(value)),
-                Err(Ok(error)) => Some(Err(builtins::message(&error.into_val()))),
-                Err(Err(exception)) => match exception.get_halt() {
-                    Ok(0) => None,
-                    Ok(code) => Some(Err(format!("the expression halted with code {code}"))),
-                    Err(_) => Some(Err("the expression left a loop that had already ended".into())),
-                },
-            }
+    pub(super) fn run(&self, input: Val, variables: &Variables) -> impl Iterator<Item = Result<Val, String>> {
+        let globals = Globals { lut: &self.filter.lut, log: self.log, state: &self.state };
+        let results = self.filter.id.run((Ctx::<Data>::new(globals, variables.0.clone()), Value(input)));
+        results.map_while(|result| match result {
+            Ok(value) => Some(Ok(value.0)),
+            Err(exception) => self.reason(exception).map(Err),
         })
     }
-}
 
-fn parse(source: &str) -> Result<Term<&str>, String> {
-    let tokens = Lexer::new(source).lex().map_err(|errors| {
-        errors
-            .first()
-            .map(|(expected, found)| syntax_error(source, expected.as_str(), found))
-            .unwrap_or_default()
-    })?;
-    if let Some(Token("import" | "include" | "module", _)) = tokens.first() {
-        return Err("a function cannot load modules; copy their definitions into the expression".into());
-    }
-    Parser::new(&tokens).parse(Parser::term).map_err(|errors| {
-        let first = errors.first();
-        first
-            .map(|(expected, found)| {
-                syntax_error(source, expected.as_str(), Token::opt_as_str(*found, source))
-            })
-            .unwrap_or_default()
-    })
-}
-
-/// `found` is a slice of `source`.
-fn syntax_error(source: &str, expected: &str, found: &str) -> String {
-    let offset = found.as_ptr().addr().wrapping_sub(source.as_ptr().addr());
-    let expected = if expected == "nothing" { "an operator or the end" } else { expected };
-    match source.split_at_checked(offset) {
-        Some((before, rest)) if !rest.is_empty() => {
-            let line = before.split('\n').count();
-            let column = before.chars().rev().take_while(|&c| c != '\n').count() + 1;
-            let excerpt: String = rest.chars().take_while(|&c| c != '\n').take(20).collect();
-            format!("expected {expected} at line {line}, column {column}, before `{excerpt}`")
+    /// Returns why the record fails, or `None` after `halt`.
+    fn reason(&self, exception: Exn<'_, Value>) -> Option<String> {
+        match exception.get_err().map_err(Exn::get_halt) {
+            Ok(error) => Some(builtins::message(&error.into_val().0)),
+            Err(Ok(0)) => None,
+            Err(Ok(builtins::FAILED)) => Some(self.state.failure.take()),
+            Err(Ok(code)) => Some(format!("the expression halted with code {code}")),
+            Err(Err(_)) => Some("the interpreter raised an unexpected exception".into()),
         }
-        _ => format!("expected {expected} at the end"),
     }
 }

@@ -1,8 +1,9 @@
 //! Tests jq functions in real children, and the JSON parser against `serde_json`.
 
-use super::{read, write};
+use super::{link, parse, read, write};
 use crate::{Code, Error, Input, Jq, Outcome, Output, testing};
 use cairn_client::Header;
+use jaq_core::load::{Arena, parse::Def};
 use proptest::prelude::*;
 
 fn jq(expression: &str) -> Jq {
@@ -51,6 +52,142 @@ fn assignments_and_deletions_follow_jq() {
     let expression = r#"[(.x.y[1] = 1), (.n[.k] += 2), del(.k), del(.a[0, -1], .no.such).a, (.a[] |= select(. > 2)).a, (.no[]?.x = 1 | has("no")), (try (1 / 0) catch .)]"#;
     let expected = r#"[{"k":"z","a":[1,2,3],"b":0,"x":{"y":[null,1]}},{"k":"z","a":[1,2,3],"b":0,"n":{"z":2}},{"a":[1,2,3],"b":0},[2],[3],false,"cannot divide by zero"]"#;
     assert_eq!(values(expression, &[r#"{"k":"z","a":[1,2,3],"b":0}"#]), [expected]);
+}
+
+/// Checks lines of the form `EXPRESSION => RESULTS` on the input null, in one child. An error ends the results with `"error"`.
+fn assert_results(cases: &str) {
+    let cases: Vec<_> = cases.trim().lines().map(|line| line.trim().split_once(" => ").unwrap()).collect();
+    let attempts: Vec<_> = cases.iter().map(|case| format!("[try ({}) catch \"error\"]", case.0)).collect();
+    let indexes: Vec<_> = (0..cases.len()).map(|index| index.to_string()).collect();
+    let inputs: Vec<_> = indexes.iter().map(String::as_str).collect();
+    let branches = attempts
+        .iter()
+        .enumerate()
+        .map(|(index, attempt)| format!("(select(. == {index}) | null | {attempt})"));
+    for ((expression, expected), found) in
+        cases.iter().zip(values(&branches.collect::<Vec<_>>().join(","), &inputs))
+    {
+        assert_eq!(found, format!("[{expected}]"), "{expression}");
+    }
+}
+
+#[test]
+fn conversions_yield_one_value_or_fail() {
+    assert_results(
+        r#"
+        "", "2031-04-17", "1,250.00", "1 2", " 1", null | tonumber? // "no" => "no","no","no","no","no","no"
+        "1250", "+.50", "12345678901234567890.10" | tonumber => 1250,0.50,12345678901234567890.10
+        "", "true false", "true" | toboolean? // "no" => "no","no",true
+        "", "1 2", "{1:2}", "[01,NaN,\"01\"]" | fromjson? // "no" => "no","no","no",[1,null,"01"]
+        "YQ", "YQ==", "YWI", "Y" | @base64d => "a","a","ab","error"
+        "%41", "%4" | @urid => "A","error"
+        (9 | sqrt), 1e3, 1.50, 1 / 1e5, nan | tostring => "3","1E+3","1.50","1e-05","null"
+        "#,
+    );
+}
+
+#[test]
+fn decimals_and_large_integers_compare_exactly_and_compute_as_numbers() {
+    assert_results(
+        r#"
+        12.50 > 100, 12.50 == 12.5, 12.50 * 2, 0.1 + 0.2 == 0.30000000000000004 => false,true,25,true
+        0.10000000000000000001 > 0.1, 9007199254740993.0 == 9007199254740992 => true,false
+        [9007199254740993, 9007199254740992.5, 9007199254740993.00] | unique => [9007199254740992.5,9007199254740993]
+        -12345678901234567890.10 | -., abs, ([.] | max) => 12345678901234567890.10,12345678901234567890.10,-12345678901234567890.10
+        18446744073709551615 | . + 1, . % 10, floor => 18446744073709551616,5,18446744073709551615
+        2.5 % 2, 2 * 7 % 4, 1 % 0.5 => 0,2,"error"
+        "#,
+    );
+}
+
+#[test]
+fn syntax_and_order_of_evaluation_follow_jq() {
+    assert_results(
+        r#"
+        .5, 1., "\ud83d\ude00", $__loc__.line => 0.5,1,"😀",1
+        (.a = .b // 1), (.a = (.b // 1)) => {"a":null},{"a":1}
+        (1, 2) + (10, 20) => 11,12,21,22
+        "\(1, 2)\(3, 4)" => "13","23","14","24"
+        {a: error, b: empty} => "error"
+        reduce (1, 2) as $x (0; . + 1, . + 10), reduce 1 as $x (0; empty) => 20,null
+        foreach (1, 2) as $x (0; . + 1, . + 10) => 1,10,11,20
+        label $out | 1, break $out, 2 => 1
+        [1], 2 | . as [$a] ?// $b | [$a, $b] => [1,null],[null,2]
+        [4, 5, 6] | .[1.0], .[1.5], .[:length / 2], (null | .[1:]), {}[0] => 5,5,[4,5],null,"error"
+        {a: {b: 1, c: 2, d: 3}} | (.a.b, .x.y) |= empty => {"a":{"c":2,"d":3}}
+        {a: [1, {}]} | fromstream(tostream) => {"a":[1,{}]}
+        [{c: "de"}] | JOIN({de: "EUR"}; .c), ("/eu/" | trimstr("/")) => [[{"c":"de"},"EUR"]],"eu"
+        "#,
+    );
+}
+
+#[test]
+fn regular_expressions_follow_oniguruma() {
+    assert_results(
+        r#"
+        "17" | scan("(-)?([0-9]+)"), capture("(?<sign>-)?") => [null,"17"],{"sign":null}
+        "Straße ٣" | test(["STRASSE", "i"]), test("^\\w+ \\d$"), match("e").offset => true,true,5
+        "a1 b22 c3" | [scan("(?<![ab\\d])\\d|(?<=a)\\d")], gsub("(?<d>\\d)\\k<d>"; .d) => ["1","3"],"a1 b2 c3"
+        "a\nb\n" | test("b$"), test("a.b"; "s"), test("a.b"; "p"), test("(") => true,false,true,"error"
+        "a" * 5000 | test("(a*)*b") => false
+        "#,
+    );
+}
+
+#[test]
+fn dates_follow_the_c_library() {
+    assert_results(
+        r#"
+        1700000000.5, 1700000000000, [2023, 13, 30] | todate => "2023-11-14T22:13:20Z","55840-11-08T22:13:20Z","2024-03-01T00:00:00Z"
+        1609459200 | strftime("%c|%G-W%V|%-d") => "Fri Jan  1 00:00:00 2021|2020-W53|1"
+        "3 feb 24 1:05 PM" | strptime("%d %b %y %I:%M %p") | ., mktime => [2024,1,3,13,5,0,6,33],1706965500
+        "#,
+    );
+}
+
+#[test]
+fn try_cannot_hide_what_is_not_supported() {
+    let failure = |expression| values(expression, &["\"a\""]).concat();
+    assert!(failure(r#"test("\\Ka")?"#).contains("not supported"));
+    assert!(failure(r#"0 | strftime("%J")?"#).contains("not supported"));
+    assert_eq!(failure("try halt_error catch 1"), "a");
+}
+
+#[test]
+fn extensions_of_earlier_releases_keep_working() {
+    assert_results(
+        r#"
+        1 < 2 == true, (.a?//3), (def @twice: . + .; @twice "\("a")"), {a: 1 as $x | $x} => true,3,"aa",{"a":1}
+        ("&lt;" | @htmld), ("é" | tobytes | length, .[0]), ([[1]] | [leaf_paths]), (2 | pow10) => "<",2,195,[[0,0]],100
+        (null | ltrimstr("a")), ([{k: 1, v: 2}] | from_entries), ("ab" | capture("(?P<x>a)")) => null,{"1":2},{"x":"a"}
+        "1970-01-01T01:00:01.5+01:00" | fromdate, (1.5 | strftime("%S%.f")) => 1.5,"01.5"
+        "#,
+    );
+}
+
+#[test]
+fn every_definition_of_jaq_and_of_cairn_compiles() {
+    let arena = Arena::default();
+    let own = include_str!("builtins.jq")
+        .split("\ndef ")
+        .skip(1)
+        .map(|text| parse::definition(text, &arena).unwrap());
+    let mut definitions: Vec<Def<&str>> =
+        jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect();
+    definitions.extend(own);
+    let call = |definition: &Def<&str>| match definition.args.len() {
+        0 => definition.name.to_owned(),
+        count => format!("{}({})", definition.name, vec!["."; count].join(";")),
+    };
+    run(jq(&definitions.iter().map(call).collect::<Vec<_>>().join(",")), Vec::new()).unwrap();
+}
+
+#[test]
+fn only_the_filters_that_an_expression_needs_are_compiled() {
+    let arena = Arena::default();
+    let mut body = parse::expression("select(.amount > 100)", &arena).unwrap();
+    let linked = link::link(&mut body, &arena).unwrap();
+    assert_eq!(linked.definitions.iter().map(|definition| definition.name).collect::<Vec<_>>(), ["select"]);
 }
 
 #[test]
@@ -103,10 +240,7 @@ fn invalid_code_is_rejected_with_its_position() {
         (jq("selekt($x)"), "selekt/1 is not defined"),
         (jq("input"), "input/0 is not defined"),
         (jq(r#"import "data" as $data; ."#), "cannot load modules"),
-        (
-            Jq { key: Some("[".into()), ..jq(".") },
-            "invalid key expression: expected closing bracket at the end",
-        ),
+        (Jq { key: Some("[".into()), ..jq(".") }, "invalid key expression: expected term at the end"),
         (Jq { schema: Some("7".into()), ..jq(".") }, "write id:7"),
     ] {
         let error = run(code, Vec::new()).unwrap_err();
