@@ -1,76 +1,75 @@
-"""Runs the expressions of cases.txt in Cairn and in jq, and compares their results.
+"""Compares Cairn with jq 1.8 on every built-in filter of jq, on operators, and on generated patterns and programs.
 
-Usage: compare_jq.py CAIRN JQ...
+Usage: compare_jq.py CAIRN JQ
 
-Releases of jq differ from each other, so Cairn must match at least one of the given programs on each input. Results are equal if
-they have the same values in the same order, including the order of keys. Numbers are compared as 64-bit floats, and all errors are equal.
+Both must yield the same values in the same order, with the same order of keys, and then both fail or both succeed. The text of an error does
+not count. differences.py has the exceptions, and the check also fails if one of them no longer occurs. TEST_SEED selects other trials.
 """
 
+import itertools
 import json
-import subprocess
+import os
 import sys
-from collections.abc import Iterator
-from pathlib import Path
+from collections import Counter, defaultdict
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
-# The results for one input, or None after an error.
-Results = list[object] | None
+import engines
+from differences import DIFFERENCES, Comparison, same
+from engines import Stop
+from trials import Trial, all_trials
 
-
-def parse(text: str) -> object:
-    return json.loads(text, parse_int=float, object_pairs_hook=lambda pairs: ("object", pairs))
-
-
-def run(command: list[str], lines: list[str]) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command, input="\n".join(lines), capture_output=True, text=True, timeout=120, check=False, env={"TZ": "UTC"})
-
-
-def run_cairn(program: str, expression: str, inputs: list[str]) -> list[Results]:
-    done = run([program, "--output", "json", "function", "test", f"--jq={expression}"], inputs)
-    if done.returncode == 2 and "invalid jq expression" in done.stderr:
-        return [None for _ in inputs]
-    if done.returncode != 0 and "records failed" not in done.stderr:
-        sys.exit(f"{expression}: {done.stderr}")
-    events = [json.loads(line) for line in done.stdout.split("\n") if line]
-    by_line = [[event for event in events if event.get("line") == number + 1] for number in range(len(inputs))]
-    return [None if any("error" in event for event in own) else [parse(event["value"]) for event in own] for own in by_line]
+# The expressions of a batch must fit into the 64 KiB of one function.
+BATCH_EXPRESSIONS = 200
+EXAMPLES_MAX = 3
 
 
-def run_jq(program: str, expression: str, value: str) -> Results:
-    done = run([program, "--compact-output", f" {expression}"], [value])
-    return None if done.returncode else [parse(line) for line in done.stdout.split("\n") if line]
+def batches(trials: list[Trial]) -> list[list[Trial]]:
+    by_expression = defaultdict(list)
+    for trial in trials:
+        by_expression[trial.expression].append(trial)
+    groups = list(by_expression.values())
+    return [list(itertools.chain(*groups[start : start + BATCH_EXPRESSIONS])) for start in range(0, len(groups), BATCH_EXPRESSIONS)]
 
 
-def cases() -> Iterator[tuple[str, list[str], bool]]:
-    """Yields each expression, its inputs, and whether it is a known difference."""
-    inputs: list[str] = []
-    is_new_group = True
-    for line in Path(__file__).with_name("cases.txt").read_text(encoding="utf-8").splitlines():
-        if line.startswith("< "):
-            inputs = [*([] if is_new_group else inputs), line[2:]]
-            is_new_group = False
-        elif line and not line.startswith("#"):
-            is_new_group = True
-            yield line.removeprefix("! "), inputs, line.startswith("! ")
+def compare(cairn: str, jq: str, batch: list[Trial]) -> list[Comparison]:
+    """Returns the trials whose outcomes differ. A crash of jq is no answer to compare with."""
+    ours = engines.outcomes(partial(engines.run_cairn, cairn), batch)
+    # jq does not run what Cairn rejects, because `inputs` would consume the other trials.
+    accepted = [trial for trial, outcome in zip(batch, ours, strict=True) if outcome is not Stop.REJECTED]
+    theirs = dict(zip(accepted, engines.outcomes(partial(engines.run_jq, jq), accepted), strict=True)) if accepted else {}
+    comparisons = (Comparison(trial, outcome, theirs.get(trial, Stop.NOT_RUN)) for trial, outcome in zip(batch, ours, strict=True))
+    return [comparison for comparison in comparisons if comparison.theirs is not Stop.CRASHED and not same(comparison.ours, comparison.theirs)]
+
+
+def show(outcome: engines.Outcome) -> str:
+    return outcome.value if isinstance(outcome, Stop) else repr(outcome).replace("Decimal", "")[:400]
 
 
 def main() -> None:
-    cairn, *oracles = sys.argv[1:]
-    problems = equal = known = 0
-    for expression, inputs, is_known in cases():
-        differences = []
-        for value, ours in zip(inputs, run_cairn(cairn, expression, inputs), strict=True):
-            # The text form keeps true apart from 1.
-            if all(repr(run_jq(oracle, expression, value)) != repr(ours) for oracle in oracles):
-                differences.append(f"  input {value}\n  cairn {ours}\n  jq    {run_jq(oracles[0], expression, value)}")
-        if bool(differences) != is_known:
-            problems += 1
-            print(expression, *(differences or ["  is marked as different, but the results are equal"]), sep="\n")
-        elif is_known:
-            known += 1
+    cairn, jq = sys.argv[1:]
+    seed = int(os.environ.get("TEST_SEED", "1"))
+    builtins = sorted(json.loads(engines.run([jq, "builtins"], ["null"]).stdout))
+    trials = all_trials(builtins, seed)
+    with ProcessPoolExecutor(max_workers=2) as pool:
+        different = list(itertools.chain(*pool.map(partial(compare, cairn, jq), batches(trials))))
+
+    accepted: Counter[str] = Counter()
+    unexpected = defaultdict(list)
+    for comparison in different:
+        reason = next((reason for reason, applies in DIFFERENCES.items() if applies(comparison)), None)
+        if reason is None:
+            unexpected[comparison.trial.expression].append(comparison)
         else:
-            equal += 1
-    print(f"{equal} expressions agree with jq, {known} differ as documented, {problems} are unexpected")
-    sys.exit(1 if problems or not equal else 0)
+            accepted[reason] += 1
+    for expression, comparisons in unexpected.items():
+        print(f"{expression}: {len(comparisons)} unexpected differences")
+        for comparison in comparisons[:EXAMPLES_MAX]:
+            print(f"  on    {'  '.join(comparison.trial.values)}\n  cairn {show(comparison.ours)}\n  jq    {show(comparison.theirs)}")
+    for reason in DIFFERENCES:
+        print(f"{accepted[reason]:6} differ because {reason}")
+    print(f"seed {seed}: {len(trials) - len(different)} of {len(trials)} trials agree with jq, {len(different) - accepted.total()} differ unexpectedly")
+    sys.exit(1 if unexpected or len(accepted) < len(DIFFERENCES) else 0)
 
 
 if __name__ == "__main__":
