@@ -72,6 +72,8 @@ pub enum Feature {
     BackupPolicies,
     /// Turning tiering off takes each follower out of the ISR until it has compared its log start with the leader's.
     TieringOffKeepsStart,
+    /// A share group's coordinator decides where the group starts in a topic, and records that it has.
+    QueueStarts,
 }
 
 impl Feature {
@@ -104,6 +106,7 @@ impl Feature {
             | Self::LostObjects
             | Self::StoreOwnership
             | Self::BackupPolicies
+            | Self::QueueStarts
             | Self::TieringOffKeepsStart => 4,
         })
     }

@@ -59,7 +59,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Omitted(""),
-        code: &["STATE_KEY"],
+        code: &["STATE_KEY", "STARTED_KEY"],
     },
     State {
         name: "the settings of queues and groups",

@@ -7,12 +7,12 @@ use crate::{
     groups::GroupSummary,
     shard::{ResponseReceiver, Shard, ShardState},
     share::{
-        Catalog, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, ShareWrite, StateCall,
-        StateCallKind, StateError, StateReply,
+        Catalog, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, ShareWrite, Start,
+        StateCall, StateCallKind, StateError, StateReply,
     },
 };
 use cairn_base::{
-    ids::{Offset, TopicId, TopicPartition},
+    ids::{Offset, PartitionIndex, TopicId, TopicPartition},
     levels::Feature,
 };
 use cairn_metadata::{ClusterState, Topic, group_config::ShareSettings};
@@ -50,8 +50,86 @@ impl Coordinator {
             let now = self.context.host.clock.now();
             let lookup = |name: &str| readable_topic(image, &settings, name);
             let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
+            let stores_starts = image.feature_level.allows(Feature::QueueStarts);
+            if stores_starts && !state.shares.topics_to_start(group, &heartbeat, &catalog)?.is_empty() {
+                return Err(not_started());
+            }
             let (update, write) = state.shares.heartbeat(group, &heartbeat, &catalog, now)?;
-            Ok((update, Vec::from_iter(write)))
+            // The subscribed topics change only with the group's epoch, which is written.
+            let started = (stores_starts && write.is_some()).then(|| state.shares.start_subscribed(group));
+            Ok((update, write.into_iter().chain(started.flatten()).collect()))
+        });
+        submitted?.durable().await
+    }
+
+    /// Returns the topics in which the group needs a start before [`Self::share_heartbeat`] accepts this heartbeat.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn share_topics_to_start(
+        &self,
+        group: &str,
+        heartbeat: &ShareHeartbeat,
+    ) -> Result<Vec<TopicId>, CoordinatorError> {
+        self.read_share(group, |state, image| {
+            if !image.feature_level.allows(Feature::QueueStarts) {
+                return Ok(Vec::new());
+            }
+            let settings = image.share_settings(group);
+            let lookup = |name: &str| readable_topic(image, &settings, name);
+            let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
+            state.shares.topics_to_start(group, heartbeat, &catalog)
+        })?
+    }
+
+    /// Returns the partitions whose start the group's settings must choose. Returns `None` if the group needs no start in
+    /// this topic: it has one, or cannot read the topic, or the feature level leaves the start to the leaders.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn share_partitions_to_start(
+        &self,
+        group: &str,
+        topic: TopicId,
+    ) -> Result<Option<Vec<PartitionIndex>>, CoordinatorError> {
+        self.read_share(group, |state, image| {
+            if !image.feature_level.allows(Feature::QueueStarts) || state.shares.is_started(group, topic) {
+                return None;
+            }
+            let name = &image.topic(topic)?.name;
+            let (_, count) = readable_topic(image, &image.share_settings(group), name)?;
+            Some(state.shares.partitions_to_start(group, topic, name, count))
+        })
+    }
+
+    /// Stores the group's starts in those of a topic's partitions that have none, unless it reads the topic already. With
+    /// `is_complete`, all other partitions start at their beginning. Creates the group if it does not exist. Returns once
+    /// the starts are durable.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn start_share_topic(
+        &self,
+        group: &str,
+        topic: TopicId,
+        starts: &BTreeMap<PartitionIndex, Start>,
+        is_complete: bool,
+    ) -> Result<(), CoordinatorError> {
+        if group.len().saturating_mul(starts.len()) > WRITE_BYTES_MAX {
+            return Err(CoordinatorError::TooLarge);
+        }
+        let submitted = self.submit_share::<_, CoordinatorError>(group, |state, image| {
+            let unknown =
+                || CoordinatorError::NotAvailable("it does not know the topic or a partition".into());
+            let found = image.topic(topic).ok_or_else(unknown)?;
+            let settings = image.share_settings(group);
+            check_readable(found, &settings)?;
+            for (partition, start) in starts {
+                found.partition(*partition).ok_or_else(unknown)?;
+                check_start(found, &settings, start.offset)?;
+            }
+            let is_complete = is_complete && image.feature_level.allows(Feature::QueueStarts);
+            Ok(((), Vec::from_iter(state.shares.start(group, topic, &found.name, starts, is_complete)?)))
         });
         submitted?.durable().await
     }
@@ -67,11 +145,16 @@ impl Coordinator {
     ) -> impl Future<Output = Result<StateReply, StateError>> + Send + use<> {
         let StateCall { group, partition, kind } = call;
         let submitted = self.submit_share::<_, StateError>(&group, |state, image| match kind {
-            StateCallKind::Open { leader_epoch, start } => {
+            StateCallKind::Open { leader_epoch, start, is_log_start } => {
                 let missing =
                     || StateError::Unavailable("the coordinator does not know the partition".into());
                 let topic = topic_of(image, partition).ok_or_else(missing)?;
                 check_start(topic, &image.share_settings(&group), start).map_err(CoordinatorError::from)?;
+                // The leader may have seen the feature level rise first.
+                let needs_start = is_log_start || image.feature_level.allows(Feature::QueueStarts);
+                if needs_start && !state.shares.is_started(&group, topic.id) {
+                    return Err(not_started().into());
+                }
                 let token = state.tokens.next();
                 let (opened, write) = state.shares.open(&group, partition, leader_epoch, start, token)?;
                 Ok((StateReply::Opened(opened), vec![write]))
@@ -79,6 +162,9 @@ impl Coordinator {
             StateCallKind::Write { token, sequence, snapshot } => {
                 let write = state.shares.write(&group, partition, token, sequence, snapshot)?;
                 Ok((StateReply::Written, Vec::from_iter(write)))
+            }
+            StateCallKind::FindStart { .. } => {
+                Err(StateError::Rejected("only a leader looks up a start".into()))
             }
         });
         let coordinator = self.clone();
@@ -197,6 +283,10 @@ impl Coordinator {
         drop(state);
         Ok(Submitted { shard, response, writes })
     }
+}
+
+fn not_started() -> CoordinatorError {
+    CoordinatorError::NotAvailable("the queue's start in a topic is not stored yet".into())
 }
 
 fn topic_of(image: &ClusterState, partition: TopicPartition) -> Option<&Topic> {

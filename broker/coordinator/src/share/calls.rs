@@ -1,8 +1,10 @@
-//! The calls with which a partition's leader loads and stores a share group's delivery state.
+//! The calls with which a partition's leader loads and stores a share group's delivery state, and the one with which the
+//! coordinator gets the group's start from that leader.
 
-use super::{ShareError, delivery::Snapshot};
+use super::{ShareError, Start, delivery::Snapshot};
 use crate::CoordinatorError;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_replication::Isolation;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -10,12 +12,12 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// A call from a partition's leader to the group's coordinator.
+/// A call between a partition's leader and the group's coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateCall {
     /// The group's name.
     pub group: String,
-    /// The partition that the caller leads.
+    /// The leader's partition.
     pub partition: TopicPartition,
     /// What the caller requests.
     pub kind: StateCallKind,
@@ -30,6 +32,8 @@ pub enum StateCallKind {
         leader_epoch: LeaderEpoch,
         /// The start offset, used only if the partition has no state.
         start: Offset,
+        /// Whether `start` is the log start, because the caller leaves the decision to the coordinator (feature level 4).
+        is_log_start: bool,
     },
     /// Replaces the state.
     Write {
@@ -40,6 +44,13 @@ pub enum StateCallKind {
         /// `None` writes nothing, and only checks that the token is current.
         snapshot: Option<Arc<Snapshot>>,
     },
+    /// From the coordinator: looks up where a new group would start. Changes nothing.
+    FindStart {
+        /// The timestamp of the oldest record to deliver. `None` selects the end of the log.
+        since_ms: Option<i64>,
+        /// The group's isolation level.
+        isolation: Isolation,
+    },
 }
 
 /// The response to a [`StateCall`]. What it reports is durable.
@@ -49,6 +60,8 @@ pub enum StateReply {
     Opened(Opened),
     /// The response to a write.
     Written,
+    /// The response to a lookup of the start.
+    Found(Start),
 }
 
 /// A partition's state, with the right to change it.

@@ -8,6 +8,7 @@
 
 mod members;
 mod partitions;
+mod starts;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,10 @@ use crate::{
     native::Lookup,
 };
 use bytes::Bytes;
-use cairn_base::{clock::Monotonic, ids::TopicPartition};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{TopicId, TopicPartition},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -48,7 +52,9 @@ impl ShareWrite {
 struct ShareGroup {
     membership: Membership,
     /// Boxed, because a tree node has room for eleven values, and many groups have one partition.
-    partitions: BTreeMap<TopicPartition, Box<Slot>>,
+    partitions: BTreeMap<TopicPartition, Box<Slot<DurableState>>>,
+    /// The topics in which the group's start is decided.
+    started: BTreeMap<TopicId, Slot<()>>,
     /// Whether the log has the group's own record.
     is_stored: bool,
     /// Whether that record's tombstone is in flight.
@@ -85,13 +91,14 @@ impl ShareGroups {
             ShareRecord::Member(id, Some(profile)) => group.membership.insert(&id, profile, true),
             ShareRecord::Member(id, None) => drop(group.membership.remove(&id)),
             ShareRecord::State(partition, state) => group.end_state_write(partition, state, true),
+            ShareRecord::Started(topic, started) => group.end_started_write(topic, started, true),
         }
     }
 
     /// Ends the replay: drops deleted groups, and starts the members' sessions.
     pub(crate) fn finish_replay(&mut self, now: Monotonic, session_timeout: impl Fn(&str) -> Duration) {
         // A deleted group can have a member's record left, if the write of that member's tombstone failed.
-        self.groups.retain(|_, group| group.is_stored || !group.partitions.is_empty());
+        self.groups.retain(|_, group| group.is_stored || group.has_topics());
         for (name, group) in &mut self.groups {
             let epoch = group.membership.epoch;
             let expires = Monotonic(now.0 + session_timeout(name));
@@ -112,8 +119,14 @@ impl ShareGroups {
             records.push(ShareRecord::Group(Some(group.membership.epoch)));
         }
         for record in &records {
-            if let ShareRecord::State(partition, state) = record {
-                group.partitions.entry(*partition).or_default().begin_write(state.clone());
+            match record {
+                ShareRecord::State(partition, state) => {
+                    group.partitions.entry(*partition).or_default().begin_write(state.clone())
+                }
+                ShareRecord::Started(topic, started) => {
+                    group.started.entry(*topic).or_default().begin_write(*started)
+                }
+                ShareRecord::Group(_) | ShareRecord::Member(..) => {}
             }
         }
         group.writes_in_flight += 1;
@@ -135,10 +148,11 @@ impl ShareGroups {
                     }
                 }
                 ShareRecord::State(partition, state) => group.end_state_write(partition, state, is_durable),
+                ShareRecord::Started(topic, started) => group.end_started_write(topic, started, is_durable),
             }
         }
         group.writes_in_flight -= 1;
-        let is_empty = group.partitions.is_empty() && group.membership.members.is_empty();
+        let is_empty = !group.has_topics() && group.membership.members.is_empty();
         if is_empty && !group.is_stored && group.writes_in_flight == 0 {
             self.groups.remove(&write.group);
         }
@@ -214,6 +228,18 @@ impl ShareGroups {
 impl ShareGroup {
     fn states(&self) -> impl Iterator<Item = (TopicPartition, &DurableState)> {
         self.partitions.iter().filter_map(|(partition, slot)| Some((*partition, slot.durable.as_ref()?)))
+    }
+
+    fn has_topics(&self) -> bool {
+        !self.partitions.is_empty() || !self.started.is_empty()
+    }
+
+    fn end_started_write(&mut self, topic: TopicId, started: Option<()>, is_durable: bool) {
+        let slot = self.started.entry(topic).or_default();
+        slot.end_write(started, is_durable);
+        if slot.is_blank() {
+            self.started.remove(&topic);
+        }
     }
 
     fn end_state_write(&mut self, partition: TopicPartition, state: Option<DurableState>, is_durable: bool) {

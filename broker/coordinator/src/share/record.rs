@@ -8,6 +8,8 @@
 //!         value  0 (2), rack?, client id, host, count (4), each: topic
 //! state   key    1002 (2), group, topic id (16), partition (4)
 //!         value  0 (2), leader epoch (4), token or 0 (8), sequence (8), snapshot (see `delivery::Snapshot`)
+//! started key    1003 (2), group, topic id (16); from feature level 4
+//!         value  0 (2)
 //! ```
 
 use super::{DurableState, ShareProfile, Token, delivery::Snapshot};
@@ -25,6 +27,7 @@ use uuid::Uuid;
 
 const MEMBERSHIP_KEY: i16 = 1001;
 const STATE_KEY: i16 = 1002;
+const STARTED_KEY: i16 = 1003;
 const VALUE_VERSION: i16 = 0;
 
 /// One record of a share group, without the group's name. `None` is a tombstone.
@@ -36,13 +39,19 @@ pub(crate) enum ShareRecord {
     Member(Arc<str>, Option<Arc<ShareProfile>>),
     /// A partition's state.
     State(TopicPartition, Option<DurableState>),
+    /// The group's start in a topic is decided. A partition without a state starts at its beginning.
+    Started(TopicId, Option<()>),
 }
 
 impl ShareRecord {
     pub(crate) fn encode(&self, group: &str) -> Record {
         let mut key = BytesMut::new();
         let mut value = BytesMut::new();
-        key.put_i16(if matches!(self, Self::State(..)) { STATE_KEY } else { MEMBERSHIP_KEY });
+        key.put_i16(match self {
+            Self::Group(_) | Self::Member(..) => MEMBERSHIP_KEY,
+            Self::State(..) => STATE_KEY,
+            Self::Started(..) => STARTED_KEY,
+        });
         put_text(&mut key, group);
         value.put_i16(VALUE_VERSION);
         let has_value = match self {
@@ -59,6 +68,10 @@ impl ShareRecord {
                 key.put_u32(partition.get());
                 state.as_ref().map(|state| put_state(&mut value, state))
             }
+            Self::Started(topic, started) => {
+                key.put_slice(topic.0.as_bytes());
+                *started
+            }
         };
         Record { key: key.freeze(), value: has_value.map(|()| value.freeze()) }
     }
@@ -69,7 +82,7 @@ impl ShareRecord {
     /// The record has an unsupported version, or is truncated or malformed.
     pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<(String, Self)>, RecordError> {
         let mut key = key.clone();
-        let kind @ (MEMBERSHIP_KEY | STATE_KEY) = take_i16(&mut key)? else { return Ok(None) };
+        let kind @ (MEMBERSHIP_KEY | STATE_KEY | STARTED_KEY) = take_i16(&mut key)? else { return Ok(None) };
         let group = take_text(&mut key)?;
         let mut value = value.cloned();
         if value.as_mut().map(take_i16).transpose()?.is_some_and(|version| version != VALUE_VERSION) {
@@ -77,10 +90,11 @@ impl ShareRecord {
         }
         let value = value.as_mut();
         let record = if kind == STATE_KEY {
-            let topic = key.try_get_u128().map_err(|_short| RecordError("truncated"))?;
+            let topic = take_topic(&mut key)?;
             let partition = PartitionIndex(take_i32(&mut key)?.cast_unsigned());
-            let partition = TopicPartition { topic: TopicId(Uuid::from_u128(topic)), partition };
-            Self::State(partition, value.map(take_state).transpose()?)
+            Self::State(TopicPartition { topic, partition }, value.map(take_state).transpose()?)
+        } else if kind == STARTED_KEY {
+            Self::Started(take_topic(&mut key)?, value.map(drop))
         } else if let Some(id) = take_optional(&mut key)? {
             Self::Member(id.into(), value.map(take_profile).transpose()?.map(Arc::new))
         } else {
@@ -109,13 +123,18 @@ pub(crate) fn restored_record(
 ) -> Option<Record> {
     let (group, record) = ShareRecord::decode(key, value).ok()??;
     let restored = match record {
-        ShareRecord::Group(_) => record,
+        ShareRecord::Group(_) | ShareRecord::Started(..) => record,
         ShareRecord::Member(..) => return None,
         ShareRecord::State(partition, state) => {
             ShareRecord::State(partition, state.map(|state| state.restored(restored_end(partition))))
         }
     };
     Some(restored.encode(&group))
+}
+
+fn take_topic(bytes: &mut Bytes) -> Result<TopicId, RecordError> {
+    let id = bytes.try_get_u128().map_err(|_short| RecordError("truncated"))?;
+    Ok(TopicId(Uuid::from_u128(id)))
 }
 
 fn put_profile(out: &mut BytesMut, profile: &ShareProfile) {
@@ -170,7 +189,7 @@ mod tests {
         Arc::new(Snapshot { end: Offset(end), ranges, leader_epoch, dead: 1, lost: 2 })
     }
 
-    fn records() -> [ShareRecord; 3] {
+    fn records() -> [ShareRecord; 4] {
         let profile = ShareProfile {
             rack: Some("a".into()),
             client_id: "client".into(),
@@ -184,6 +203,7 @@ mod tests {
             ShareRecord::Group(Some(6)),
             ShareRecord::Member("m".into(), Some(Arc::new(profile))),
             ShareRecord::State(PARTITION, Some(state)),
+            ShareRecord::Started(PARTITION.topic, Some(())),
         ]
     }
 
@@ -193,6 +213,7 @@ mod tests {
             ShareRecord::Group(None),
             ShareRecord::Member("m".into(), None),
             ShareRecord::State(PARTITION, None),
+            ShareRecord::Started(PARTITION.topic, None),
         ];
         for record in records().into_iter().chain(tombstones) {
             let Record { key, value } = record.encode("g");
@@ -214,8 +235,12 @@ mod tests {
         });
         let snapshot = snapshot(10, &[(2, 3), (8, 9)], None);
         let state = DurableState { leader_epoch: LeaderEpoch(0), token: None, sequence: 0, snapshot };
-        let expected =
-            [Some(ShareRecord::Group(Some(6))), None, Some(ShareRecord::State(PARTITION, Some(state)))];
+        let expected = [
+            Some(ShareRecord::Group(Some(6))),
+            None,
+            Some(ShareRecord::State(PARTITION, Some(state))),
+            Some(ShareRecord::Started(PARTITION.topic, Some(()))),
+        ];
         assert_eq!(restored, expected.map(|record| record.map(|record| record.encode("g"))));
     }
 }

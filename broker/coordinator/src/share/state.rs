@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct DurableState {
     /// The highest leader epoch that has opened the state, or 0.
     pub leader_epoch: LeaderEpoch,
-    /// The token that may write. `None` after a reset.
+    /// The token that may write. `None` before the first open, and after a reset.
     pub token: Option<Token>,
     /// The number of the token's latest write, or 0.
     pub sequence: u64,
@@ -47,7 +47,26 @@ impl From<&Snapshot> for Progress {
     }
 }
 
+/// Where a group starts in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Start {
+    /// The first offset to deliver.
+    pub offset: Offset,
+    /// The epoch of the leader that looked it up, if one did. An unclean election may end that epoch below the offset.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
 impl DurableState {
+    /// Returns a partition's first state.
+    pub(super) fn starting(Start { offset, leader_epoch }: Start) -> Self {
+        Self {
+            leader_epoch: leader_epoch.unwrap_or_default(),
+            token: None,
+            sequence: 0,
+            snapshot: Arc::new(Snapshot { leader_epoch, ..Snapshot::at(offset) }),
+        }
+    }
+
     /// Returns the state after an open.
     pub(super) fn opened(
         current: Option<&Self>,
@@ -87,23 +106,33 @@ impl DurableState {
     }
 }
 
-/// One partition's state in the log, and as it will be once the writes in flight have succeeded. Calls are checked against
-/// the latter, so an open includes a write that the previous leader is about to see succeed.
-#[derive(Default)]
-pub(super) struct Slot {
-    pub(super) durable: Option<DurableState>,
-    pub(super) latest: Option<DurableState>,
+/// A record's value in the log, and as it will be once the writes in flight have succeeded. Calls are checked against the
+/// latter, so an open includes a write that the previous leader is about to see succeed.
+pub(super) struct Slot<T> {
+    pub(super) durable: Option<T>,
+    pub(super) latest: Option<T>,
     writes_in_flight: usize,
 }
 
-impl Slot {
-    pub(super) fn begin_write(&mut self, state: Option<DurableState>) {
+impl<T> Default for Slot<T> {
+    fn default() -> Self {
+        Self { durable: None, latest: None, writes_in_flight: 0 }
+    }
+}
+
+impl<T: Clone> Slot<T> {
+    pub(super) fn begin_write(&mut self, state: Option<T>) {
         self.latest = state;
         self.writes_in_flight += 1;
     }
 
+    /// Whether the log has a value, and no write in flight removes it.
+    pub(super) fn is_stored(&self) -> bool {
+        self.durable.is_some() && self.latest.is_some()
+    }
+
     /// Successful writes end in log order. Each record is complete, so none depends on an earlier one that failed.
-    pub(super) fn end_write(&mut self, state: Option<DurableState>, is_durable: bool) {
+    pub(super) fn end_write(&mut self, state: Option<T>, is_durable: bool) {
         if is_durable {
             self.durable = state;
         }

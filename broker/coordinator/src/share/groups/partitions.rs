@@ -14,7 +14,7 @@ use std::{
 };
 
 impl ShareGroups {
-    fn latest(&self, group: &str, partition: TopicPartition) -> Option<&DurableState> {
+    pub(super) fn latest(&self, group: &str, partition: TopicPartition) -> Option<&DurableState> {
         self.groups.get(group)?.partitions.get(&partition)?.latest.as_ref()
     }
 
@@ -75,7 +75,8 @@ impl ShareGroups {
     ) -> Result<(BTreeSet<TopicId>, Vec<ShareWrite>), CoordinatorError> {
         self.check_empty(name)?;
         let group = self.groups.get(name).ok_or(DeleteGroupError::NotFound)?;
-        let found = group.partitions.keys().map(|partition| partition.topic);
+        let found =
+            group.partitions.keys().map(|partition| partition.topic).chain(group.started.keys().copied());
         let found = found.filter(|topic| topics.contains(topic)).collect();
         Ok((found, self.delete_states(name, |topic| topics.contains(&topic))))
     }
@@ -97,9 +98,12 @@ impl ShareGroups {
     }
 
     fn delete_states(&mut self, name: &str, is_selected: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {
-        let partitions = self.groups.get(name).into_iter().flat_map(|group| group.partitions.keys());
-        let selected = partitions.filter(|partition| is_selected(partition.topic));
-        let tombstones: Vec<_> = selected.map(|partition| ShareRecord::State(*partition, None)).collect();
+        let Some(group) = self.groups.get(name) else { return Vec::new() };
+        let topics = group.started.keys().filter(|topic| is_selected(**topic));
+        let partitions = group.partitions.keys().filter(|partition| is_selected(partition.topic));
+        let tombstones: Vec<_> = (topics.map(|topic| ShareRecord::Started(*topic, None)))
+            .chain(partitions.map(|partition| ShareRecord::State(*partition, None)))
+            .collect();
         tombstones.chunks(TOMBSTONES_PER_BATCH).map(|batch| self.begin_write(name, batch.to_vec())).collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::share::{
-    Catalog, Opened, ShareError, ShareHeartbeat, ShareUpdate, StateError, Token, delivery::Snapshot,
+    Catalog, Opened, ShareError, ShareHeartbeat, ShareUpdate, Start, StateError, Token, delivery::Snapshot,
 };
 use cairn_base::ids::{LeaderEpoch, MetadataIndex, Offset, PartitionIndex, TopicId};
 use cairn_metadata::group_config::ShareSettings;
@@ -305,4 +305,60 @@ fn only_states_of_deleted_topics_are_removed() {
     shard.commit(writes);
     shard.fail_over();
     assert_eq!(Vec::from_iter(shard.states().unwrap().into_keys()), [PARTITION]);
+}
+
+impl Fixture {
+    fn begin_start(&mut self, offset: i64, is_complete: bool) -> Option<ShareWrite> {
+        let start = Start { offset: Offset(offset), leader_epoch: Some(LeaderEpoch(1)) };
+        self.groups.start(GROUP, JOBS, "jobs", &[(PARTITION.partition, start)].into(), is_complete).unwrap()
+    }
+
+    fn unstarted(&self) -> Vec<u32> {
+        let partitions = self.groups.partitions_to_start(GROUP, JOBS, "jobs", self.partitions);
+        partitions.into_iter().map(PartitionIndex::get).collect()
+    }
+}
+
+#[test]
+fn first_start_wins_and_a_deletion_forgets_it() {
+    let mut shard = Fixture::new(2);
+    let failed = shard.begin_start(5, false).unwrap();
+    assert_eq!(shard.unstarted(), [0, 1], "the first start is not durable");
+    let second = shard.begin_start(9, false);
+    shard.groups.on_written(failed, false);
+    shard.commit(second);
+    assert_eq!((shard.start(), shard.unstarted()), (Some(5), vec![1]));
+
+    let complete = shard.begin_start(11, true);
+    assert!(!shard.groups.is_started(GROUP, JOBS));
+    shard.commit(complete);
+    shard.fail_over();
+    shard.partitions = 3;
+    assert!(shard.groups.is_started(GROUP, JOBS) && shard.begin_start(12, true).is_none());
+    assert_eq!((shard.start(), shard.unstarted()), (Some(5), vec![]));
+
+    let writes = shard.groups.delete(GROUP).unwrap();
+    shard.commit(writes);
+    shard.fail_over();
+    assert!(!shard.groups.contains(GROUP));
+    assert_eq!(shard.unstarted(), [0, 1, 2]);
+}
+
+#[test]
+fn settings_choose_no_start_in_a_topic_that_was_opened_or_subscribed_to() {
+    let mut opened = Fixture::new(2);
+    let write = opened.groups.reset(GROUP, &[(PARTITION, Offset(4))].into()).unwrap();
+    opened.commit([write]);
+    assert_eq!(opened.unstarted(), [1]);
+    opened.open(1, 0).unwrap();
+    assert!(opened.unstarted().is_empty());
+
+    let mut subscribed = Fixture::new(2);
+    subscribed.heartbeat("a", 0).unwrap();
+    assert!(subscribed.begin_start(7, false).is_none());
+    let write = subscribed.groups.start_subscribed(GROUP);
+    subscribed.commit(write);
+    subscribed.heartbeat("a", -1).unwrap();
+    subscribed.fail_over();
+    assert!(subscribed.unstarted().is_empty());
 }
