@@ -19,8 +19,6 @@ pub enum ServiceBug {
     JoinBeforeStart,
     /// `Queues` applies the setting for a new topic to a partition that was added later.
     AddedPartitionStartsAtEnd,
-    /// `Queues` searches for a start by time before every open, although the state is stored.
-    StartSearchedOnEveryOpen,
     /// A broker never routes its calls around a link that is down.
     NoRelay,
     /// `Transactions` commits a group's offsets at once, outside the transaction.

@@ -1,4 +1,4 @@
-//! A queue whose records are only in the store.
+//! Queues on a tiered topic whose store is down.
 
 use super::{Tiered, produce, tiered_topic, value};
 use crate::queues::{GROUP, TOPIC, configure, expect_counts, join, next};
@@ -41,5 +41,13 @@ async fn queue_waits_for_the_store_and_loses_no_remote_record() -> Result<()> {
     expect_counts(client, [0, 0, 1]).await?;
     assert_eq!(admin.describe_queue(GROUP).await?.partitions[0].lost, 0);
     assert_eq!(read_all(client, "dead").await?[0].value, Some(value(3)));
+
+    // A reset makes the leader open the queue again. Its start is stored, so no search by time may delay a local record.
+    queue.close().await;
+    admin.alter_queue_settings(GROUP, &[("share.auto.offset.reset", "by_duration:P1D")], &[]).await?;
+    admin.reset_queue(GROUP, [(TOPIC.to_owned(), 0, RECORDS)]).await?;
+    tiered.set_store_up(false)?;
+    produce(client, TOPIC, 0, RECORDS..RECORDS + 1).await?;
+    assert_eq!(next(&mut join(client).await?).await?.record().offset, RECORDS);
     Ok(())
 }

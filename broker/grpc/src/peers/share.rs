@@ -1,19 +1,26 @@
-//! Converts the calls from partition leaders to the coordinators of share groups to and from their protobuf messages.
+//! Converts the calls between partition leaders and the coordinators of share groups to and from their protobuf messages.
 //! Decoding returns `None` for a message that no broker sends.
 
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::share::{
-    Opened, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Snapshot,
+    Opened, Start, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Snapshot,
 };
 use cairn_proto::internal_v1::{self as wire, share_call::Call, share_result::Kind};
+use cairn_replication::Isolation;
 use std::sync::Arc;
 
 pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wire::ShareCall {
     let call = match kind {
-        StateCallKind::Open { leader_epoch, start } => {
-            Call::Open(wire::ShareOpen { leader_epoch: leader_epoch.get(), start_offset: start.get() })
-        }
+        StateCallKind::Open { leader_epoch, start, is_log_start } => Call::Open(wire::ShareOpen {
+            leader_epoch: leader_epoch.get(),
+            start_offset: start.get(),
+            is_log_start,
+        }),
+        StateCallKind::FindStart { since_ms, isolation } => Call::FindStart(wire::ShareFindStart {
+            since_ms,
+            read_committed: isolation == Isolation::ReadCommitted,
+        }),
         StateCallKind::Write { token, sequence, snapshot } => {
             let snapshot = snapshot.as_deref().map(encode_snapshot).unwrap_or_default();
             Call::Write(wire::ShareWrite { token: token.0, sequence, snapshot })
@@ -28,7 +35,13 @@ pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
         Call::Open(open) => StateCallKind::Open {
             leader_epoch: LeaderEpoch(open.leader_epoch),
             start: Offset(open.start_offset),
+            is_log_start: open.is_log_start,
         },
+        Call::FindStart(wire::ShareFindStart { since_ms, read_committed }) => {
+            let isolation =
+                if read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+            StateCallKind::FindStart { since_ms, isolation }
+        }
         Call::Write(wire::ShareWrite { token, sequence, snapshot }) => {
             let snapshot =
                 if snapshot.is_empty() { None } else { Some(Arc::new(Snapshot::decode(&snapshot)?)) };
@@ -47,6 +60,11 @@ pub(crate) fn encode_result(result: Result<StateReply, StateError>) -> wire::Sha
             wire::ShareResult { token: token.0, snapshot: encode_snapshot(&snapshot), ..of(Kind::Opened) }
         }
         Ok(StateReply::Written) => of(Kind::Written),
+        Ok(StateReply::Found(start)) => wire::ShareResult {
+            start_offset: start.offset.get(),
+            leader_epoch: start.leader_epoch.map(LeaderEpoch::get),
+            ..of(Kind::Found)
+        },
         Err(StateError::Fenced) => of(Kind::Fenced),
         Err(StateError::IsConsumerGroup) => of(Kind::ConsumerGroup),
         Err(StateError::Rejected(message)) => wire::ShareResult { message, ..of(Kind::Rejected) },
@@ -61,6 +79,10 @@ pub(super) fn decode_result(result: wire::ShareResult) -> Option<Result<StateRep
             Ok(StateReply::Opened(Opened { token: Token(result.token), snapshot }))
         }
         Kind::Written => Ok(StateReply::Written),
+        Kind::Found => Ok(StateReply::Found(Start {
+            offset: Offset(result.start_offset),
+            leader_epoch: result.leader_epoch.map(LeaderEpoch),
+        })),
         Kind::Fenced => Err(StateError::Fenced),
         Kind::ConsumerGroup => Err(StateError::IsConsumerGroup),
         Kind::Rejected => Err(StateError::Rejected(result.message)),
@@ -85,7 +107,8 @@ mod tests {
         let token = Token(9);
         let snapshot = Snapshot::at(Offset(5));
         for kind in [
-            StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5) },
+            StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5), is_log_start: true },
+            StateCallKind::FindStart { since_ms: Some(8), isolation: Isolation::ReadCommitted },
             StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },
             StateCallKind::Write { token, sequence: 5, snapshot: None },
         ] {
@@ -95,6 +118,7 @@ mod tests {
         for result in [
             Ok(StateReply::Opened(Opened { token, snapshot })),
             Ok(StateReply::Written),
+            Ok(StateReply::Found(Start { offset: Offset(6), leader_epoch: Some(LeaderEpoch(1)) })),
             Err(StateError::Fenced),
             Err(StateError::IsConsumerGroup),
             Err(StateError::Rejected("a".into())),

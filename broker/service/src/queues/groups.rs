@@ -11,7 +11,7 @@ use cairn_base::{
 };
 use cairn_coordinator::{
     CoordinatorError,
-    share::{ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate},
+    share::{ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, Start},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use std::{
 };
 
 impl Queues {
-    /// Handles a member's heartbeat.
+    /// Handles a member's heartbeat. A member joins only once the group's start in each of its topics is durable.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -31,6 +31,10 @@ impl Queues {
     ) -> Result<ShareUpdate, GroupCallError> {
         let timeout = self.prepare_share_group(context, group, Operation::Read).await?;
         self.base.admission.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        let unstarted = self.coordinator.share_topics_to_start(group, &heartbeat)?;
+        if !unstarted.is_empty() {
+            Box::pin(self.start_topics(group, &unstarted, timeout)).await?;
+        }
         let update =
             self.base.with_timeout(timeout, self.coordinator.share_heartbeat(group, heartbeat)).await;
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
@@ -84,6 +88,34 @@ impl Queues {
         let audit = Audit::begin("set_group_offsets").group(group).items(items);
         let reset = audit.run(self.coordinator.reset_share_offsets(group, offsets));
         Ok(self.base.with_timeout(timeout, reset).await.unwrap_or_else(|| Err(timeout_error()))?)
+    }
+
+    /// Starts a share group at these offsets, in those of their topics that it does not read yet. The other partitions of
+    /// such a topic start at their beginning. Creates the group if it does not exist.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub async fn start_share_offsets(
+        &self,
+        context: &Context,
+        group: &str,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), GroupCallError> {
+        let timeout = self.prepare_share_group(context, group, Operation::Read).await?;
+        self.base.admission.check_item_count(offsets.len())?;
+        let names = self.readable_names(context, offsets.keys().map(|partition| partition.topic))?;
+        let mut topics: BTreeMap<TopicId, BTreeMap<_, _>> = BTreeMap::new();
+        for (TopicPartition { topic, partition }, offset) in offsets {
+            topics.entry(topic).or_default().insert(partition, Start { offset, leader_epoch: None });
+        }
+        let start = async {
+            for (topic, starts) in &topics {
+                self.coordinator.start_share_topic(group, *topic, starts, true).await?;
+            }
+            Ok::<_, CoordinatorError>(())
+        };
+        let start = Audit::begin("set_group_offsets").group(group).items(names.into_values()).run(start);
+        Ok(self.base.with_timeout(timeout, start).await.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Deletes an empty share group's state in these topics. Returns the topics that had state.

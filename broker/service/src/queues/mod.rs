@@ -20,6 +20,7 @@ mod queue;
 mod read;
 mod schedule;
 mod session;
+mod start;
 mod state_calls;
 mod subscription;
 mod table;
@@ -40,6 +41,7 @@ use cairn_base::ids::{LeaderEpoch, TopicPartition};
 use cairn_coordinator::Coordinator;
 use cairn_replication::Replicas;
 use calls::ShareCalls;
+use start::Starting;
 use std::time::Duration;
 use table::Table;
 
@@ -59,6 +61,7 @@ pub struct Fields {
     options: QueueOptions,
     table: Table,
     share_calls: ShareCalls,
+    starting: Starting,
 }
 
 impl Queues {
@@ -74,6 +77,7 @@ impl Queues {
             options,
             table: Table::default(),
             share_calls: ShareCalls::default(),
+            starting: Starting::default(),
         })
     }
 }

@@ -3,21 +3,21 @@
 use super::{
     error::QueueError,
     observation::QueueEvent,
-    own_context,
     queue::{Open, Phase, Queue, SlowRead},
     schedule::AT_ONCE,
 };
-use crate::{EpochRequest, ListOffsetsError, OffsetRequest, Queues, ServiceBug};
+use crate::{EpochRequest, Queues, ServiceBug};
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset, TopicPartition},
+    levels::Feature,
 };
 use cairn_coordinator::share::{
     Opened,
     delivery::{Delivery, Snapshot},
 };
 use cairn_metadata::group_config::OffsetReset;
-use cairn_replication::{FetchError, Isolation, OffsetQuery};
+use cairn_replication::{FetchError, OffsetQuery};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -55,11 +55,23 @@ impl Queues {
     async fn try_open(&self, queue: &Queue) -> Result<Open, QueueError> {
         let partition = queue.partition;
         let image = self.base.image();
-        let (epoch, _) = self.leadership(partition, None)?;
+        let (epoch, log_start) = self.leadership(partition, None)?;
         let settings = queue.settings(&image)?;
-        let reset = image.share_settings(&queue.group).offset_reset;
-        let start = self.first_offset(partition, epoch, reset, settings.isolation).await?;
-        let Opened { token, snapshot } = self.open_share_state(&queue.group, partition, epoch, start).await?;
+        // From feature level 4 the coordinator stores the starts that the settings choose. A partition that has no state
+        // even then was added later, or the setting is `earliest`.
+        let is_log_start = image.feature_level.allows(Feature::QueueStarts);
+        let uses_settings = !is_log_start
+            || self.base.planted.is(ServiceBug::JoinBeforeStart)
+            || self.base.planted.is(ServiceBug::AddedPartitionStartsAtEnd);
+        let share_settings = image.share_settings(&queue.group);
+        let start = match uses_settings && share_settings.offset_reset != OffsetReset::Earliest {
+            true => {
+                self.find_start(partition, self.start_time(&share_settings), settings.isolation).await?.offset
+            }
+            false => log_start,
+        };
+        let Opened { token, snapshot } =
+            self.open_share_state(&queue.group, partition, epoch, start, is_log_start).await?;
         let valid_end = self.valid_end(partition, epoch, &snapshot).await?;
         // Only a loss of records may lower the stored end. A deposed leader's log is merely behind.
         let needs_proof = valid_end < snapshot.end && !self.base.planted.is(ServiceBug::ClampWithoutProof);
@@ -92,37 +104,6 @@ impl Queues {
         Ok(open)
     }
 
-    /// Where the group starts if it has no state.
-    async fn first_offset(
-        &self,
-        partition: TopicPartition,
-        epoch: LeaderEpoch,
-        reset: OffsetReset,
-        isolation: Isolation,
-    ) -> Result<Offset, QueueError> {
-        let query = match reset {
-            OffsetReset::Latest => OffsetQuery::Latest,
-            OffsetReset::Earliest => OffsetQuery::Earliest,
-            OffsetReset::ByDuration(age) => {
-                let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                OffsetQuery::Timestamp(self.base.clock.wall_ms().saturating_sub(age_ms).max(0))
-            }
-        };
-        // The end is read first, so that a record which arrives during a fruitless search is not skipped.
-        let end = self.replicas.list_offset_in(partition, OffsetQuery::Latest, isolation, Some(epoch))?;
-        let request = OffsetRequest { partition, leader_epoch: Some(epoch), query, isolation };
-        let mut found = self.partitions.list_offsets(&own_context(), vec![request]).await.map_err(
-            |error| match error {
-                ListOffsetsError::Rejected(rejection) => QueueError::Rejected(rejection),
-                ListOffsetsError::TimedOut => {
-                    QueueError::Unavailable("the search for its first offset timed out".into())
-                }
-            },
-        )?;
-        let found = found.pop().transpose()?.and_then(|found| found.offset);
-        Ok(found.or(end.offset).ok_or(FetchError::NotAvailable)?)
-    }
-
     /// The offset up to which this log has the records that the snapshot refers to.
     async fn valid_end(
         &self,
@@ -138,8 +119,22 @@ impl Queues {
         let end = self
             .partitions
             .epoch_end(EpochRequest { partition, leader_epoch: Some(epoch), epoch: stored })
-            .await?;
-        Ok(end.map_or(high_watermark, |(_, end)| end.min(high_watermark)))
+            .await;
+        match end {
+            Ok(end) => Ok(end.map_or(high_watermark, |(_, end)| end.min(high_watermark))),
+            // Only the store knows where that epoch ended, but it cannot have ended below a committed record without a loss.
+            Err(FetchError::Remote(_)) if !self.has_lost_records_since(partition, stored) => {
+                Ok(high_watermark)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn has_lost_records_since(&self, partition: TopicPartition, epoch: LeaderEpoch) -> bool {
+        let image = self.base.newest_image();
+        image
+            .partition(partition)
+            .is_none_or(|record| record.loss_events.iter().any(|loss| loss.leader_epoch > epoch))
     }
 }
 

@@ -207,6 +207,25 @@ impl QueueSession {
         Ok(ready.map(Subscription::pass_on).is_some())
     }
 
+    /// Fails if a partition still waits for the coordinator, the disk or the remote store. An empty fetch then says nothing
+    /// about its records.
+    ///
+    /// # Errors
+    /// [`QueueError::Unavailable`].
+    pub fn check_prepared(&mut self) -> Result<(), QueueError> {
+        let queues = &self.queues;
+        if self
+            .subscriptions
+            .values_mut()
+            .any(|subscription| subscription.status(queues) == Status::Preparing)
+        {
+            return Err(QueueError::Unavailable(
+                "a partition waits for the coordinator or for a read".into(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Applies all the acknowledgements or none, and starts their write. With `lock_set`, they apply only to locks that were
     /// delivered with it.
     ///

@@ -15,16 +15,23 @@ use std::sync::Arc;
 
 impl Queues {
     /// Opens a share group's state in a partition that this broker leads. `start` applies only if there is no state.
+    /// With `is_log_start`, the coordinator first stores the starts that the group's settings choose.
     pub(crate) async fn open_share_state(
         &self,
         group: &str,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
         start: Offset,
+        is_log_start: bool,
     ) -> Result<Opened, StateError> {
-        match self.call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start }).await? {
+        match self
+            .call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start, is_log_start })
+            .await?
+        {
             StateReply::Opened(opened) => Ok(opened),
-            StateReply::Written => Err(StateError::Unavailable("the coordinator returned no state".into())),
+            StateReply::Written | StateReply::Found(_) => {
+                Err(StateError::Unavailable("the coordinator returned no state".into()))
+            }
         }
     }
 
@@ -73,7 +80,20 @@ impl Queues {
 
     async fn serve_share_call(&self, call: StateCall) -> CallResult {
         let serve = async {
+            if let StateCallKind::FindStart { since_ms, isolation } = call.kind {
+                let found = Box::pin(self.find_start(call.partition, since_ms, isolation)).await;
+                return found
+                    .map(StateReply::Found)
+                    .map_err(|error| StateError::Unavailable(error.to_string()));
+            }
             self.coordinator.ready(&call.group).await?;
+            // A worker need not join before it fetches.
+            let topic = call.partition.topic;
+            if matches!(call.kind, StateCallKind::Open { .. })
+                && self.coordinator.share_partitions_to_start(&call.group, topic)?.is_some()
+            {
+                Box::pin(self.start_topics(&call.group, &[topic], self.options.serve_timeout)).await?;
+            }
             self.coordinator.share_state(call).await
         };
         self.base

@@ -12,9 +12,12 @@ use crate::{
 use cairn_access::Operation::{Delete, Describe, Read};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_coordinator::share::{ShareHeartbeat, StateCall, StateCallKind, StateError, StateReply};
-use cairn_metadata::{group_config::DEAD_LETTER_TOPIC, topic_config::DEAD_LETTERS_ENABLE};
+use cairn_metadata::{Command, group_config::DEAD_LETTER_TOPIC, topic_config::DEAD_LETTERS_ENABLE};
 use cairn_replication::FetchError;
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 const QUEUE: &str = "jobs";
 
@@ -91,6 +94,9 @@ async fn calls_need_their_permissions() {
         call(&[group(Describe, QUEUE)], async |user| queues.is_share_group(user, QUEUE).await),
         call(&[group(Read, "idle"), topic(Read, OPEN), topic(Read, SECRET)], async |user| {
             queues.reset_share_offsets(user, "idle", [(open, Offset(1)), (secret, Offset(0))].into()).await
+        }),
+        call(&[group(Read, "new"), topic(Read, OPEN), topic(Read, SECRET)], async |user| {
+            queues.start_share_offsets(user, "new", [(open, Offset(1)), (secret, Offset(0))].into()).await
         }),
         call(&[group(Delete, "idle"), topic(Read, OPEN), topic(Read, SECRET)], async |user| {
             queues.delete_share_offsets(user, "idle", [open.topic, secret.topic].into()).await
@@ -187,7 +193,11 @@ async fn bad_call_of_a_leader_does_not_fail_the_others() {
     let open_call = |group: &str| StateCall {
         group: group.into(),
         partition: broker.partition(OPEN, 0),
-        kind: StateCallKind::Open { leader_epoch: LeaderEpoch::default(), start: Offset::ZERO },
+        kind: StateCallKind::Open {
+            leader_epoch: LeaderEpoch::default(),
+            start: Offset::ZERO,
+            is_log_start: true,
+        },
     };
     let results = broker.queues().serve_share_calls(vec![open_call("consumers"), open_call(QUEUE)]).await;
     assert!(
@@ -225,6 +235,56 @@ async fn dead_letters_that_do_not_fit_one_batch_follow_in_the_next() {
         letters.extend(broker.await_values(dead, letters.len()).await);
     }
     assert_eq!(letters.iter().map(|letter| &letter[..1]).collect::<String>(), "abcdef");
+    drop(session);
+    broker.stop().await;
+}
+
+/// Returns the first offsets that a new session of [`QUEUE`] gets from a partition.
+async fn first_ranges(broker: &Fixture, partition: TopicPartition) -> Vec<AcquiredRange> {
+    let mut session = broker.queues().queue_session(&broker.root, QUEUE, Locks::Session).unwrap();
+    session.add(&broker.root, partition).unwrap();
+    acquire(&mut session, &broker.root, limits(10)).await.1
+}
+
+#[tokio::test]
+async fn join_fixes_the_start_and_later_partitions_and_topics_start_at_their_beginning() {
+    let broker = Fixture::start().await;
+    let root = &broker.root;
+    let old = broker.partition(OPEN, 0);
+    broker.append(old, &["before"]).await;
+    broker.queues().share_heartbeat(root, QUEUE, join(&[OPEN, "later"])).await.unwrap();
+    broker
+        .commit(Command::AlterTopic {
+            topic: old.topic,
+            partitions: Some(3),
+            assignment: Vec::new(),
+            set: BTreeMap::new(),
+            reset: Vec::new(),
+        })
+        .await;
+    broker.admin().create_topic(root, new_topic("later")).await.unwrap();
+    for (partition, first) in [(old, 1), (broker.partition(OPEN, 2), 0), (broker.partition("later", 0), 0)] {
+        broker.append(partition, &["after"]).await;
+        // A worker that starts late moves nothing.
+        broker.queues().start_share_offsets(root, QUEUE, [(partition, Offset(2))].into()).await.unwrap();
+        assert_eq!(first_ranges(&broker, partition).await, first_delivery(first, first));
+    }
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn first_open_fixes_the_start_of_all_partitions() {
+    let broker = Fixture::start().await;
+    let other = broker.partition(OPEN, 1);
+    broker.append(other, &["before"]).await;
+    let mut session = broker.queues().queue_session(&broker.root, QUEUE, Locks::Detached).unwrap();
+    session.add(&broker.root, broker.partition(OPEN, 0)).unwrap();
+    assert!(matches!(session.check_prepared(), Err(QueueError::Unavailable(_))));
+    while session.check_prepared().is_err() {
+        session.ready(&broker.root, Duration::ZERO).await.unwrap();
+    }
+    broker.append(other, &["after"]).await;
+    assert_eq!(first_ranges(&broker, other).await, first_delivery(1, 1));
     drop(session);
     broker.stop().await;
 }

@@ -93,6 +93,16 @@ impl Topics {
         Ok(committed.outcome)
     }
 
+    /// Returns once this broker has applied every change of the metadata that was confirmed before the call.
+    pub(crate) async fn catch_up(&self) -> Result<(), ProposeError> {
+        // The quorum has no read that proves this, so the broker commits a command that changes nothing.
+        let command = Command::AlterGroup { group: "-".into(), set: BTreeMap::new(), reset: Vec::new() };
+        let index = self.base.host.propose(command).await?.index;
+        // The sender lives as long as the broker.
+        let _ = self.base.images.clone().wait_for(|image| image.index >= index).await;
+        Ok(())
+    }
+
     /// Waits until this broker has published the image at `index` and its partitions are usable.
     async fn wait_applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
         let mut images = self.base.images.clone();

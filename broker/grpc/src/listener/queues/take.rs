@@ -193,14 +193,18 @@ async fn take_locally(
         topics.push(topic);
     }
     if request.only_wait {
-        return Ok(v1::TakeResponse { ready: session.ready(context, wait).await?, ..Default::default() });
+        let ready = session.ready(context, wait).await?;
+        if !ready {
+            session.check_prepared()?;
+        }
+        return Ok(v1::TakeResponse { ready, ..Default::default() });
     }
     let quota = broker.security().await_quota(context, QuotaKey::ConsumerByteRate);
     let throttled = Failure::new(ErrorCode::Throttled, "this client exceeds its quota consumer_byte_rate");
     timeout(call.time_left(), quota).await.or(Err(throttled))?;
     session.begin_at(random_index()).await;
     let mut page = Page::new(handler, context, usize::try_from(request.max_records).unwrap_or(RECORDS_MAX));
-    let mut failure = None;
+    let mut failure: Option<Failure> = None;
     let mut wait = wait.min(call.time_left());
     // A fetch may acquire only offsets that compaction has removed.
     while page.records.is_empty() && !call.time_left().is_zero() {
@@ -222,8 +226,11 @@ async fn take_locally(
         }
         wait = Duration::ZERO;
     }
-    let failure = failure.filter(|_| page.records.is_empty());
-    failure.map_or(Ok(v1::TakeResponse { records: page.records, ..Default::default() }), Err)
+    if page.records.is_empty() {
+        failure.map_or(Ok(()), Err)?;
+        session.check_prepared()?;
+    }
+    Ok(v1::TakeResponse { records: page.records, ..Default::default() })
 }
 
 /// Chooses the leader or the partition that goes first. A counter could stay in step with a worker's calls, and skip some.
