@@ -5,7 +5,7 @@ use super::{
     groups::{GroupMember, member},
 };
 use crate::{AdminError, GroupError, connection::queues_client};
-use cairn_proto::v1;
+use cairn_proto::v1::{self, queue_starts_client::QueueStartsClient};
 use std::collections::BTreeMap;
 use tonic::{Code, Response};
 
@@ -138,15 +138,30 @@ impl Admin {
         name: &str,
         offsets: impl IntoIterator<Item = (String, u32, i64)>,
     ) -> Result<(), GroupError> {
-        let entry = |(topic, partition, offset)| v1::QueueOffset { topic, partition, offset };
-        let request = v1::ResetQueueRequest {
-            group: name.to_owned(),
-            offsets: offsets.into_iter().map(entry).collect(),
-        };
+        let request = offsets_request(name, offsets);
         let (coordinator, deadline) = self.coordinator(name);
         let call = coordinator.call(deadline, |channel| {
             let request = request.clone();
             async move { queues_client(channel).reset_queue(request).await }
+        });
+        Box::pin(call).await.map(drop).map_err(|error| coordinator.queue_error(error))
+    }
+
+    /// Like [`reset_queue`](Self::reset_queue), but only for the topics that the queue does not read yet, so every worker may
+    /// call it before it joins. The other partitions of such a topic start at their beginning.
+    ///
+    /// # Errors
+    /// See [`GroupError`]. A broker of the first three releases gives [`Refused`](GroupError::Refused).
+    pub async fn start_queue(
+        &self,
+        name: &str,
+        offsets: impl IntoIterator<Item = (String, u32, i64)>,
+    ) -> Result<(), GroupError> {
+        let request = offsets_request(name, offsets);
+        let (coordinator, deadline) = self.coordinator(name);
+        let call = coordinator.call(deadline, |channel| {
+            let request = request.clone();
+            async move { QueueStartsClient::new(channel).start_queue(request).await }
         });
         Box::pin(call).await.map(drop).map_err(|error| coordinator.queue_error(error))
     }
@@ -205,6 +220,14 @@ impl Admin {
         let reply = call.await?;
         check_code("", reply.error, reply.message)
     }
+}
+
+fn offsets_request(
+    name: &str,
+    offsets: impl IntoIterator<Item = (String, u32, i64)>,
+) -> v1::ResetQueueRequest {
+    let entry = |(topic, partition, offset)| v1::QueueOffset { topic, partition, offset };
+    v1::ResetQueueRequest { group: name.to_owned(), offsets: offsets.into_iter().map(entry).collect() }
 }
 
 fn summary(queue: v1::QueueSummary) -> QueueSummary {

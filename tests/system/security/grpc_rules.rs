@@ -225,6 +225,11 @@ fn queue_rules() -> Vec<Rule> {
             read,
         ),
         rule(
+            "QueueStarts/StartQueue",
+            m!(ResetQueueRequest { group: QUEUE, offsets: [m!(QueueOffset { topic: TOPIC })] }),
+            read,
+        ),
+        rule(
             "Queues/Heartbeat",
             m!(QueueHeartbeatRequest { group: QUEUE, member_id: "m", topics: topics.clone() }),
             [(Read, group), (Describe, topic)],

@@ -112,6 +112,7 @@ impl ClientServices {
         let services = Services { broker, streams: TaskTracker::new() };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
         let records = RecordsService::new(services.clone(), batches_max);
+        let queues = queues::QueuesService::new(services.clone());
         let (tiering, backup_health) = tiering::servers(&services);
         let routes = Routes::new(LogService::new(services.clone(), batches_max))
             .add_service(records.appends())
@@ -146,7 +147,8 @@ impl ClientServices {
             .add_service(
                 SettingsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
-            .add_service(queues::QueuesService::new(services.clone()))
+            .add_service(queues.starts())
+            .add_service(queues)
             .add_service(schemas::server(&services))
             .add_service(group_settings::server(&services))
             .add_service(tiering)
@@ -233,6 +235,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::backup_health_server::SERVICE_NAME,
         cairn_proto::v1::lineage_server::SERVICE_NAME,
         cairn_proto::v1::queues_server::SERVICE_NAME,
+        cairn_proto::v1::queue_starts_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,
         cairn_proto::v1::group_settings_server::SERVICE_NAME,
     ];

@@ -1,5 +1,5 @@
-//! The `Queues` service. The coordinator serves membership and administration (`admin`). Leaders deliver records on a stream
-//! (`receive`), or through unary calls that any broker forwards to them (`take`, `acknowledge`).
+//! The `Queues` and `QueueStarts` services. The coordinator serves membership and administration (`admin`). Leaders deliver
+//! records on a stream (`receive`), or through unary calls that any broker forwards to them (`take`, `acknowledge`).
 
 mod acknowledge;
 mod admin;
@@ -19,6 +19,7 @@ use crate::peers::Delegator;
 use bytes::Bytes;
 use cairn_proto::v1::{
     self, ErrorCode,
+    queue_starts_server::{QueueStarts, QueueStartsServer},
     queues_server::{Queues, QueuesServer},
 };
 use cairn_service::{queues::QueueError, response_memory::SendProgress};
@@ -83,7 +84,7 @@ impl ToErrorCode for QueueError {
 
 /// State shared by all calls.
 #[derive(Clone, Debug)]
-struct Handler {
+pub(super) struct Handler {
     services: Services,
     peers: Arc<Delegator>,
     conversions: Arc<Semaphore>,
@@ -93,6 +94,7 @@ struct Handler {
 #[derive(Clone, Debug)]
 pub(super) struct QueuesService {
     services: Services,
+    handler: Handler,
     server: QueuesServer<Handler>,
 }
 
@@ -105,8 +107,13 @@ impl QueuesService {
         };
         Self {
             services,
-            server: QueuesServer::new(handler).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            server: QueuesServer::new(handler.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            handler,
         }
+    }
+
+    pub(super) fn starts(&self) -> QueueStartsServer<Handler> {
+        QueueStartsServer::new(self.handler.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX)
     }
 }
 
@@ -149,6 +156,12 @@ grpc_service! {
     }
 }
 
+grpc_service! {
+    impl QueueStarts for Handler {
+        fn start_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse;
+    }
+}
+
 /// Defines unary methods. Each calls a function that returns the response, or a [`Failure`] for its error fields.
 macro_rules! unary_methods {
     ($(fn $method:ident($request:ty) -> $response:ty = $function:path;)*) => {
@@ -173,6 +186,7 @@ unary_methods! {
     fn list_queues(v1::ListQueuesRequest) -> v1::ListQueuesResponse = admin::list;
     fn describe_queue(v1::DescribeQueueRequest) -> v1::DescribeQueueResponse = admin::describe;
     fn reset_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse = admin::reset;
+    fn start_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse = admin::start;
     fn describe_queue_settings(v1::DescribeQueueSettingsRequest) -> v1::DescribeQueueSettingsResponse = admin::settings;
     fn alter_queue_settings(v1::AlterQueueSettingsRequest) -> v1::AlterQueueSettingsResponse = admin::alter_settings;
 }

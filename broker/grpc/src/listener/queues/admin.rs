@@ -3,7 +3,7 @@
 use super::{Failure, Handler};
 use crate::listener::convert::{self, saturating_u32};
 use cairn_access::Operation;
-use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
+use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::{
     CoordinatorError,
     group::GroupKind,
@@ -145,6 +145,26 @@ pub(super) async fn reset(
     context: &Context,
     request: v1::ResetQueueRequest,
 ) -> Result<v1::ResetQueueResponse, Failure> {
+    let offsets = requested_offsets(handler, context, &request).await?;
+    handler.broker().queues().reset_share_offsets(context, &request.group, offsets).await?;
+    Ok(v1::ResetQueueResponse::default())
+}
+
+pub(super) async fn start(
+    handler: &Handler,
+    context: &Context,
+    request: v1::ResetQueueRequest,
+) -> Result<v1::ResetQueueResponse, Failure> {
+    let offsets = requested_offsets(handler, context, &request).await?;
+    handler.broker().queues().start_share_offsets(context, &request.group, offsets).await?;
+    Ok(v1::ResetQueueResponse::default())
+}
+
+async fn requested_offsets(
+    handler: &Handler,
+    context: &Context,
+    request: &v1::ResetQueueRequest,
+) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let broker = handler.broker();
     let mut offsets = BTreeMap::new();
     broker.admission().admit(context, Access::group(Operation::Read, &request.group))?;
@@ -158,8 +178,7 @@ pub(super) async fn reset(
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(entry.partition) };
         offsets.insert(partition, convert::offset("offset", entry.offset)?);
     }
-    broker.queues().reset_share_offsets(context, &request.group, offsets).await?;
-    Ok(v1::ResetQueueResponse::default())
+    Ok(offsets)
 }
 
 pub(super) async fn settings(

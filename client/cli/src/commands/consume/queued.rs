@@ -55,19 +55,29 @@ async fn start_at_beginning(group: &str, selection: &Selection, session: &Sessio
         Err(GroupError::Unknown { .. }) => {}
         described => return Ok(described.map(drop)?),
     }
-    // A member need not have the permissions for settings. The reset below needs only its own.
+    // A member need not have the permissions for settings. The start below needs only its own.
     let settings = admin.queue_settings(group).await.unwrap_or_default();
     if settings.iter().any(|setting| setting.name == OFFSET_RESET && !setting.is_default) {
         return Ok(());
     }
     if let Err(error) = admin.alter_queue_settings(group, &[(OFFSET_RESET, "earliest")], &[]).await {
-        let warning = format!("warning: partitions that are added later will start at their end: {error}");
+        let warning = format!("warning: the queue will start at the end of other topics: {error}");
         session.output.print_note(&warning);
     }
     let mut starts = Vec::new();
     for (topic, partitions) in selection {
         let found = admin.list_offsets(topic, partitions, OffsetAt::Earliest).await?.into_iter();
         starts.extend(found.map(|found| (topic.to_string(), found.partition, found.offset.unwrap_or(0))));
+    }
+    // Another worker may have created the queue meanwhile, and accepted records.
+    match admin.start_queue(group, starts.clone()).await {
+        Err(GroupError::Refused { .. }) => {}
+        started => return Ok(started?),
+    }
+    // An older broker can only reset the queue.
+    match admin.describe_queue(group).await {
+        Err(GroupError::Unknown { .. }) => {}
+        described => return Ok(described.map(drop)?),
     }
     match admin.reset_queue(group, starts).await {
         // Another member has just created the queue.
