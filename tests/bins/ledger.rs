@@ -124,6 +124,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("conditional", Scenario { conditional: true, ..plain }),
         ("conditional-cut-off", Scenario { conditional: true, stale_resolvers: true, ..plain }),
         ("queues", queues(transactions)),
+        ("queues-starts", queues(Scenario { queue_starts: true, ..transactions })),
         ("queues-cut-off", queues(cut_off)),
         ("queues-stalled", queues(Scenario { stalled_metadata: true, ..transactions })),
         ("queues-cut-link", queues(Scenario { lasting_fault: Some(LastingFault::CutLink), ..transactions })),

@@ -62,6 +62,8 @@ pub struct Scenario {
     /// Whether the clients are the producers and workers of a share group instead. Requires `transactions`, and does not
     /// combine with `tiering`.
     pub queues: bool,
+    /// Whether users also create new queues, on a topic that grows. Requires `queues`.
+    pub queue_starts: bool,
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
     /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,

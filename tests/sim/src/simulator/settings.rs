@@ -63,6 +63,8 @@ pub(super) struct Settings {
     pub(super) transactions: bool,
     /// See [`Scenario::queues`].
     pub(super) queues: bool,
+    /// See [`Scenario::queue_starts`].
+    pub(super) queue_starts: bool,
     /// See [`Scenario::stale_resolvers`].
     pub(super) stale_resolvers: bool,
     /// See [`Scenario::unclean_election`].
@@ -138,6 +140,7 @@ impl Settings {
             fences_without_majority: plants.fences_without_majority,
             transactions: scenario.transactions,
             queues: scenario.queues,
+            queue_starts: scenario.queue_starts,
             stale_resolvers: scenario.stale_resolvers,
             unclean_election: scenario.unclean_election,
         }

@@ -25,6 +25,10 @@ pub struct QueueCounts {
     pub fenced_writes: u64,
     /// Acquisitions that a leader undid because it could not prove its leadership.
     pub unproved: u64,
+    /// New queues whose start was checked.
+    pub starts: u64,
+    /// Partitions that were added after a queue had started, and whose start was checked.
+    pub added_partitions: u64,
 }
 
 impl QueueCounts {
@@ -42,6 +46,8 @@ impl QueueCounts {
             resets: self.resets + other.resets,
             fenced_writes: self.fenced_writes + other.fenced_writes,
             unproved: self.unproved + other.unproved,
+            starts: self.starts + other.starts,
+            added_partitions: self.added_partitions + other.added_partitions,
         }
     }
 }

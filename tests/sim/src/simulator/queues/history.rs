@@ -8,6 +8,7 @@ mod pass;
 use super::{
     GROUP, JOBS, Layout, QueueCounts,
     rpc::{Confirmed, Delivered, offsets},
+    starts::Starts,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_base::{
@@ -51,6 +52,7 @@ pub(in crate::simulator) struct History {
     violation: Option<anyhow::Error>,
     /// Whether the operator waits for the workers to leave.
     pub(super) wants_empty_group: bool,
+    pub(super) starts: Starts,
     pub(in crate::simulator) counts: QueueCounts,
 }
 
@@ -107,10 +109,14 @@ impl History {
                 if partition == layout.dead_letters {
                     self.on_dead_letter(layout, &record)
                         .with_context(|| format!("Q3: the dead letter {record:?}"))?;
-                } else if let Some((_, queue, state)) =
+                } else if let Some((group, queue, state)) =
                     record.key.and_then(|key| decode_state_record(&key, record.value.as_ref()))
                 {
-                    self.on_stored(queue, state).with_context(|| format!("queue {queue}"))?;
+                    if group == GROUP {
+                        self.on_stored(queue, state).with_context(|| format!("queue {queue}"))?;
+                    } else if let Some(state) = state {
+                        self.starts.stored.entry((group, queue)).or_insert(state.snapshot.start());
+                    }
                 }
             }
         }
@@ -172,6 +178,9 @@ impl History {
 
     /// Describes a queue whose stored start offset has not reached the end of its log.
     pub(super) fn unfinished(&self) -> Option<String> {
+        if self.starts.unchecked > 0 {
+            return Some("a new queue has not started".into());
+        }
         self.queues.iter().find_map(|(partition, Queue { log, passes, has_state, .. })| {
             let stored = passes.last().filter(|_| *has_state).map(|pass| &pass.stored);
             let is_finished =
@@ -237,6 +246,9 @@ impl History {
     pub(super) fn take_observations(&mut self) -> Option<Confirmed> {
         let mut confirmed = None;
         for Observation { partition, token, lock_set, now, event } in std::mem::take(&mut self.observations) {
+            if self.starts.topic == Some(partition.topic) {
+                continue;
+            }
             let opening = (partition, token);
             match event {
                 QueueEvent::Opened(snapshot) => {

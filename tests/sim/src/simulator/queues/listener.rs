@@ -3,13 +3,15 @@
 use super::{
     GROUP, SharedHistory,
     rpc::{Delivered, Fetch, Request, Response, Session},
+    starts,
 };
 use crate::simulator::listener::{Listener, context};
-use cairn_base::clock::Monotonic;
+use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use cairn_coordinator::{
     Planted,
-    share::{StateCall, StateCallKind, StateError, StateReply, delivery::Ack},
+    share::{ShareHeartbeat, StateCall, StateCallKind, StateError, StateReply, delivery::Ack},
 };
+use cairn_metadata::{Command, group_config::OFFSET_RESET};
 use cairn_service::{
     Context, Groups, Queues, Topics,
     queues::{FetchLimits, Locks, Observation, QueueEvent, QueueOptions, QueueSession},
@@ -65,9 +67,12 @@ impl QueueListener {
         self.sessions.borrow_mut().retain(|_, (_, fetched_at)| now.since(*fetched_at) < SESSION_TIMEOUT);
         let queues = &self.service;
         let response = match request {
-            Request::Produce(produce) => {
-                self.listener.produce(produce.into(), None).await.ok().map(|_| Response::Done)
-            }
+            Request::Produce(produce) => self
+                .listener
+                .produce(produce.into(), None)
+                .await
+                .ok()
+                .map(|produced| Response::Produced(produced.base_offset)),
             Request::Heartbeat(heartbeat) => {
                 queues.share_heartbeat(context, GROUP, heartbeat).await.ok().map(Response::Heartbeat)
             }
@@ -84,6 +89,21 @@ impl QueueListener {
                 let deleted = queues.delete_share_offsets(context, GROUP, [partition.topic].into());
                 deleted.await.ok().map(|_| Response::Done)
             }
+            Request::StartAtBeginning(_, group) => {
+                let set = [(OFFSET_RESET.name.to_owned(), "earliest".to_owned())].into();
+                let altered = self.listener.topics.base.host.propose(Command::AlterGroup {
+                    group,
+                    set,
+                    reset: Vec::new(),
+                });
+                altered.await.ok().map(|_| Response::Done)
+            }
+            Request::Join(group) => {
+                let topics = Some([starts::TOPIC.to_owned()].into());
+                let join = ShareHeartbeat { member_id: "worker".into(), topics, ..Default::default() };
+                queues.share_heartbeat(context, &group, join).await.ok().map(Response::Heartbeat)
+            }
+            Request::Open(partition, group) => self.open_new(&group, partition).await,
         };
         response.unwrap_or(Response::Failed)
     }
@@ -124,6 +144,13 @@ impl QueueListener {
     fn open(&self, id: Session) -> Option<QueueSession> {
         let locks = if id.is_detached { Locks::Detached } else { Locks::Session };
         self.service.queue_session(&context(), GROUP, locks).ok()
+    }
+
+    async fn open_new(&self, group: &str, partition: TopicPartition) -> Option<Response> {
+        let mut session = self.service.queue_session(&context(), group, Locks::Detached).ok()?;
+        session.add(&context(), partition).ok()?;
+        let is_ready = session.ready(&context(), Duration::ZERO).await.ok()?;
+        is_ready.then_some(Response::Done)
     }
 
     async fn fetch(&self, fetch: Fetch) -> Option<Response> {

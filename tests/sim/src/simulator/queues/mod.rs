@@ -1,7 +1,7 @@
 //! The queue workload. Workers of one share group consume two topics, while producers write plain batches and transactions.
 //! Brokers run the real `Queues`.
 //!
-//! `history` checks Q1 to Q5. The clients and the brokers' coordinators are those of the transactional workload.
+//! `history` checks Q1 to Q5, and `starts` Q6. The clients and the brokers' coordinators are those of the transactional workload.
 
 mod counts;
 mod history;
@@ -9,6 +9,7 @@ mod listener;
 mod operator;
 mod producer;
 mod rpc;
+mod starts;
 mod worker;
 
 pub use counts::QueueCounts;
@@ -70,7 +71,7 @@ impl World {
     pub(super) fn run_queue_clients(&mut self) -> Result<()> {
         if let Some(partition) = self.queues.deletable() {
             self.delete_output(partition);
-            return Ok(());
+            return self.run_start_users();
         }
         self.create_queue_topics()?;
         let latest = self.env.quorum.latest();

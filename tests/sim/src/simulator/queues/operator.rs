@@ -3,6 +3,7 @@
 use super::{
     DEAD_LETTERS, GROUP, JOBS, Layout, SharedHistory,
     rpc::{Request, Response},
+    starts,
 };
 use crate::simulator::{transactions::Port, world::World};
 use anyhow::Result;
@@ -27,12 +28,13 @@ impl World {
             (TRANSACTION_TOPIC, 2, 1.0),
             (OFFSETS_TOPIC, 1, 1.0),
             (DEAD_LETTERS, 1, 0.0),
+            (starts::TOPIC, 1, 0.0),
             (plain, 1, 0.0),
             (maybe_compacted, 1, 0.5),
         ];
         for (name, count, compacted_fraction) in topics {
             let latest = self.env.quorum.latest();
-            if latest.names.contains_key(name) {
+            if latest.names.contains_key(name) || (name == starts::TOPIC && !self.env.settings.queue_starts) {
                 continue;
             }
             let Some(mut command) = self.new_topic(&latest, compacted_fraction) else { break };

@@ -77,7 +77,11 @@ async fn coordinate(port: &Port, request: transaction::Request) -> Option<Identi
 }
 
 /// Returns a batch of jobs with unique values, and their number.
-fn jobs(port: &Port, partition: TopicPartition, mut builder: BatchBuilder) -> Result<(Produce, i32)> {
+pub(super) fn jobs(
+    port: &Port,
+    partition: TopicPartition,
+    mut builder: BatchBuilder,
+) -> Result<(Produce, i32)> {
     for _ in 0..port.pick(1..5) {
         // The model of transactions would take a value of eight bytes for a serial.
         let value = format!("job-{:06}", port.history().next_number());

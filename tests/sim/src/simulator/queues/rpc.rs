@@ -30,6 +30,12 @@ pub(in crate::simulator) enum Request {
     Close(Session),
     /// Moves the group to an offset, or else deletes its state.
     Reset(TopicPartition, Option<Offset>),
+    /// Has the partition's leader set a new group to `earliest`.
+    StartAtBeginning(TopicPartition, String),
+    /// Joins a new group.
+    Join(String),
+    /// Opens a new group's state in a partition, as its first fetch does.
+    Open(TopicPartition, String),
 }
 
 /// A worker's session with the leader of one partition.
@@ -56,6 +62,7 @@ pub(in crate::simulator) enum Response {
     Done,
     /// The request has failed, or its outcome is unknown.
     Failed,
+    Produced(Offset),
     Heartbeat(ShareUpdate),
     Delivered(Delivered),
     Confirmed(Confirmed),
@@ -101,7 +108,8 @@ impl Request {
             Self::Fetch(Fetch { session, .. }) | Self::Acknowledge { session, .. } | Self::Close(session) => {
                 Some(session.partition)
             }
-            Self::Heartbeat(_) | Self::Reset(..) => None,
+            Self::StartAtBeginning(partition, _) | Self::Open(partition, _) => Some(*partition),
+            Self::Heartbeat(_) | Self::Reset(..) | Self::Join(_) => None,
         }
     }
 

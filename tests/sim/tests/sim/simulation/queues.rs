@@ -22,6 +22,10 @@ fn stalled() -> Scenario {
     Scenario { stalled_metadata: true, ..queues() }
 }
 
+fn new_queues() -> Scenario {
+    Scenario { queue_starts: true, ..queues() }
+}
+
 /// Runs the seeds, and requires that they reach every case that `wanted` counts.
 fn run_reaching<const N: usize>(scenario: Scenario, seeds: u64, wanted: fn(QueueCounts) -> [u64; N]) {
     let counts = run(scenario, seeds).queues;
@@ -68,6 +72,11 @@ fn queues_keep_their_invariants_while_a_leader_applies_no_metadata() {
 #[test]
 fn queues_keep_their_invariants_while_a_link_stays_cut() {
     run(Scenario { lasting_fault: Some(LastingFault::CutLink), ..queues() }, 4);
+}
+
+#[test]
+fn new_queues_start_where_their_settings_say() {
+    run_reaching(new_queues(), 6, |counts| [counts.starts, counts.added_partitions]);
 }
 
 #[test]
@@ -160,5 +169,24 @@ fn finds_dead_letters_that_did_not_fit_into_their_batch() {
         queues(),
         in_service(ServiceBug::AllLettersCounted),
         "is archived before its dead letter is durable",
+    );
+}
+
+#[test]
+fn finds_a_start_by_stale_settings() {
+    assert_found(new_queues(), in_service(ServiceBug::StartByStaleSettings), "was set to `earliest`");
+}
+
+#[test]
+fn finds_a_join_before_the_start_is_stored() {
+    assert_found(new_queues(), in_service(ServiceBug::JoinBeforeStart), "which was sent after its join");
+}
+
+#[test]
+fn finds_an_added_partition_that_starts_at_its_end() {
+    assert_found(
+        new_queues(),
+        in_service(ServiceBug::AddedPartitionStartsAtEnd),
+        "starts the added partition",
     );
 }
