@@ -123,6 +123,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("full-disks", full_disks),
         ("conditional", Scenario { conditional: true, ..plain }),
         ("conditional-cut-off", Scenario { conditional: true, stale_resolvers: true, ..plain }),
+        ("transactions-cut-link", Scenario { lasting_fault: Some(LastingFault::CutLink), ..transactions }),
         ("queues", queues(transactions)),
         ("queues-starts", queues(Scenario { queue_starts: true, ..transactions })),
         ("queues-cut-off", queues(cut_off)),

@@ -23,6 +23,8 @@ pub struct Plants {
     pub metadata: Option<fn(&mut ClusterState)>,
     /// In the controller: it fences brokers unless a majority reports that it cannot connect back.
     pub fences_without_majority: bool,
+    /// In the conditional writers, which stand for the listener: they identify a stored write without the request's digest.
+    pub ignores_append_digests: bool,
 }
 
 /// Which faults a simulation injects.

@@ -57,6 +57,7 @@ pub(super) struct Settings {
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
     pub(super) service_plant: cairn_service::Planted,
     pub(super) fences_without_majority: bool,
+    pub(super) ignores_append_digests: bool,
     /// See [`Scenario::stalled_metadata`].
     pub(super) stalled_metadata: bool,
     /// See [`Scenario::transactions`].
@@ -138,6 +139,7 @@ impl Settings {
             service_plant: plants.service,
             stalled_metadata: scenario.stalled_metadata,
             fences_without_majority: plants.fences_without_majority,
+            ignores_append_digests: plants.ignores_append_digests,
             transactions: scenario.transactions,
             queues: scenario.queues,
             queue_starts: scenario.queue_starts,

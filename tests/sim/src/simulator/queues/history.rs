@@ -25,11 +25,7 @@ use cairn_service::queues::{Observation, QueueEvent};
 use locks::Locks;
 use log::{Kind, Log, records};
 use pass::Pass;
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 pub(in crate::simulator) type SharedHistory = Rc<RefCell<History>>;
 
@@ -147,7 +143,7 @@ impl History {
         Ok(())
     }
 
-    /// Q3: a dead letter is a copy of a record that was rejected or at its limit, unless that record is gone.
+    /// Q3: a dead letter is a copy of a record that was rejected or at its limit, unless that record was deleted.
     fn on_dead_letter(&mut self, layout: Layout, letter: &Record) -> Result<()> {
         let header = |name| {
             let value = letter.headers.last(name).and_then(|header| header.value);
@@ -159,9 +155,8 @@ impl History {
         let offset = Offset(header("__dlq.errors.offset")?.parse()?);
         let named = JOBS.into_iter().zip(layout.queues).find(|(name, _)| *name == topic);
         let Queue { log, passes, .. } = queue_of(&mut self.queues, named.context("names no queue")?.1)?;
-        let is_gone = offset < log.start || log.is_compactable(offset);
         ensure!(
-            letter.value == log.entry(offset)?.value || (is_gone && letter.value.is_none()),
+            letter.value == log.entry(offset)?.value || (offset < log.start && letter.value.is_none()),
             "is no copy"
         );
         let fates = passes.iter_mut().filter_map(|pass| pass.fates.get_mut(&offset));
@@ -192,12 +187,8 @@ impl History {
 
 /// Facts from the workers.
 impl History {
-    /// Checks a fetch's records against the log (Q5). Returns the offsets that the batches hold.
-    pub(super) fn on_delivered(
-        &mut self,
-        partition: TopicPartition,
-        delivered: &Delivered,
-    ) -> Result<BTreeSet<Offset>> {
+    /// Checks a fetch's records against the log (Q5).
+    pub(super) fn on_delivered(&mut self, partition: TopicPartition, delivered: &Delivered) -> Result<()> {
         let queue = queue_of(&mut self.queues, partition)?;
         let token = *self.lock_sets.get(&delivered.lock_set).context("no leader has opened the lock set")?;
         let mut batches = delivered.batches.clone();
@@ -213,15 +204,14 @@ impl History {
                 "Q5: {offset} of {partition} is delivered, but is {entry:?}"
             );
             ensure!(
-                sent.get(&offset)
-                    .map_or_else(|| queue.log.is_compactable(offset), |value| *value == entry.value),
-                "Q3: {offset} of {partition} is acquired, but the batches do not hold {entry:?}"
+                sent.get(&offset) == Some(&entry.value),
+                "Q5: {offset} of {partition} is acquired, but the batches do not hold {entry:?}"
             );
             let (pass, _) = queue.under(token)?;
             pass.on_delivered(offset, count, delivered.arrival)
                 .with_context(|| format!("queue {partition}"))?;
         }
-        Ok(sent.into_keys().collect())
+        Ok(())
     }
 
     pub(super) fn on_confirmed(&mut self, partition: TopicPartition, confirmed: &Confirmed) -> Result<()> {
@@ -299,6 +289,13 @@ impl History {
     }
 
     fn on_acquired(&mut self, opening: Opening, owner: Owner, ranges: &[AcquiredRange], now: Monotonic) {
+        self.record(opening, |_, _, settings| {
+            let limit = settings.delivery_limit;
+            let has_last_attempt = limit > 1 && ranges.iter().any(|range| range.delivery_count == limit);
+            let is_alone = matches!(ranges, [only] if only.first == only.last);
+            ensure!(is_alone || !has_last_attempt, "Q7: a last attempt is not alone in {ranges:?}");
+            Ok(())
+        });
         for range in ranges {
             let count = range.delivery_count;
             for offset in offsets(range.first, range.last) {

@@ -98,9 +98,10 @@ impl QueueListener {
                 });
                 altered.await.ok().map(|_| Response::Done)
             }
-            Request::Join(group) => {
+            Request::Join(group, id) => {
                 let topics = Some([starts::TOPIC.to_owned()].into());
-                let join = ShareHeartbeat { member_id: "worker".into(), topics, ..Default::default() };
+                let join =
+                    ShareHeartbeat { member_id: id.into(), topics, is_kafka: true, ..Default::default() };
                 queues.share_heartbeat(context, &group, join).await.ok().map(Response::Heartbeat)
             }
             Request::Open(partition, group) => self.open_new(&group, partition).await,

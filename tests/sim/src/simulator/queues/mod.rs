@@ -1,7 +1,7 @@
 //! The queue workload. Workers of one share group consume two topics, while producers write plain batches and transactions.
 //! Brokers run the real `Queues`.
 //!
-//! `history` checks Q1 to Q5, and `starts` Q6. The clients and the brokers' coordinators are those of the transactional workload.
+//! `history` checks Q1 to Q5 and Q7, and `starts` Q6 and Q8. The clients and the brokers' coordinators are those of the transactional workload.
 
 mod counts;
 mod history;

@@ -32,8 +32,8 @@ pub(in crate::simulator) enum Request {
     Reset(TopicPartition, Option<Offset>),
     /// Has the partition's leader set a new group to `earliest`.
     StartAtBeginning(TopicPartition, String),
-    /// Joins a new group.
-    Join(String),
+    /// Joins a new group as a Kafka member with this id.
+    Join(String, &'static str),
     /// Opens a new group's state in a partition, as its first fetch does.
     Open(TopicPartition, String),
 }
@@ -109,7 +109,7 @@ impl Request {
                 Some(session.partition)
             }
             Self::StartAtBeginning(partition, _) | Self::Open(partition, _) => Some(*partition),
-            Self::Heartbeat(_) | Self::Reset(..) | Self::Join(_) => None,
+            Self::Heartbeat(_) | Self::Reset(..) | Self::Join(..) => None,
         }
     }
 

@@ -17,6 +17,8 @@ const PARTITIONS_MAX: u32 = 4;
 const USERS: [usize; 2] = [8, 9];
 /// How long a user waits for the partition that it has requested.
 const GROWTH_WAIT: Duration = Duration::from_secs(1);
+/// A member without heartbeats keeps its partitions for longer than this.
+const PRESENT_FOR: Duration = Duration::from_secs(4);
 
 /// What the users and the operator share.
 #[derive(Default)]
@@ -90,7 +92,8 @@ impl NewQueue<'_> {
         if is_earliest {
             self.repeat(Request::StartAtBeginning(old, group.clone())).await;
         }
-        self.repeat(Request::Join(group.clone())).await;
+        let join_began = self.port.now();
+        self.repeat(Request::Join(group.clone(), "first")).await;
         let after = self.send_job(old).await?;
         let start = self.start(old).await;
         match is_earliest {
@@ -106,13 +109,29 @@ impl NewQueue<'_> {
         ensure!(start <= after, "Q6: {group} skips {after} of {old}, which was sent after its join");
         self.history.borrow_mut().counts.starts += 1;
         if is_earliest {
-            return Ok(());
+            return self.check_second_worker(join_began).await;
         }
         let Some(added) = self.add_partition().await else { return Ok(()) };
         self.send_job(added).await?;
         let start = self.start(added).await;
         ensure!(start == Offset::ZERO, "Q6: {group} starts the added partition {added} at {start}");
         self.history.borrow_mut().counts.added_partitions += 1;
+        Ok(())
+    }
+
+    /// Q8: a second Kafka worker does not get all partitions while the first is present.
+    async fn check_second_worker(&self, first_began: Duration) -> Result<()> {
+        let Response::Heartbeat(update) = Request::Join(self.group.clone(), "second").send(self.port).await
+        else {
+            return Ok(());
+        };
+        let assigned = update.assigned.unwrap_or_default().len();
+        let is_divided = assigned < usize::try_from(self.partitions().max(2))?;
+        ensure!(
+            is_divided || self.port.now() > first_began + PRESENT_FOR,
+            "Q8: the second worker of {} gets all {assigned} partitions",
+            self.group
+        );
         Ok(())
     }
 

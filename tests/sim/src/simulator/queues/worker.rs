@@ -11,7 +11,7 @@ use cairn_coordinator::share::{
     ShareHeartbeat,
     delivery::{Ack, AckKind},
 };
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 /// A worker whose heartbeat has failed sends the next one after this long.
 const HEARTBEAT_RETRY: Duration = Duration::from_millis(500);
@@ -126,7 +126,7 @@ impl Worker {
             port.sleep_ms(20..200).await;
             return Ok(());
         };
-        let present = self.history.borrow_mut().on_delivered(partition, &delivered)?;
+        self.history.borrow_mut().on_delivered(partition, &delivered)?;
         if !port.history().is_ending() && port.chance(0.15) {
             port.sleep_ms(200..900).await;
             if port.chance(0.5) {
@@ -134,14 +134,13 @@ impl Worker {
             }
             port.sleep_ms(0..900).await;
         }
-        self.acknowledge(partition, &delivered, |offset| self.decide(offset, &present)).await
+        self.acknowledge(partition, &delivered, |offset| self.decide(offset)).await
     }
 
     /// Chooses a record's acknowledgement, or none. Some jobs fail on every worker.
-    fn decide(&self, offset: Offset, present: &BTreeSet<Offset>) -> Option<AckKind> {
+    fn decide(&self, offset: Offset) -> Option<AckKind> {
         let is_ending = self.port.history().is_ending();
         Some(match self.port.pick(0..100) {
-            _ if !present.contains(&offset) => AckKind::Gap,
             _ if offset.get() % 17 == 5 => AckKind::Release(None),
             _ if is_ending => AckKind::Accept,
             0..3 => return None,

@@ -141,6 +141,22 @@ fn finds_an_old_timer_that_releases_a_new_lock() {
 }
 
 #[test]
+fn finds_a_last_attempt_that_is_not_alone() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::RedeliveriesNotNarrowed)),
+        "Q7",
+    );
+}
+
+#[test]
+fn finds_a_lock_on_an_offset_that_compaction_has_removed() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::RemovedOffsetsLocked)),
+        "is acquired, but the batches do not hold",
+    );
+}
+
+#[test]
 fn finds_a_deposed_leader_that_delivers_an_accepted_record() {
     let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::LeadershipNotProved);
     let plants = Plants { replicas: Some(plant), ..Plants::default() };
@@ -189,4 +205,12 @@ fn finds_an_added_partition_that_starts_at_its_end() {
         in_service(ServiceBug::AddedPartitionStartsAtEnd),
         "starts the added partition",
     );
+}
+
+#[test]
+fn finds_kafka_workers_that_get_all_partitions() {
+    let plant = |options: &mut GroupOptions| {
+        options.planted = Planted::new(Some(CoordinatorBug::AllPartitionsAssigned))
+    };
+    assert_found(new_queues(), Plants { coordinators: Some(plant), ..Plants::default() }, "Q8");
 }

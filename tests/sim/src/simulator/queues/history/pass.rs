@@ -144,7 +144,11 @@ impl Pass {
             if is_archiving(next, offset) {
                 ensure!(fate.may_be_dead, "Q3: {offset} is archiving, but was not rejected or at its limit");
             } else if was_archiving {
-                ensure!(is_dead, "Q3: {offset} is archived before its dead letter is durable");
+                ensure!(
+                    is_dead || log.is_compactable(offset),
+                    "Q3: {offset} is archived before its dead letter is durable"
+                );
+                counts.compacted += u64::from(!is_dead);
             } else if fate.is_accepted || is_dead || kind == Kind::Marker {
                 continue;
             } else if kind == Kind::Aborted && settings.read_committed {
