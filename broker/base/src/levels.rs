@@ -74,6 +74,10 @@ pub enum Feature {
     TieringOffKeepsStart,
     /// A share group's coordinator decides where the group starts in a topic, and records that it has.
     QueueStarts,
+    /// The internal listener passes a call on to the broker that its header names.
+    Relay,
+    /// The first record of a conditional append may have the digest of its request, which is not part of its content.
+    AppendDigests,
 }
 
 impl Feature {
@@ -107,6 +111,8 @@ impl Feature {
             | Self::StoreOwnership
             | Self::BackupPolicies
             | Self::QueueStarts
+            | Self::Relay
+            | Self::AppendDigests
             | Self::TieringOffKeepsStart => 4,
         })
     }

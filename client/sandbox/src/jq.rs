@@ -2,11 +2,22 @@
 
 mod builtins;
 mod codec;
+mod link;
+mod matches;
+mod number;
+mod parse;
+mod path;
 mod program;
 mod read;
+mod regex;
 mod rewrite;
+mod scanner;
+mod strings;
 #[cfg(test)]
 mod tests;
+mod time;
+mod tree;
+mod value;
 mod write;
 
 use crate::{
@@ -18,9 +29,8 @@ use crate::{
 use bytes::Bytes;
 use cairn_pool::Jq;
 use codec::Codec;
-use jaq_core::Vars;
 use jaq_json::{Num, Val};
-use program::Program;
+use program::{Program, Variables};
 
 /// A variable's name, and how to compute it from the record and its decoded value.
 type Variable = (&'static str, fn(&Input, &Val) -> Val);
@@ -87,7 +97,7 @@ impl<'a> Engine<'a> {
         };
         let source = self.codec.decode(payload, host)?;
         let values = self.variables.iter().map(|(_, compute)| compute(input, &source.value));
-        let variables = Vars::new([self.env.clone()].into_iter().chain(values));
+        let variables = Variables::new([self.env.clone()].into_iter().chain(values));
         for result in self.expression.run(source.value.clone(), &variables) {
             let result = result?;
             let new_key = self.key.as_ref().map(|program| key(program, &result, &variables, self.spec));
@@ -107,7 +117,7 @@ impl<'a> Engine<'a> {
     }
 }
 
-fn key(program: &Program, result: &Val, variables: &Vars<Val>, spec: &Spec) -> Result<Option<Bytes>, String> {
+fn key(program: &Program, result: &Val, variables: &Variables, spec: &Spec) -> Result<Option<Bytes>, String> {
     let mut keys = program.run(result.clone(), variables);
     match (keys.next().transpose()?, keys.next().transpose()?) {
         (None, _) => Err("it must yield one value, but yields none".into()),

@@ -165,6 +165,9 @@ fn setting_rules() -> Vec<Rule> {
         ),
         // The list is filtered.
         rule("GroupSettings/ListGroupSettings", (), []),
+        // The service's tests check that the result is filtered.
+        rule("PrivateTexts/DecryptTexts", (), []),
+        rule("PrivateTexts/EncryptTexts", (), []),
         rule(
             "Settings/ChangeSettings",
             m!(ChangeSettingsRequest { change: settings, dry_run: true }),

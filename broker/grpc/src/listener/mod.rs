@@ -23,6 +23,7 @@ mod lineage;
 mod log;
 mod metering;
 mod observed_health;
+mod private_texts;
 mod produce;
 mod push_body;
 mod queues;
@@ -155,6 +156,7 @@ impl ClientServices {
             .add_service(backup_health)
             .add_service(backups::server(&services))
             .add_service(lineage::server(&services))
+            .add_service(private_texts::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
@@ -234,6 +236,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::backups_server::SERVICE_NAME,
         cairn_proto::v1::backup_health_server::SERVICE_NAME,
         cairn_proto::v1::lineage_server::SERVICE_NAME,
+        cairn_proto::v1::private_texts_server::SERVICE_NAME,
         cairn_proto::v1::queues_server::SERVICE_NAME,
         cairn_proto::v1::queue_starts_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,

@@ -102,7 +102,7 @@ impl QueuesService {
     pub(super) fn new(services: Services) -> Self {
         let handler = Handler {
             services: services.clone(),
-            peers: Arc::new(Delegator::new(services.broker.security().certificates().clone())),
+            peers: Arc::new(Delegator::new(&services.broker)),
             conversions: Arc::new(Semaphore::new(CONVERSIONS_MAX)),
         };
         Self {

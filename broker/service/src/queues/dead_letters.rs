@@ -158,8 +158,12 @@ impl DeadLetterSender {
         let queue = Arc::clone(queue);
         let now_ms = queues.base.clock.wall_ms();
         let built = queues.base.host.run_blocking(move || {
-            let origin =
-                Origin { group: &queue.group, topic: &origin_topic, partition: queue.partition.partition };
+            let origin = Origin {
+                group: &queue.group,
+                topic: &origin_topic,
+                topic_id: queue.partition.topic,
+                partition: queue.partition.partition,
+            };
             dead_letter_batch(origin, &letters, source.as_ref(), bytes_max, now_ms)
         });
         let (batch, count) =

@@ -107,7 +107,7 @@ pub struct Fetched {
 pub struct Delivered {
     /// Whole batches. The listener or the client must drop the records outside `ranges`.
     pub batches: Bytes,
-    /// The locked offsets. One that compaction has removed from inside a batch needs [`AckKind::Gap`].
+    /// The locked offsets. Each has a record in `batches`.
     pub ranges: Vec<AcquiredRange>,
     /// The leader epoch in which the locks are valid.
     pub leader_epoch: LeaderEpoch,

@@ -28,6 +28,8 @@ use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc, time::Duration};
 
 /// The longest that one slow partition delays the others in [`QueueSession::begin_at`].
 const BEGIN_WAIT: Duration = Duration::from_millis(250);
+/// How long a fetch waits while its session holds an exclusive record. The acknowledgement may be queued behind the fetch.
+const EXCLUSIVE_WAIT: Duration = Duration::from_millis(100);
 
 /// How long a session's locks last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,8 +148,24 @@ impl QueueSession {
         self.queues.base.image().share_settings(&self.group).lock_duration
     }
 
+    /// Returns a session without partitions that acknowledges this one's locks, also while this one fetches. Dropping it
+    /// releases nothing.
+    #[must_use]
+    pub fn acknowledger(&self) -> Self {
+        Self {
+            queues: self.queues.clone(),
+            group: Arc::clone(&self.group),
+            owner: self.owner,
+            subscriptions: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            cursor: Bound::Unbounded,
+            pending: Vec::new(),
+        }
+    }
+
     /// Locks and returns records. If there are none, waits up to `wait` for some. A partition without records or an error has
-    /// no entry in the result. A shutdown or a change of users or ACLs ends the wait.
+    /// no entry in the result. A shutdown or a change of users or ACLs ends the wait. While the session holds a record that may
+    /// crash its worker, the result is empty and comes early.
     ///
     /// Cancel-safe: the next call returns what a cancelled one has acquired, if it is within that call's limit.
     ///
@@ -164,6 +182,10 @@ impl QueueSession {
         self.return_stale(limits);
         if limits.records_max == 0 {
             waiter.within(wait, std::future::pending::<()>()).await;
+            return Ok(Vec::new());
+        }
+        if self.pending.is_empty() && self.subscriptions.values().any(Subscription::holds_exclusive) {
+            waiter.within(wait.min(EXCLUSIVE_WAIT), std::future::pending::<()>()).await;
             return Ok(Vec::new());
         }
         let bytes_max = self

@@ -2,7 +2,7 @@
 
 use super::{Cause, DECOMPRESS_LIMIT, Delivery, spans::State};
 use bytes::Bytes;
-use cairn_base::ids::{Offset, PartitionIndex};
+use cairn_base::ids::{Offset, PartitionIndex, TopicId};
 use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions, HeaderRef, Record};
 use cairn_replication::Read;
 use std::{borrow::Cow, collections::BTreeMap};
@@ -27,6 +27,8 @@ pub struct Origin<'a> {
     pub group: &'a str,
     /// The topic's name.
     pub topic: &'a str,
+    /// The topic's id, which distinguishes it from a later topic of the same name.
+    pub topic_id: TopicId,
     /// The partition's index.
     pub partition: PartitionIndex,
 }
@@ -164,6 +166,7 @@ impl Content<'_> {
             ("__dlq.errors.group", origin.group.to_owned()),
             ("__dlq.errors.delivery.count", letter.delivery_count.to_string()),
             ("__dlq.errors.message", format!("{cause}{note}")),
+            ("__dlq.errors.topic.id", origin.topic_id.to_string()),
         ];
         // A record that was a dead letter before must not name two origins.
         let original = record.iter().flat_map(|record| record.headers.iter());

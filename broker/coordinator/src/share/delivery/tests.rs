@@ -6,7 +6,7 @@ mod narrowing;
 
 use super::*;
 use bytes::Bytes;
-use cairn_base::ids::PartitionIndex;
+use cairn_base::ids::{PartitionIndex, TopicId};
 use cairn_record::{Batch, BatchBuilder, BatchOptions, DecompressLimit, Marker, Record};
 use cairn_replication::{AbortedTransaction, Read};
 
@@ -322,7 +322,12 @@ fn snapshot_has_a_fixed_encoding_and_rejects_malformed_ranges() {
 
 #[test]
 fn dead_letters_copy_what_fits_and_name_the_rest() {
-    let origin = Origin { group: "workers", topic: "jobs", partition: PartitionIndex(2) };
+    let origin = Origin {
+        group: "workers",
+        topic: "jobs",
+        topic_id: TopicId(uuid::Uuid::from_u128(1)),
+        partition: PartitionIndex(2),
+    };
     let letters = [1, 5, 6, 9].map(|offset| DeadLetter {
         offset: Offset(offset),
         delivery_count: 3,
@@ -349,7 +354,7 @@ fn dead_letters_copy_what_fits_and_name_the_rest() {
     assert_eq!(values, [Some(Bytes::from("1")), None, Some(Bytes::from("6"))], "offset 9 needs another read");
     assert_eq!(
         headers(&copies[0]).join(" ").replace("__dlq.errors.", "+"),
-        "trace=t +topic=jobs +partition=2 +offset=1 +group=workers +delivery.count=3 +message=a member rejected the record"
+        "trace=t +topic=jobs +partition=2 +offset=1 +group=workers +delivery.count=3 +message=a member rejected the record +topic.id=00000000-0000-0000-0000-000000000001"
     );
     assert!(headers(&copies[1])[5].ends_with("no longer readable"));
     let [too_large] = &build(Some(&source), 100)[..] else { panic!("one record") };
@@ -358,6 +363,6 @@ fn dead_letters_copy_what_fits_and_name_the_rest() {
         build(None, 1 << 20)
             .iter()
             .map(|record| (record.key.is_none(), record.headers.len()))
-            .eq([(true, 6); 4])
+            .eq([(true, 7); 4])
     );
 }

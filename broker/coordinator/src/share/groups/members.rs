@@ -2,7 +2,7 @@
 
 use super::{ShareGroups, ShareWrite};
 use crate::{
-    CoordinatorError,
+    CoordinatorBug, CoordinatorError,
     share::{Catalog, ShareError, ShareHeartbeat, ShareRecord, ShareUpdate, membership::Membership},
 };
 use cairn_base::clock::Monotonic;
@@ -37,6 +37,8 @@ impl ShareGroups {
         if let Some(profile) = profile {
             membership.insert(&id, Arc::new(profile), false);
         }
+        let is_kafka = heartbeat.is_kafka && !self.options.planted.is(CoordinatorBug::AllPartitionsAssigned);
+        membership.record_heartbeat(&id, is_kafka, interval, now);
         let is_new_epoch = membership.resolve_topics(catalog);
         let epoch = membership.epoch;
         let assigned = (heartbeat.epoch != epoch || heartbeat.topics.is_some()).then(|| {

@@ -60,7 +60,11 @@ pub(super) async fn run(
             }
             Ok(_) => {}
             // An empty response would claim that the missing leader has no records.
-            Err(failure) if is_transient(failure.code) && call.time_left() > 2 * RETRY_DELAY => {
+            Err(failure)
+                if is_transient(failure.code)
+                    && call.time_left() > 2 * RETRY_DELAY
+                    && !call.is_retry_futile() =>
+            {
                 sleep(RETRY_DELAY).await;
             }
             Err(failure) if is_transient(failure.code) => {
@@ -112,7 +116,16 @@ async fn run_round(
     }
     let first = random_index().checked_rem(ready.len());
     ready.rotate_left(first.unwrap_or(0));
+    // A response ends with its first last attempt, or one record that crashes its worker would make others dead too.
+    let delivery_limit =
+        u32::from(call.handler.broker().view(call.context)?.share_settings(&request.group).delivery_limit);
+    let is_last_attempt = |record: &v1::QueueRecord| {
+        record.receipt.as_ref().is_some_and(|receipt| receipt.delivery_count >= delivery_limit.max(2))
+    };
     for leader in ready {
+        if response.records.last().is_some_and(is_last_attempt) {
+            break;
+        }
         let max_records = request.max_records.saturating_sub(saturating_u32(response.records.len()));
         if max_records == 0 || response.encoded_len() >= call.handler.broker().limits().fetch_response_bytes {
             break;
@@ -206,7 +219,7 @@ async fn take_locally(
     let mut page = Page::new(handler, context, usize::try_from(request.max_records).unwrap_or(RECORDS_MAX));
     let mut failure: Option<Failure> = None;
     let mut wait = wait.min(call.time_left());
-    // A fetch may acquire only offsets that compaction has removed.
+    // A fetch may acquire only records that cannot be decoded, which the page releases.
     while page.records.is_empty() && !call.time_left().is_zero() {
         let fetched = session.fetch(context, page.limits(), wait).await?;
         let mut has_acquired = false;
