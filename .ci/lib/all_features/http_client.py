@@ -5,6 +5,7 @@ import http.client
 import json
 import logging
 import random
+import select
 import ssl
 import time
 from http import HTTPStatus
@@ -17,7 +18,7 @@ from .history import Record
 
 REQUEST_SECONDS = 3.0
 # The client avoids a broker for this long after a request to it has failed.
-AVOID_SECONDS = 5.0
+AVOID_SECONDS = 15.0
 _log = logging.getLogger(__name__)
 
 
@@ -80,6 +81,9 @@ class HttpClient:
         connection = min(self._connections, key=lambda candidate: max(now, self._avoided_until[candidate]))
         self._connections.remove(connection)
         self._connections.append(connection)
+        # An idle connection is readable only if the broker has closed it. The next request then opens a new one.
+        if connection.sock and select.select([connection.sock], [], [], 0)[0]:
+            connection.close()
         return connection
 
 
