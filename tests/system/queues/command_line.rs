@@ -133,8 +133,9 @@ async fn redrive_of_unusual_letters(cairn: &Cairn, client: &Client) -> Result<()
     let output = cairn.run("--output json queue redrive late", 1)?.json()?;
     assert_eq!((&output["redriven"], &output["missing"]), (&json!(1), &json!(2)));
     assert!(output["skipped"][0]["reason"].to_string().contains("--trust-offsets"), "{output}");
+    // The letter is older than the limit, which does not apply to a letter that an earlier run has kept.
     assert_eq!(
-        cairn.fields("queue redrive late --trust-offsets", &["redriven", "missing"])?,
+        cairn.fields("queue redrive late --trust-offsets --max-age 3d", &["redriven", "missing"])?,
         json!([[1, 0]])
     );
     cairn.run("topic create table -c cleanup.policy=compact", 0)?;

@@ -206,14 +206,16 @@ impl Redrive<'_> {
             let is_due = offset < partition.log.end
                 && partition.progress.take(offset)
                 && letter::belongs_to(&letter, &self.args.name);
-            if !is_due || self.is_too_old(&letter, partition.has_position)? {
+            // An earlier run has kept a due letter before `next`. It must not age out while the operator removes the cause.
+            let is_new = offset >= partition.progress.next;
+            if !is_due || (is_new && self.is_too_old(&letter, partition.has_position)?) {
                 continue;
             }
             // Every copy in flight may fail, and then needs an entry in the list.
             if partition.progress.unsent.len() + partition.in_flight.len() >= UNSENT_MAX {
                 self.await_copies(partition).await?;
             }
-            if offset >= partition.progress.next && partition.progress.unsent.len() >= UNSENT_MAX {
+            if is_new && partition.progress.unsent.len() >= UNSENT_MAX {
                 return Ok(Some(offset));
             }
             match Box::pin(self.choose(letter)).await? {
