@@ -198,7 +198,8 @@ impl Coordinator {
                 let missing = || ShareError::Invalid(format!("there is no partition {partition}"));
                 check_start(topic_of(image, *partition).ok_or_else(missing)?, &settings, *start)?;
             }
-            let write = (!offsets.is_empty()).then(|| state.shares.reset(group, &offsets));
+            let started = topics_started_by_reset(image, &offsets);
+            let write = (!offsets.is_empty()).then(|| state.shares.reset(group, &offsets, &started));
             Ok(((), Vec::from_iter(write.transpose()?)))
         });
         submitted?.durable().await
@@ -287,6 +288,19 @@ impl Coordinator {
 
 fn not_started() -> CoordinatorError {
     CoordinatorError::NotAvailable("the queue's start in a topic is not stored yet".into())
+}
+
+/// Returns the topics of which a reset names every partition. Below feature level 4 there are none.
+fn topics_started_by_reset(image: &ClusterState, offsets: &BTreeMap<TopicPartition, Offset>) -> Vec<TopicId> {
+    if !image.feature_level.allows(Feature::QueueStarts) {
+        return Vec::new();
+    }
+    let mut counts: BTreeMap<TopicId, usize> = BTreeMap::new();
+    for partition in offsets.keys() {
+        *counts.entry(partition.topic).or_default() += 1;
+    }
+    counts.retain(|id, count| image.topic(*id).is_some_and(|topic| topic.partitions.len() == *count));
+    counts.into_keys().collect()
 }
 
 fn topic_of(image: &ClusterState, partition: TopicPartition) -> Option<&Topic> {

@@ -288,3 +288,24 @@ async fn first_open_fixes_the_start_of_all_partitions() {
     drop(session);
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn partition_added_after_a_reset_of_the_whole_topic_starts_at_its_beginning() {
+    let broker = Fixture::start().await;
+    let all = [broker.partition(OPEN, 0), broker.partition(OPEN, 1)];
+    let starts = all.map(|partition| (partition, Offset::ZERO)).into();
+    broker.queues().reset_share_offsets(&broker.root, QUEUE, starts).await.unwrap();
+    broker
+        .commit(Command::AlterTopic {
+            topic: all[0].topic,
+            partitions: Some(3),
+            assignment: Vec::new(),
+            set: BTreeMap::new(),
+            reset: Vec::new(),
+        })
+        .await;
+    let added = broker.partition(OPEN, 2);
+    broker.append(added, &["job"]).await;
+    assert_eq!(first_ranges(&broker, added).await, first_delivery(0, 0));
+    broker.stop().await;
+}

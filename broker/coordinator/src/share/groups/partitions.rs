@@ -53,17 +53,20 @@ impl ShareGroups {
         Ok(Some(self.begin_write(group, vec![ShareRecord::State(partition, Some(state))])))
     }
 
-    /// Sets the start offsets of an empty group, and creates it if it does not exist.
+    /// Sets the start offsets of an empty group, and creates it if it does not exist. The same write records that
+    /// `whole_topics` are started, so that a partition which is added before the next join starts at its beginning.
     pub(crate) fn reset(
         &mut self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
+        whole_topics: &[TopicId],
     ) -> Result<ShareWrite, CoordinatorError> {
         self.check_empty(group)?;
         let record = |(partition, start): (&TopicPartition, &Offset)| {
             ShareRecord::State(*partition, Some(DurableState::reset(self.latest(group, *partition), *start)))
         };
-        let records = offsets.iter().map(record).collect();
+        let started = whole_topics.iter().map(|topic| ShareRecord::Started(*topic, Some(())));
+        let records = offsets.iter().map(record).chain(started).collect();
         Ok(self.begin_write(group, records))
     }
 

@@ -258,11 +258,11 @@ fn reset_needs_an_empty_group_voids_the_token_and_keeps_the_totals() {
     shard.write(token, 1, 9).unwrap();
     shard.heartbeat("a", 0).unwrap();
     let not_empty = Some(DeleteGroupError::NotEmpty.into());
-    assert_eq!(shard.groups.reset(GROUP, &offsets).err(), not_empty);
+    assert_eq!(shard.groups.reset(GROUP, &offsets, &[]).err(), not_empty);
     assert_eq!(shard.groups.delete_topics(GROUP, &topics).err(), not_empty);
     assert_eq!(shard.groups.delete(GROUP).err(), not_empty);
     shard.heartbeat("a", -1).unwrap();
-    let write = shard.groups.reset(GROUP, &offsets).unwrap();
+    let write = shard.groups.reset(GROUP, &offsets, &[]).unwrap();
     shard.commit([write]);
     shard.fail_over();
     assert_eq!(shard.write(token, 2, 10), Err(StateError::Fenced));
@@ -279,7 +279,7 @@ fn reset_needs_an_empty_group_voids_the_token_and_keeps_the_totals() {
 fn deletion_blocks_new_state_until_it_ends_and_can_be_repeated() {
     let mut shard = Fixture::new(1);
     let partition = |index| (TopicPartition { topic: JOBS, partition: PartitionIndex(index) }, Offset(1));
-    let write = shard.groups.reset(GROUP, &(0..1001).map(partition).collect()).unwrap();
+    let write = shard.groups.reset(GROUP, &(0..1001).map(partition).collect(), &[]).unwrap();
     shard.commit([write]);
     let mut writes = shard.groups.delete(GROUP).unwrap();
     assert!(matches!(shard.open(1, 0), Err(StateError::Unavailable(_))));
@@ -299,7 +299,8 @@ fn deletion_blocks_new_state_until_it_ends_and_can_be_repeated() {
 fn only_states_of_deleted_topics_are_removed() {
     let mut shard = Fixture::new(1);
     let deleted = TopicPartition { topic: TopicId(Uuid::from_u128(2)), ..PARTITION };
-    let write = shard.groups.reset(GROUP, &[(PARTITION, Offset(1)), (deleted, Offset(1))].into()).unwrap();
+    let write =
+        shard.groups.reset(GROUP, &[(PARTITION, Offset(1)), (deleted, Offset(1))].into(), &[]).unwrap();
     shard.commit([write]);
     let writes = shard.groups.delete_orphans(|topic| topic == JOBS);
     shard.commit(writes);
@@ -347,7 +348,7 @@ fn first_start_wins_and_a_deletion_forgets_it() {
 #[test]
 fn settings_choose_no_start_in_a_topic_that_was_opened_or_subscribed_to() {
     let mut opened = Fixture::new(2);
-    let write = opened.groups.reset(GROUP, &[(PARTITION, Offset(4))].into()).unwrap();
+    let write = opened.groups.reset(GROUP, &[(PARTITION, Offset(4))].into(), &[]).unwrap();
     opened.commit([write]);
     assert_eq!(opened.unstarted(), [1]);
     opened.open(1, 0).unwrap();
