@@ -26,6 +26,10 @@ const WRITE_RETRY_AFTER: Duration = Duration::from_millis(50);
 const READ_FAILURE_WAIT: Duration = Duration::from_millis(500);
 /// How long the result of a slow read waits for a session.
 const READ_KEPT_FOR: Duration = Duration::from_secs(5);
+/// How long a redelivery from the remote store may hold up the partition's local records.
+const TIERED_REDELIVERY_WAIT: Duration = Duration::from_secs(2);
+/// How long such redeliveries then yield to the local records.
+const POSTPONED_FOR: Duration = Duration::from_secs(10);
 /// How many reads a broker scans for holes at once, which bounds the memory for their decompressed records.
 const SCANS_MAX: usize = 4;
 
@@ -109,7 +113,7 @@ impl Queues {
     }
 
     async fn read_queue(&self, queue: Arc<Queue>, generation: u64, request: ReadRequest, scans: &Semaphore) {
-        let outcome = self.read_slowly(request).await;
+        let Some(outcome) = self.read_or_postpone(&queue, generation, request).await else { return };
         if outcome
             .as_ref()
             .is_err_and(|error| !error.is_not_leader() && !matches!(error, FetchError::OutOfRange { .. }))
@@ -130,6 +134,41 @@ impl Queues {
         });
         queue.prepared.notify_waiters();
         queue.records.0.notify_one();
+    }
+
+    /// Returns `None` if it has postponed the queue's tiered redeliveries, because the store fails or is slow. A download
+    /// that has begun continues, so the next attempt may find its result in the cache.
+    async fn read_or_postpone(
+        &self,
+        queue: &Arc<Queue>,
+        generation: u64,
+        request: ReadRequest,
+    ) -> Option<Result<Read, FetchError>> {
+        let (log_start, local_start) =
+            self.replicas.starts(request.partition).unwrap_or((Offset::ZERO, Offset::ZERO));
+        let mut read = Box::pin(self.read_slowly(request));
+        if !(log_start..local_start).contains(&request.offset) {
+            return Some(read.await);
+        }
+        let early = self.base.with_timeout(TIERED_REDELIVERY_WAIT, read.as_mut()).await;
+        if matches!(early, None | Some(Err(FetchError::Remote(_)))) {
+            let now = self.queue_time();
+            let is_postponed = queue.complete(generation, |open| {
+                let is_postponed = open.delivery.postpone_below(local_start, POSTPONED_FOR, now);
+                if is_postponed {
+                    open.slow_read = SlowRead::None;
+                }
+                is_postponed
+            });
+            if is_postponed == Some(true) {
+                queue.prepared.notify_waiters();
+                return None;
+            }
+        }
+        if early.is_some() {
+            return early;
+        }
+        Some(read.await)
     }
 
     /// Returns `None` only during a shutdown.

@@ -196,6 +196,27 @@ impl Delivery {
         }
     }
 
+    /// Delays the redeliveries below `local_start`, which need the remote store, so that later records pass them. This counts
+    /// no delivery. Returns `false`, and changes nothing, if the next new record needs the store too.
+    pub fn postpone_below(&mut self, local_start: Offset, delay: Duration, now: Now) -> bool {
+        if self.end < local_start {
+            return false;
+        }
+        let later = due_after(delay, now);
+        for span in self.spans.within(Offset::ZERO..local_start) {
+            match span.state {
+                State::Available => span.state = State::Released { write: 0, due: Some(later) },
+                // Otherwise each delay that ends meanwhile would stop the partition for another read.
+                State::Released { write, due } if due.is_none_or(|due| due.at < later.at) => {
+                    span.state = State::Released { write, due: Some(later) };
+                }
+                _ => {}
+            }
+        }
+        self.spans.compact();
+        true
+    }
+
     fn release_where(&mut self, now: Now, is_released: impl Fn(&Span) -> bool) {
         let (spans, mut failures) = self.spans_and_failures();
         for span in spans.0.iter_mut().filter(|span| is_released(span)) {

@@ -179,6 +179,25 @@ fn stuck_record_does_not_block_later_ones() {
 }
 
 #[test]
+fn postponed_redeliveries_let_local_records_pass_and_keep_their_counts() {
+    let log = [batch(0..4, None), batch(4..8, None)];
+    let delay = Duration::from_millis(500);
+    let mut delivery = fresh(SETTINGS);
+    assert!(!delivery.postpone_below(Offset(4), delay, at(0)), "new records are never passed");
+    take(&mut delivery, &log, A, 5, at(0));
+    let soon = AckKind::Release(Some(Duration::from_millis(100)));
+    delivery.acknowledge(A, &[ack(0, 0, soon), ack(1, 4, AckKind::Release(None))], at(0)).unwrap();
+    write(&mut delivery, at(0));
+
+    assert!(delivery.postpone_below(Offset(4), delay, at(0)));
+    assert_eq!(take(&mut delivery, &log, B, 100, at(0)), [(4, 4, 2), (5, 7, 1)]);
+    assert_eq!(delivery.snapshot().start(), Offset(0));
+    assert_eq!(delivery.next_deadline(), Some(at(500).monotonic));
+    delivery.expire(at(500));
+    assert_eq!(take(&mut delivery, &log, B, 100, at(500)), [(0, 3, 2)]);
+}
+
+#[test]
 fn backoff_doubles_and_survives_a_failover() {
     let settings = Settings { backoff: Duration::from_millis(100), ..SETTINGS };
     let log = [batch(0..1, None)];
