@@ -90,6 +90,8 @@ DIFFERENCES: dict[str, Callable[[Comparison], bool]] = {
     # Deployed functions may rely on these results.
     "ltrimstr and rtrimstr pass other types": lambda case: case.only_jq_fails() and case.calls("[lr]trimstr"),
     "from_entries takes more kinds of keys": lambda case: case.only_jq_fails() and case.calls("from_entries|with_entries"),
+    "a slice of a string can be assigned": lambda case: case.only_jq_fails() and case.mentions(r"\.\[1:\].* \S*= "),
+    "a regex may name a code point with four digits": lambda case: case.calls(REGEX_FILTERS) and case.mentions(r"\\\\u0061"),
     "dates may have fractions, offsets and weeks": lambda case: (case.calls("fromdate") and case.only_jq_fails()) or case.mentions(r"%\.f|%G-W"),
     "a regex may have (?P<name>), repeated anchors and any lookbehind": lambda case: case.only_jq_fails()
     and case.calls(REGEX_FILTERS)

@@ -75,7 +75,7 @@ def from_entries:
     ($entry | .key // .Key // .name // .Name) as $name
     | if $name | isstring then .[$name] = ($entry | if has("value") then .value else .Value end)
       else
-        .[$entry | first((.key, .k, .name, .Name, .K, .Key | values | scalars | tostring), null)]
+        .[$entry | first((.key, .k, .name, .Name, .K, .Key | values), null) | tostring]
           = ($entry | if has("value") then .value elif has("v") then .v else .Value end)
       end);
 def IN(candidates): any(candidates == .; .);
@@ -140,7 +140,7 @@ def strftime($format): _format_time($format; "GMT");
 def strflocaltime($format): _format_time($format; "UTC");
 def strptime($format): _strptime($format) // _jaq_strptime($format);
 def todateiso8601: strftime("%Y-%m-%dT%H:%M:%SZ");
-def fromdateiso8601: (_strptime("%Y-%m-%dT%H:%M:%SZ")? | mktime) // _jaq_fromdateiso8601;
+def fromdateiso8601: (_strptime("%Y-%m-%dT%H:%M:%SZ") | mktime)? // _jaq_fromdateiso8601;
 
 # Mathematics. The outer loop runs over the last argument.
 def isnan: isnumber and . != .;

@@ -141,6 +141,15 @@ fn put(mut value: Val, key: &Val, child: Val) -> Result<Val, Error> {
             let span = span(slice, items.len())?;
             Rc::make_mut(items).splice(span, replacement.iter().cloned());
         }
+        // jq rejects this, but deployed functions may use it.
+        (Val::TStr(text), Val::Obj(slice)) => {
+            let Val::TStr(replacement) = &child else { return Err(type_error(&child, "string")) };
+            let text = String::from_utf8_lossy(text);
+            let span = span(slice, text.chars().count())?;
+            let before: String = text.chars().take(span.start).collect();
+            let after: String = text.chars().skip(span.end).collect();
+            return Ok(Val::from(format!("{before}{}{after}", String::from_utf8_lossy(replacement))));
+        }
         _ => return Err(Error::str(format_args!("cannot assign to the part {key} of {value}"))),
     }
     Ok(value)

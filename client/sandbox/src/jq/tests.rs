@@ -149,6 +149,7 @@ fn dates_follow_the_c_library() {
 fn try_cannot_hide_what_is_not_supported() {
     let failure = |expression| values(expression, &["\"a\""]).concat();
     assert!(failure(r#"test("\\Ka")?"#).contains("not supported"));
+    assert!(failure(r#"test("\\xc3\\xa9")?"#).contains("not supported"));
     assert!(failure(r#"0 | strftime("%J")?"#).contains("not supported"));
     assert_eq!(failure("try halt_error catch 1"), "a");
 }
@@ -161,6 +162,9 @@ fn extensions_of_earlier_releases_keep_working() {
         ("&lt;" | @htmld), ("é" | tobytes | length, .[0]), ([[1]] | [leaf_paths]), (2 | pow10) => "<",2,195,[[0,0]],100
         (null | ltrimstr("a")), ([{k: 1, v: 2}] | from_entries), ("ab" | capture("(?P<x>a)")) => null,{"1":2},{"x":"a"}
         "1970-01-01T01:00:01.5+01:00" | fromdate, (1.5 | strftime("%S%.f")) => 1.5,"01.5"
+        ("1969-12-31T23:59:59Z" | fromdate), ([{key: null, value: 1}] | from_entries) => -1,{"null":1}
+        "é4000-1234" | (.[1:5] = "*"), (.[-1:] |= . + .), (.[1:] = 1) => "é*-1234","é4000-12344","error"
+        "a1\té" | gsub("[\\u0000-\\u001f]"; ""), gsub("[\\x80-\\xff]"; ""), test("\\u{e9}") => "a1é","a1\t",true
         "#,
     );
 }

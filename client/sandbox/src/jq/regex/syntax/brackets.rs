@@ -33,28 +33,41 @@ impl Parser<'_> {
             'n' => '\n',
             'r' => '\r',
             't' => '\t',
-            'x' if self.skip("{") => {
+            'x' | 'u' if self.skip("{") => {
                 let code = u32::from_str_radix(self.until('}')?, 16).ok();
                 code.and_then(char::from_u32).ok_or(Unsupported("an unknown code point"))?
             }
-            'x' => self.ascii_code(16)?,
-            '0' => self.ascii_code(8)?,
+            'u' => self.four_digit_code().unwrap_or('u'),
+            'x' => self.two_digit_code(16)?,
+            '0' => self.two_digit_code(8)?,
             '1'..='9' | 'c' | 'o' => return Err(Unsupported("an octal or control escape")),
             other => other,
         }))
     }
 
-    /// Parses up to two digits. Oniguruma reads a code above 127 as one byte of UTF-8.
-    fn ascii_code(&mut self, radix: u32) -> Result<char, Problem> {
+    /// Parses the digits after `\u`. jq reads them as text, so that `[\u0000-\u001f]` would match digits and most letters.
+    fn four_digit_code(&mut self) -> Option<char> {
+        let (digits, rest) = self.rest.split_at_checked(4)?;
+        let code = u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
+        let character = char::from_u32(code)?;
+        self.rest = rest;
+        Some(character)
+    }
+
+    /// Parses up to two digits as a code point, which deployed functions may rely on. Oniguruma reads a code above 127 as one
+    /// byte of UTF-8, so two codes that start such a sequence are ambiguous.
+    fn two_digit_code(&mut self, radix: u32) -> Result<char, Problem> {
         let mut code = 0;
         for _ in 0..2 {
             let Some(digit) = self.rest.chars().next().and_then(|digit| digit.to_digit(radix)) else { break };
             code = code * radix + digit;
             self.next()?;
         }
-        char::from_u32(code)
-            .filter(char::is_ascii)
-            .ok_or(Unsupported(r"a byte above \x7f instead of \x{...}"))
+        let next_digits = self.rest.strip_prefix(r"\x").unwrap_or_default();
+        if code >= 0xc2 && next_digits.starts_with(['8', '9', 'a', 'b', 'A', 'B']) {
+            return Err(Unsupported(r"bytes of UTF-8 instead of \x{...}"));
+        }
+        char::from_u32(code).ok_or(Unsupported("an unknown code point"))
     }
 
     /// Parses what follows a `[`.
