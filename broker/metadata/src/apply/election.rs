@@ -7,7 +7,10 @@ use crate::{
     BrokerSet, Durability, LossCause, LossEvent, PartitionRecord, RecoveryState, ReportedLogEnd,
     model::eligibility::Eligibility,
 };
-use cairn_base::ids::{BrokerId, MetadataIndex};
+use cairn_base::{
+    ids::{BrokerId, MetadataIndex},
+    levels::{Feature, FeatureLevel},
+};
 
 /// Keeps a valid leader unless another replica is requested or more eligible. Otherwise elects the first replica, in
 /// assignment order, from the ISR, or from the ELR if the ISR is empty.
@@ -74,7 +77,7 @@ pub(crate) fn elect_from_log_ends(after: &mut PartitionRecord, context: &Partiti
     if !has_no_complete_replica || after.election_durability() == Durability::Async {
         return;
     }
-    let Some(best) = best_log_end(after) else { return };
+    let Some(best) = best_log_end(after, context.level) else { return };
     // If the best replica is down, wait for it: a shorter log must not be elected instead.
     if can_serve(after, context, best.broker) {
         elect_with_loss(after, best.broker, cause, context.index);
@@ -82,7 +85,7 @@ pub(crate) fn elect_from_log_ends(after: &mut PartitionRecord, context: &Partiti
 }
 
 /// Returns the highest log end, once enough trustworthy candidates have reported.
-fn best_log_end(record: &PartitionRecord) -> Option<ReportedLogEnd> {
+fn best_log_end(record: &PartitionRecord, level: FeatureLevel) -> Option<ReportedLogEnd> {
     let leaderless = record.leaderless.as_ref()?;
     let candidates = leaderless.candidates.union(&record.last_elr);
     let is_trusted = |end: &&ReportedLogEnd| {
@@ -91,7 +94,17 @@ fn best_log_end(record: &PartitionRecord) -> Option<ReportedLogEnd> {
     let reported = leaderless.log_ends.iter().filter(is_trusted).count();
     let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);
     let ends = leaderless.log_ends.iter().filter(is_trusted);
-    ends.max_by_key(|end| (end.last_epoch, end.end)).filter(|_| reported >= needed).copied()
+    let rank = |end: &&ReportedLogEnd| {
+        // Commands of earlier formats rank an emptied log last, and must keep their results.
+        let recency = if level.allows(Feature::MetadataFormat5) {
+            end.recency(ends.clone(), !record.loss_events.is_empty())
+        } else {
+            (end.last_epoch, end.end)
+        };
+        // Of two logs with the same end, the one that still has records wins.
+        (recency, end.last_epoch)
+    };
+    ends.clone().max_by_key(rank).filter(|_| reported >= needed).copied()
 }
 
 /// Performs an unclean election that an operator accepted. Formerly complete replicas leave the ELR, because their logs

@@ -24,6 +24,7 @@ impl ClusterState {
             eligibility: &eligibility,
             configured_min_isr: topic.configured_min_isr(),
             index: self.index,
+            level: self.feature_level,
             #[cfg(feature = "planted-bugs")]
             plant: self.plant,
         })

@@ -9,7 +9,10 @@ use crate::{
     BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
     model::{eligibility::Eligibility, plant::is_planted},
 };
-use cairn_base::ids::{BrokerId, MetadataIndex};
+use cairn_base::{
+    ids::{BrokerId, MetadataIndex},
+    levels::FeatureLevel,
+};
 
 /// The inputs that the rules need besides the record.
 #[derive(Clone, Copy)]
@@ -20,6 +23,8 @@ pub(crate) struct PartitionContext<'a> {
     pub(crate) configured_min_isr: u32,
     /// The index of the command being applied.
     pub(crate) index: MetadataIndex,
+    /// The cluster's feature level at that index.
+    pub(crate) level: FeatureLevel,
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::MetadataPlant>,
 }

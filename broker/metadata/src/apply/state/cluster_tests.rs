@@ -291,8 +291,8 @@ fn async_power_loss_requires_unclean_election() {
     assert!(elect(&mut cluster, true).is_err(), "it has a leader");
 }
 
-#[test]
-fn fsync_elects_automatically_from_two_intact_log_ends() {
+/// Returns a cluster that waits for the log ends of brokers 2 and 3 to elect a leader automatically.
+fn awaiting_log_ends() -> Cluster {
     let mut cluster = after_power_loss("fsync");
     assert_eq!(cluster.record(1, 0).unfit, set(&[1, 2, 3]));
     for broker in [1, 2, 3] {
@@ -305,6 +305,12 @@ fn fsync_elects_automatically_from_two_intact_log_ends() {
         };
         cluster.apply(fit).expect("current");
     }
+    cluster
+}
+
+#[test]
+fn fsync_elects_automatically_from_two_intact_log_ends() {
+    let mut cluster = awaiting_log_ends();
     report(&mut cluster, 1, 0, 90, true);
     report(&mut cluster, 2, 0, 10, false);
     assert_eq!(cluster.record(1, 0).leader, None, "one is not enough");
@@ -312,6 +318,23 @@ fn fsync_elects_automatically_from_two_intact_log_ends() {
     let record = cluster.record(1, 0).clone();
     assert_eq!((record.leader, record.leaderless), (Some(BrokerId(3)), None), "the later epoch decides");
     assert_eq!(record.loss_events.first().map(|event| event.cause), Some(LossCause::DamagedLog));
+}
+
+#[test]
+fn automatic_election_ranks_an_emptied_log_by_its_end_from_level_4() {
+    let elected = |level: u32, rival_end: i64| {
+        let mut cluster = awaiting_log_ends();
+        let level = cairn_base::levels::FeatureLevel(level);
+        let brokers = cluster.state.registrations().collect();
+        cluster.apply(Command::RaiseLevel { level, brokers }).expect("accepted");
+        report(&mut cluster, 2, 0, rival_end, false);
+        report(&mut cluster, 3, -1, 100, false);
+        cluster.record(1, 0).leader
+    };
+    assert_eq!(elected(4, 60), Some(BrokerId(3)), "broker 2 would reuse offsets 60 to 99");
+    assert_eq!(elected(4, 100), Some(BrokerId(2)), "a tie goes to the log with records");
+    assert_eq!(elected(4, 120), Some(BrokerId(2)), "only broker 2 has offsets 100 to 119");
+    assert_eq!(elected(3, 60), Some(BrokerId(2)), "logged commands keep their results");
 }
 
 #[test]
