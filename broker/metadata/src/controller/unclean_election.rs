@@ -58,3 +58,48 @@ fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<Broker
     // `max_by_key` returns the last of equal elements, so iterate in reverse.
     record.replicas.as_slice().iter().rev().copied().filter(can_lead).max_by_key(rank)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Leaderless, LossCause, LossEvent, ReportedLogEnd, testing::Cluster};
+    use cairn_base::ids::{LeaderEpoch, Offset};
+
+    /// Returns a partition in which broker 1 has records up to `rival_end`, and broker 2 an empty log at `empty_end`.
+    fn with_empty_log(rival_end: i64, empty_end: i64) -> (ClusterState, PartitionRecord) {
+        let mut cluster = Cluster::with_brokers(2);
+        cluster.create_on(1, &[], &[1, 2]);
+        let report = |broker: u32, last_epoch: i32, end: i64| ReportedLogEnd {
+            broker: BrokerId(broker),
+            broker_epoch: cluster.epoch(broker),
+            last_epoch: LeaderEpoch(last_epoch),
+            end: Offset(end),
+            suspect: false,
+        };
+        let log_ends = vec![report(1, 3, rival_end), report(2, -1, empty_end)];
+        let mut record = cluster.record(1, 0).clone();
+        record.leaderless = Some(Box::new(Leaderless { log_ends, ..Leaderless::default() }));
+        (cluster.state, record)
+    }
+
+    #[test]
+    fn emptied_log_competes_by_its_end() {
+        for (rival_end, empty_end, best) in [(60, 100, 2), (120, 100, 1), (60, 0, 1)] {
+            let (state, record) = with_empty_log(rival_end, empty_end);
+            assert_eq!(best_replica(&state, &record), Some(BrokerId(best)), "{rival_end} and {empty_end}");
+        }
+    }
+
+    #[test]
+    fn emptied_log_ranks_last_after_a_loss() {
+        let (state, mut record) = with_empty_log(60, 100);
+        record.loss_events.push(LossEvent {
+            leader_epoch: LeaderEpoch(3),
+            index: state.index,
+            replica: BrokerId(1),
+            cause: LossCause::Accepted,
+            log_end: None,
+        });
+        assert_eq!(best_replica(&state, &record), Some(BrokerId(1)));
+    }
+}
