@@ -97,7 +97,7 @@ fn best_log_end(record: &PartitionRecord, level: FeatureLevel) -> Option<Reporte
     let rank = |end: &&ReportedLogEnd| {
         // Commands of earlier formats rank an emptied log last, and must keep their results.
         let recency = if level.allows(Feature::MetadataFormat5) {
-            end.recency(ends.clone(), !record.loss_events.is_empty())
+            end.recency(ends.clone(), record)
         } else {
             (end.last_epoch, end.end)
         };

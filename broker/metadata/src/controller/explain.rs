@@ -254,8 +254,7 @@ fn explain_no_leader(record: &PartitionRecord) -> Reason {
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
     let trusted = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
-    let has_losses = !record.loss_events.is_empty();
-    let best = trusted.clone().max_by_key(|end| end.recency(trusted.clone(), has_losses));
+    let best = trusted.clone().max_by_key(|end| end.recency(trusted.clone(), record));
     let is_automatic = record.election_durability() == Durability::Fsync
         && cause != LossCause::LostDirectory
         && has_enough_candidates(record);

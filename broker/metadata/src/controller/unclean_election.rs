@@ -52,7 +52,7 @@ fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<Broker
         let reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
         let rivals = reported.filter(|end| can_lead(&end.broker));
         let own = rivals.clone().find(|end| end.broker == *broker);
-        let log_end = own.map(|end| end.recency(rivals, !record.loss_events.is_empty()));
+        let log_end = own.map(|end| end.recency(rivals, record));
         (log_end, !record.suspects.contains(*broker), !record.adding.contains(*broker))
     };
     // `max_by_key` returns the last of equal elements, so iterate in reverse.
@@ -88,6 +88,13 @@ mod tests {
             let (state, record) = with_empty_log(rival_end, empty_end);
             assert_eq!(best_replica(&state, &record), Some(BrokerId(best)), "{rival_end} and {empty_end}");
         }
+    }
+
+    #[test]
+    fn emptied_log_ranks_last_while_it_is_unaligned() {
+        let (state, mut record) = with_empty_log(60, 100);
+        record.unaligned = crate::testing::set(&[1, 2]);
+        assert_eq!(best_replica(&state, &record), Some(BrokerId(1)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! State of a leaderless partition: which replicas had all acknowledged records when the last leader was lost, and
 //! their log ends. Once enough of them have reported, the replica with the highest log end can be elected.
 
-use crate::BrokerSet;
+use crate::{BrokerSet, PartitionRecord};
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -64,13 +64,15 @@ pub struct Leaderless {
 
 impl ReportedLogEnd {
     /// Orders this log among `rivals`. A log whose records were all deleted has no last epoch. Its end was committed, so it
-    /// competes by that alone, unless an earlier loss may have reused its offsets.
+    /// competes by that alone, unless an earlier loss may have reused its offsets. An unaligned replica does not: it may
+    /// have freed records that the others still retain.
     pub(crate) fn recency<'a>(
         &self,
         rivals: impl Iterator<Item = &'a Self>,
-        has_losses: bool,
+        record: &PartitionRecord,
     ) -> (LeaderEpoch, Offset) {
-        let was_emptied = self.last_epoch == LeaderEpoch(-1) && self.end > Offset::ZERO && !has_losses;
+        let is_comparable = record.loss_events.is_empty() && !record.unaligned.contains(self.broker);
+        let was_emptied = self.last_epoch == LeaderEpoch(-1) && self.end > Offset::ZERO && is_comparable;
         let latest = rivals.map(|rival| rival.last_epoch).max().filter(|_| was_emptied);
         (latest.unwrap_or(self.last_epoch), self.end)
     }
