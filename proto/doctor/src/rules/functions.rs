@@ -180,9 +180,10 @@ pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
         }
         let records = counted(*recent_failures, "record");
         let predicate = format!("failed on {records} in the last {} minutes", RECENT_PERIOD.as_secs() / 60);
-        let finding = function
-            .finding(FindingId::FunctionRecordsFailing, &predicate)
-            .evidence(error.iter().map(|error| format!("the last was {error}")));
+        let last = error
+            .as_ref()
+            .map_or_else(|| "its status has no error".to_owned(), |error| format!("the last was {error}"));
+        let finding = function.finding(FindingId::FunctionRecordsFailing, &predicate).evidence([last]);
         Some(match dead_letter_topic {
             Some(topic) => finding.impact(format!("the records wait in {topic}, and have no outputs")).remedy(
                 format!("Read the errors, and deploy code that handles these records. Then run `{}`.", function.command("redrive")),
