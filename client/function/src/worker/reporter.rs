@@ -16,7 +16,7 @@ use tokio::{
 
 /// The shortest time between two writes of a status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// The same, while a function waits for the write.
+/// The same, while a write is urgent.
 const AWAITED_STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an exiting worker waits for its last write.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);

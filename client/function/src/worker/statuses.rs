@@ -37,7 +37,7 @@ pub(super) struct Statuses {
     entries: Mutex<BTreeMap<String, Entry>>,
     waiters: Mutex<Vec<Waiter>>,
     pub(super) changed: Notify,
-    /// A function waits for the next write.
+    /// The next write is urgent: a function waits for it, or has its first error.
     pub(super) awaited: Notify,
 }
 
@@ -69,7 +69,11 @@ impl Statuses {
     fn update_entry(&self, function: &str, change: impl FnOnce(&mut Entry)) {
         let mut entries = self.entries.lock();
         let entry = entries.entry(function.to_owned()).or_default();
+        let had_error = entry.status.error.is_some();
         change(entry);
+        if !had_error && entry.status.error.is_some() {
+            self.awaited.notify_one();
+        }
         entry.is_written = false;
         entry.has_ended = false;
         self.changed.notify_one();
