@@ -3,7 +3,7 @@
 
 use super::{event::Event, world::World};
 use cairn_metadata::Command;
-use rand::seq::IteratorRandom;
+use rand::{Rng as _, seq::IteratorRandom};
 use std::time::Duration;
 
 /// Long enough for the new leader to shrink the ISR, and to commit records that the old one lacks.
@@ -22,6 +22,10 @@ impl World {
         self.env.log(format_args!("fault: b{} applies no metadata", process.id));
         process.images.stalled_until = self.env.now() + STALL;
         let to = record.isr.iter().filter(|broker| *broker != process.id).choose(&mut self.env.random);
+        // A worker would otherwise have the new leader open the queue at once, which fences the old one.
+        if self.env.random.random_bool(0.5) {
+            self.env.queue_history.borrow_mut().request_reset(partition);
+        }
         self.propose_as_operator(Command::MoveLeader {
             partition,
             partition_epoch: record.partition_epoch,

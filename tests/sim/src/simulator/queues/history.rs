@@ -48,6 +48,8 @@ pub(in crate::simulator) struct History {
     violation: Option<anyhow::Error>,
     /// Whether the operator waits for the workers to leave.
     pub(super) wants_empty_group: bool,
+    /// The queue that the operator resets next. Its leader is being replaced.
+    pub(super) next_reset: Option<TopicPartition>,
     pub(super) starts: Starts,
     pub(in crate::simulator) counts: QueueCounts,
 }
@@ -165,6 +167,12 @@ impl History {
         dead.for_each(|fate| fate.has_dead_letter = true);
         self.counts.dead_letters += 1;
         Ok(())
+    }
+
+    /// Stops the workers until the operator has reset this queue.
+    pub(in crate::simulator) fn request_reset(&mut self, partition: TopicPartition) {
+        self.next_reset = Some(partition);
+        self.wants_empty_group = true;
     }
 
     pub(super) fn log_end(&mut self, partition: TopicPartition) -> Result<Offset> {

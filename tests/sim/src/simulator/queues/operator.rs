@@ -98,9 +98,20 @@ pub(super) async fn run_resets(
     loop {
         port.sleep_ms(if skips_ahead { 300..1_200 } else { 2_000..7_000 }).await;
         if port.history().is_ending() {
+            history.borrow_mut().wants_empty_group = false;
             return Ok(());
         }
-        let partition = layout.any_queue(&port);
+        let requested = history.borrow_mut().next_reset.take();
+        let partition = requested.unwrap_or_else(|| layout.any_queue(&port));
+        // The reset must name an offset that the replaced leader has not committed.
+        let old_end = history.borrow_mut().log_end(partition)?;
+        let deadline = port.now() + RESET_TIMEOUT;
+        while requested.is_some()
+            && port.now() < deadline
+            && history.borrow_mut().log_end(partition)? == old_end
+        {
+            port.sleep_ms(20..100).await;
+        }
         let deadline = port.now() + RESET_TIMEOUT;
         let end = history.borrow_mut().log_end(partition)?.get().cast_unsigned();
         let first = if skips_ahead { end } else { 0 };
@@ -112,6 +123,7 @@ pub(super) async fn run_resets(
         {
             port.sleep_ms(20..200).await;
         }
-        history.borrow_mut().wants_empty_group = false;
+        let is_requested = history.borrow().next_reset.is_some();
+        history.borrow_mut().wants_empty_group = is_requested;
     }
 }
