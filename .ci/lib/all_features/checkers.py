@@ -30,6 +30,9 @@ VERIFICATION_FAILED = 7
 
 def check_log(acknowledged: Sequence[Record], log: Sequence[Record]) -> Anomalies:
     """Checks a topic whose writer has received an acknowledgement for each of its records."""
+    # When a later batch succeeds, librdkafka acknowledges the earlier ones without their responses, and reports no offset.
+    offsets = {record.key: record.offset for record in log}
+    acknowledged = [record._replace(offset=record.offset or offsets.get(record.key, 0)) for record in acknowledged]
     return {
         "lost records": _without(acknowledged, log),
         "unacknowledged records": _without(log, acknowledged),
