@@ -121,7 +121,7 @@ mod tests {
         String::from_utf8(status.encode()).unwrap()
     }
 
-    /// Stands in for the broker in both directions.
+    /// Replaces the broker for both encryption and decryption.
     fn reverse(batch: &TextBatch<'_>) -> Vec<String> {
         batch.request().iter().map(|(_, text)| text.chars().rev().collect()).collect()
     }
