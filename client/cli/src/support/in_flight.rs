@@ -59,7 +59,7 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
         .await
     }
 
-    /// Like [`drive`](Self::meanwhile), but abandons `work` as soon as the callback returns `Break`.
+    /// Like [`drive`](Self::drive), but abandons `work` as soon as the callback returns `Break`.
     pub(crate) async fn drive_until_break<Work: Future>(
         &mut self,
         work: Work,
