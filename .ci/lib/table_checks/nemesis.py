@@ -97,7 +97,7 @@ class Run:
         self._cluster.apply(Path(__file__).with_name("deployment.toml"))
         self._workers = {}
         for name, host in HOSTS.items():
-            flags = [f"--pool={RIVAL if name == RIVAL else DEFAULT_POOL}", "--session-timeout=3s", *store.worker_flags(), *worker_flags]
+            flags = [f"--pool={RIVAL if name == RIVAL else DEFAULT_POOL}", "--session-timeout=6s", *store.worker_flags(), *worker_flags]
             self._workers[name] = site.start_worker(name, flags, host)
 
     def run(self, faults: dict[str, Fault]) -> list[str]:
