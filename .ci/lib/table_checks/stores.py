@@ -3,6 +3,7 @@
 import base64
 import json
 import secrets
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from .site import Site
 PORT = 9000
 ADDRESS = f"127.0.0.1:{PORT}"
 SEAWEEDFS_CATALOG = "http://127.0.0.1:8181"
+START_SECONDS = 30
 BUCKET = "lake"
 
 
@@ -151,10 +153,18 @@ class SeaweedFs(S3):
         self.server = site.start("seaweedfs", ["weed", "-logtostderr", "server", *flags])
         if has_catalog:
             self.warehouse = f"s3://{BUCKET}"
-            site.supervisor.require("a table bucket", lambda: self.put("buckets", json.dumps({"name": BUCKET}).encode()) == 200)
+            self._require("a table bucket", lambda: self.put("buckets", json.dumps({"name": BUCKET}).encode()) in (200, 409))
         else:
-            site.supervisor.require("a bucket", lambda: self.put(BUCKET, b"") == 200)
+            self._require("a bucket", lambda: self.put(BUCKET, b"") in (200, 409))
             self.wait_until_ready()
+
+    def _require(self, what: str, condition: Callable[[], bool]) -> None:
+        """On a busy machine, SeaweedFS's filer can miss the only announcement of its lock servers. It then needs a restart."""
+        if not self._site.supervisor.wait(condition, START_SECONDS, interval=2):
+            self._site.report(f"restarting SeaweedFS after waiting for {what}")
+            self.server.kill()
+            self.server.start()
+            self._site.supervisor.require(what, condition)
 
     def wait_until_ready(self) -> None:
         """After a start, the server responds before it has found its volumes."""
@@ -165,7 +175,7 @@ class SeaweedFs(S3):
                 return is_writable and all(len(self.read(name)) == size for name, size in list(self.sizes(f"s3://{BUCKET}").items())[::50])
             return False
 
-        self._site.supervisor.require("SeaweedFS's volumes", can_read_all)
+        self._require("SeaweedFS's volumes", can_read_all)
 
 
 class Azurite(Store):
