@@ -21,6 +21,7 @@ use commands::{
 };
 use std::process::ExitCode;
 use support::{
+    allocator,
     exit::Exit,
     failure::Failure,
     interrupt::{Interrupt, raise_if_terminated},
@@ -103,6 +104,11 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Seal(command) => block_on(Box::pin(seal::run(command, &mut line.options, output))),
         Command::Function(FunctionCommand::Test(args)) if !args.connects() => {
             block_on(Box::pin(function::test::run(args, None, output)))
+        }
+        Command::Function(FunctionCommand::Worker(args)) if args.writes_tables() => {
+            // Otherwise the process would exceed `--table-memory` several times over.
+            allocator::return_freed_memory_at_once();
+            with_profile(line)
         }
         Command::Consume(args) => args.check(output).and_then(|()| with_profile(line)),
         Command::Produce(args) => args.check().and_then(|()| with_profile(line)),

@@ -1,5 +1,6 @@
 //! What the commands build on: options, connections, input, output and failures. No module here imports a command.
 
+pub(crate) mod allocator;
 pub(crate) mod backups;
 mod client_errors;
 pub(crate) mod closed_pipe;

@@ -75,6 +75,10 @@ fn table_memory(text: &str) -> Result<usize, String> {
 }
 
 impl WorkerArgs {
+    pub(crate) fn writes_tables(&self) -> bool {
+        self.warehouse.is_some()
+    }
+
     fn open_tables(&self) -> Result<Option<TableOptions>, Failure> {
         let Some(warehouse) = self.warehouse.clone() else { return Ok(None) };
         let settings = TableSettings {
