@@ -62,8 +62,9 @@ def main() -> int:
         parser.error(f"unknown scenario {arguments.scenario}: choose from {' '.join(scenarios)}")
     logging.Formatter.converter = time.gmtime
     logging.basicConfig(filename=arguments.logs / "clients.log", format="%(asctime)s %(message)s")
+    site = Site(Directories(arguments.programs, arguments.scratch, arguments.logs), arguments.tools, arguments.seed)
     try:
-        scenarios[arguments.scenario](Site(Directories(arguments.programs, arguments.scratch, arguments.logs), arguments.tools, arguments.seed))
+        scenarios[arguments.scenario](site)
     except Exception as error:  # noqa: BLE001 - the logs explain every kind
         for name in ("manual", "worker", *nemesis.HOSTS):
             for log in arguments.logs.glob(f"{name}.log"):
@@ -71,6 +72,9 @@ def main() -> int:
         print(f"error: {error}" if isinstance(error, CheckFailed) else traceback.format_exc())
         print(f"failed: the logs are in {arguments.logs}")
         return 1
+    finally:
+        # The caller cannot remove the scratch directory while brokers write to it.
+        site.supervisor.kill_programs()
     return 0
 
 

@@ -30,7 +30,7 @@ def expect_none(anomalies: Anomalies, subject: str) -> None:
 
 
 class Site:
-    """The check's namespaces end every program that a scenario leaves running."""
+    """A scenario may leave its programs running."""
 
     def __init__(self, directories: Directories, tools: Path, seed: int) -> None:
         self.directories = directories
