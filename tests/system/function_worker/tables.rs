@@ -1,4 +1,4 @@
-//! A table's rows and positions through a killed writer, a pause, deleted records, a recreated topic and a promoted link.
+//! A table's rows and positions through a killed writer, a pause, deleted records, a recreated topic, a promoted link and a clone.
 
 use super::{Site, Worker, error_of};
 use crate::function_deploy::{Background, expect};
@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Record, TopicAlteration};
 use cairn_tests::waiting::eventually;
 use serde_json::{Value, json};
-use std::{fs, ops::Range};
+use std::{fs, ops::Range, process::Command};
 use tempfile::TempDir;
 
 /// A warehouse for the table `t` of the topic `in`.
@@ -167,4 +167,64 @@ async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_
     old.wait_for("stopped").await?;
     lake.expect_rows(&target, 8).await?;
     new.terminate()
+}
+
+/// The broker first runs as a clone that adds three rows, and then returns to the original's data.
+async fn continue_after_a_clone(original_records: u64) -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    worker.terminate()?;
+    let data = site.cluster.data(1)?;
+    let original = data.with_extension("original");
+    site.cluster.stop(1)?;
+    ensure!(Command::new("cp").arg("-a").args([&data, &original]).status()?.success());
+
+    site.cluster.start_all()?;
+    site.run("seq 11 13 | cairn produce in")?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 5).await?;
+    worker.terminate()?;
+    site.cluster.stop(1)?;
+    site.cluster.wipe(1)?;
+    fs::rename(original, data)?;
+
+    site.cluster.start_all()?;
+    site.run(&format!("seq {original_records} | cairn produce in"))?;
+    let worker = lake.worker(&site)?;
+    let described = lake.expect_rows(&site, 5 + original_records).await?;
+    assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_at_the_offsets_that_a_clone_has_used() -> Result<()> {
+    continue_after_a_clone(5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_if_a_clone_has_passed_the_end_of_the_topic() -> Result<()> {
+    continue_after_a_clone(1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loss_does_not_wait_for_the_commit_interval() -> Result<()> {
+    let site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.create(&["in"]).await?;
+    site.write("in", objects(0..2)).await?;
+    let folder = lake.0.path().display();
+    site.run(&format!(
+        "cairn table create t --from in --to file://{folder}/t --format json --commit-interval 1h"
+    ))?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    site.run("cairn table pause t")?;
+    site.write("in", objects(2..5)).await?;
+    site.run("cairn topic purge in && cairn table resume t")?;
+    assert_eq!(losses(&wait_for(&site, "/counters/losses", 1).await?), [r#""deleted" 2 5"#]);
+    worker.terminate()
 }

@@ -9,6 +9,7 @@
 //! was deposed without knowing it repeats no record.
 
 mod election;
+mod foreign;
 mod identity;
 mod input;
 mod memory;

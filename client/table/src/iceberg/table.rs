@@ -183,6 +183,14 @@ impl Table {
         )))
     }
 
+    /// Loads the table, and returns whether it still exists with the same positions and schema.
+    ///
+    /// # Errors
+    /// Fails if the store or the catalog is unavailable, or if the table's metadata is invalid.
+    pub async fn is_current(&self) -> Result<bool, Error> {
+        Ok(self.source.load().await?.is_some_and(|loaded| loaded.continues(&self.state)))
+    }
+
     /// Returns `None` if `append` can still be committed on top of `loaded`.
     fn outcome(&self, loaded: &State, append: &Append) -> Option<Outcome> {
         let metadata = loaded.metadata();

@@ -2,11 +2,12 @@
 //!
 //! Every committed record below a partition's offset is exactly one row of the table, or lies in a loss.
 
-use cairn_client::{Lineage, epochs};
+use aws_lc_rs::digest::{Context, SHA256};
+use cairn_client::{ConsumedRecord, Lineage, epochs};
 use cairn_pool::{LossCause, TableCounters, TableLoss, TableStart};
 use serde::{Deserialize, Serialize};
 
-/// Readers ignore unknown fields, so a field that changes what a worker does needs a new number.
+/// Readers ignore unknown fields, so a field that a worker must not ignore needs a new number.
 const FORMAT: u32 = 1;
 const LOSSES_MAX: usize = 20;
 const STARTS_MAX: usize = 16;
@@ -37,6 +38,31 @@ pub(super) struct Position {
     /// The [history](epochs) of leader epochs. Its last entries may start after `offset`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) epochs: Vec<(i64, i32)>,
+    /// The last record that became a row, unless a loss has followed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last: Option<Fingerprint>,
+}
+
+/// Distinguishes a record from another one at the same offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) offset: i64,
+    /// The first bytes of the SHA-256 of the timestamp, the key and the value.
+    digest: u64,
+}
+
+impl Fingerprint {
+    pub(super) fn of(record: &ConsumedRecord) -> Self {
+        let mut context = Context::new(&SHA256);
+        context.update(&record.timestamp_ms.to_be_bytes());
+        for part in [&record.key, &record.value] {
+            let bytes = part.as_deref().unwrap_or_default();
+            context.update(&(bytes.len() as u64).to_be_bytes());
+            context.update(bytes);
+        }
+        let digest = context.finish().as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes);
+        Self { offset: record.offset, digest }
+    }
 }
 
 /// The revision that finds a loss, and the time.
@@ -103,11 +129,16 @@ impl Positions {
         self.change(partition, |position| position.offset = offset.max(position.offset));
     }
 
+    /// Records the partition's newest row.
+    pub(super) fn set_last(&mut self, partition: u32, record: &ConsumedRecord) {
+        self.change(partition, |position| position.last = Some(Fingerprint::of(record)));
+    }
+
     /// Moves forward over records that cannot be read.
     pub(super) fn skip_to(&mut self, partition: u32, offset: i64, cause: LossCause, finder: Finder) {
         let from = self.get(partition).offset;
         // The epoch of the record before the new position is unknown.
-        self.change(partition, |position| *position = Position { offset, epochs: Vec::new() });
+        self.change(partition, |position| *position = Position { offset, ..Position::default() });
         self.add_loss(partition, cause, from, Some(offset), finder);
     }
 
@@ -117,6 +148,7 @@ impl Positions {
         if offset < to {
             self.change(partition, |position| {
                 position.offset = offset;
+                position.last = None;
                 position.epochs.retain(|(start, _)| *start < offset);
             });
             self.add_loss(partition, LossCause::SourceTruncated, offset, Some(to), finder);
@@ -146,7 +178,7 @@ impl Positions {
         for (partition, offset) in (0_u32..).zip(self.offsets()) {
             self.add_loss(partition, LossCause::SourceRecreated, offset, None, finder);
         }
-        let position = |offset: &i64| Position { offset: *offset, epochs: Vec::new() };
+        let position = |offset: &i64| Position { offset: *offset, ..Position::default() };
         self.partitions = log_starts.iter().map(position).collect();
     }
 

@@ -5,7 +5,7 @@
 mod reading;
 
 use super::{
-    identity,
+    foreign, identity,
     input::{Input, Probe},
     memory::Account,
     options::row_options,
@@ -108,10 +108,18 @@ impl<'a> Session<'a> {
         {
             return Err(identity::mismatch(task, known, &found));
         }
-        if let Some(stored) = &stored {
+        let foreign = match known.as_ref().zip(stored.as_ref()) {
+            Some((known, stored)) => Box::pin(foreign::find(task, &input, known, stored)).await?,
+            None => Vec::new(),
+        };
+        // The status must keep the known offsets until the table has returned to them.
+        if let Some(stored) = stored.as_ref().filter(|_| foreign.is_empty()) {
             publish(task, &table, stored, None, probes.borrow_and_update().as_ref());
         }
-        let positions = Box::pin(start::resolve(task, &input, stored.as_ref())).await?;
+        let mut positions = Box::pin(start::resolve(task, &input, stored.as_ref())).await?;
+        for (partition, offset) in foreign {
+            positions.rewind_to(partition, offset, task.finder());
+        }
         let writer = new_writer(&options, &table)?;
         Ok(Self {
             task,
@@ -172,13 +180,17 @@ impl<'a> Session<'a> {
         probe.ends.is_reached_by(&offsets)
     }
 
-    /// Commits if the changes are due, or if other tables need the memory.
+    /// Commits if the changes are due or include a loss, or if other tables need the memory.
     async fn commit_if_due(&mut self) -> Result<(), Interruption> {
         let is_caught_up = self.check_caught_up();
         if is_caught_up {
             self.task.recover();
         }
         let Some(changed_at) = self.changed_at else { return Ok(()) };
+        // Only a committed loss is reported, and the next revision would count it as acknowledged.
+        if self.positions.counters.losses > self.committed_losses {
+            return Box::pin(self.commit()).await;
+        }
         let now_ms = now_ms();
         let pending = Pending {
             waited: changed_at.elapsed(),

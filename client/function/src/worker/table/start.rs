@@ -18,9 +18,16 @@ pub(super) async fn resolve(
     // A request that the table does not need is used up too, so that it cannot apply to a later change.
     let request = task.definition.start.as_ref().filter(|start| start.topic_id == input.topic_id);
     let start = request.filter(|start| positions.use_start(start)).map(|start| start.from);
-    let is_own = stored.is_some()
-        && positions.topic_id == input.topic_id
-        && Box::pin(follow_cluster(task, input, &mut positions)).await?;
+    let is_same_topic = stored.is_some() && positions.topic_id == input.topic_id;
+    let is_own = is_same_topic && Box::pin(follow_cluster(task, input, &mut positions)).await?;
+    // Starting again would repeat every record, and the other cluster's workers would take the table back.
+    if is_same_topic && !is_own && start != Some(StartFrom::Positions) {
+        return Err(stop(
+            "the table has moved to another cluster with this topic, such as a restored one; stop this cluster's workers, or \
+             give this cluster's table a new destination"
+                .to_owned(),
+        ));
+    }
     if !is_own {
         match if stored.is_some() { start } else { Some(StartFrom::Beginning) } {
             Some(StartFrom::Beginning) => {

@@ -1,6 +1,6 @@
 //! Turns the input's records into rows, and its gaps and truncations into losses.
 
-use super::{Interruption, Session, cannot_write};
+use super::{Interruption, Session, cannot_load, cannot_write};
 use crate::worker::{
     failure::Failure,
     function::now_ms,
@@ -16,13 +16,15 @@ use cairn_table::rows::{Appended, WriteError};
 use std::time::Duration;
 use tokio::{
     task::block_in_place,
-    time::{MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval, interval_at},
 };
 
 /// The bytes that brokers may push ahead of a table.
 const FETCH_BUFFER_BYTES: usize = 8 << 20;
 /// How often a session checks whether a commit is due.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a session without uncommitted rows checks that its table is still there.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why [`Session::append`] has returned.
 enum Pause {
@@ -42,6 +44,8 @@ impl Session<'_> {
         let mut consumer = self.start_consumer().await?;
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut reloads = interval_at(Instant::now() + RELOAD_INTERVAL, RELOAD_INTERVAL);
+        reloads.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ended = Box::pin(task.ended());
         loop {
             tokio::select! {
@@ -49,6 +53,14 @@ impl Session<'_> {
                 () = &mut ended => return Ok(()),
                 Ok(()) = self.probes.changed() => self.check_probe()?,
                 _ = checks.tick() => self.commit_if_due().await?,
+                _ = reloads.tick(), if self.changed_at.is_none() => tokio::select! {
+                    () = &mut ended => return Ok(()),
+                    current = Box::pin(self.table.is_current()) => {
+                        if !current.map_err(cannot_load)? {
+                            return Err(Interruption::Superseded);
+                        }
+                    }
+                },
                 item = consumer.next_batch() => {
                     if !self.input.is_in_cluster(task) {
                         return Err(Interruption::InputChanged);
@@ -130,6 +142,7 @@ impl Session<'_> {
         let mut next_offset = None;
         let mut misfits = 0;
         let mut last_misfit = None;
+        let mut last_record = None;
         let pause = loop {
             let record = match waiting.take().map(Ok).or_else(|| run.next()) {
                 Some(Ok(record)) => record,
@@ -155,11 +168,15 @@ impl Session<'_> {
                 }
             }
             next_offset = Some(record.offset.saturating_add(1));
+            last_record = Some(record);
             self.memory.set(self.writer.memory_bytes());
             if self.memory.is_full() {
                 break Pause::MemoryFull;
             }
         };
+        if let Some(record) = last_record {
+            self.positions.set_last(partition, &record);
+        }
         if let Some(offset) = next_offset.filter(|offset| *offset > self.positions.get(partition).offset) {
             self.positions.advance(partition, offset);
             self.mark_changed();

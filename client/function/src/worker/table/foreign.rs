@@ -1,0 +1,65 @@
+//! Checks the records that a table has read without this cluster's statuses showing it.
+//!
+//! A cluster that was started from a copy of the brokers' disks has the same ids, and can have the same leader epochs. Only the
+//! records show that its workers have moved the positions over offsets at which this topic has other records.
+
+use super::{
+    input::{Input, READ},
+    positions::{Fingerprint, Positions},
+    task::Task,
+};
+use crate::worker::{failure::Failure, progress::BLOCKED_AFTER};
+use cairn_client::{ConsumeError, OffsetAt};
+use cairn_pool::TableProgress;
+use tokio::time::timeout;
+
+/// The bytes that brokers may push, of which only the first record is needed.
+const FETCH_BUFFER_BYTES: usize = 1 << 20;
+
+/// Returns each partition whose last row is not a record of this topic, with the offset that is `known` to be in the table.
+pub(super) async fn find(
+    task: &Task<'_>,
+    input: &Input,
+    known: &TableProgress,
+    stored: &Positions,
+) -> Result<Vec<(u32, i64)>, Failure> {
+    let is_same_source = known.topic_id == input.topic_id
+        && known.cluster_id == input.cluster_id
+        && stored.topic_id == input.topic_id
+        && stored.cluster_id == input.cluster_id;
+    if !is_same_source || known.offsets == stored.offsets() {
+        return Ok(Vec::new());
+    }
+    let mut found = Vec::new();
+    let ends = input.offsets(task, OffsetAt::Latest).await?;
+    for (partition, end) in (0_u32..).zip(ends) {
+        let known_offset = known.offsets.get(partition as usize).copied().unwrap_or(0);
+        let Some(last) = stored.get(partition).last.filter(|last| last.offset >= known_offset) else {
+            continue;
+        };
+        let unavailable = |_| Failure::cannot(READ, &format!("partition {partition} delivers no records"));
+        if last.offset >= end
+            || timeout(BLOCKED_AFTER, Box::pin(differs(task, partition, last)))
+                .await
+                .map_err(unavailable)??
+        {
+            found.push((partition, known_offset));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether the partition has another record at the offset. A record that is deleted, compacted or corrupt proves nothing.
+async fn differs(task: &Task<'_>, partition: u32, last: Fingerprint) -> Result<bool, Failure> {
+    let builder = task.shared.client.consumer().buffer_bytes(FETCH_BUFFER_BYTES);
+    let builder = builder.assign_at(task.input(), partition, last.offset, None);
+    let mut consumer = Box::pin(builder.build()).await.map_err(|error| Failure::cannot(READ, &error))?;
+    match consumer.next_batch().await.unwrap_or(Err(ConsumeError::Closed)) {
+        Ok(mut run) => {
+            let found = run.next().and_then(Result::ok).map(|record| Fingerprint::of(&record));
+            Ok(found.is_some_and(|found| found.offset == last.offset && found != last))
+        }
+        Err(ConsumeError::OffsetOutOfRange { .. } | ConsumeError::Damaged { .. }) => Ok(false),
+        Err(error) => Err(Failure::cannot(READ, &error)),
+    }
+}
