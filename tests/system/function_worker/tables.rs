@@ -169,7 +169,7 @@ async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_
     new.terminate()
 }
 
-/// The broker first runs as a clone that adds three rows, and then returns to the original's data.
+/// The broker first runs as a clone that adds three rows, and then returns to the original's data. That gets one transaction.
 async fn continue_after_a_clone(original_records: u64) -> Result<()> {
     let mut site = Site::start().await?;
     let lake = Lake::new()?;
@@ -193,7 +193,13 @@ async fn continue_after_a_clone(original_records: u64) -> Result<()> {
     fs::rename(original, data)?;
 
     site.cluster.start_all()?;
-    site.run(&format!("seq {original_records} | cairn produce in"))?;
+    let client = site.cluster.client().await?;
+    let mut producer = client.producer().transactional("original").build().await?;
+    let mut transaction = producer.begin();
+    for _ in 0..original_records {
+        transaction.send(Record::to("in").partition(0).value("{}")).await?;
+    }
+    transaction.commit().await?;
     let worker = lake.worker(&site)?;
     let described = lake.expect_rows(&site, 5 + original_records).await?;
     assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);
@@ -208,6 +214,11 @@ async fn table_skips_no_record_at_the_offsets_that_a_clone_has_used() -> Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn table_skips_no_record_if_a_clone_has_passed_the_end_of_the_topic() -> Result<()> {
     continue_after_a_clone(1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_if_a_marker_has_the_last_offset_of_a_clone() -> Result<()> {
+    continue_after_a_clone(2).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@
 //! records show that its workers have moved the positions over offsets at which this topic has other records.
 
 use super::{
-    input::{Input, READ},
+    input::{Input, READ, look_up},
     positions::{Fingerprint, Positions},
     task::Task,
 };
@@ -31,12 +31,12 @@ pub(super) async fn find(
         return Ok(Vec::new());
     }
     let mut found = Vec::new();
-    let ends = input.offsets(task, OffsetAt::Latest).await?;
-    for (partition, end) in (0_u32..).zip(ends) {
+    for partition in 0..input.partitions {
         let known_offset = known.offsets.get(partition as usize).copied().unwrap_or(0);
         let Some(last) = stored.get(partition).last.filter(|last| last.offset >= known_offset) else {
             continue;
         };
+        let (_, end) = Box::pin(look_up(task, partition, OffsetAt::Latest)).await?;
         let unavailable = |_| Failure::cannot(READ, &format!("partition {partition} delivers no records"));
         if last.offset >= end
             || timeout(BLOCKED_AFTER, Box::pin(differs(task, partition, last)))
@@ -49,17 +49,23 @@ pub(super) async fn find(
     Ok(found)
 }
 
-/// Returns whether the partition has another record at the offset. A record that is deleted, compacted or corrupt proves nothing.
+/// Returns whether the partition has something else at the offset. A record that is deleted, compacted or corrupt proves nothing.
 async fn differs(task: &Task<'_>, partition: u32, last: Fingerprint) -> Result<bool, Failure> {
     let builder = task.shared.client.consumer().buffer_bytes(FETCH_BUFFER_BYTES);
     let builder = builder.assign_at(task.input(), partition, last.offset, None);
     let mut consumer = Box::pin(builder.build()).await.map_err(|error| Failure::cannot(READ, &error))?;
     match consumer.next_batch().await.unwrap_or(Err(ConsumeError::Closed)) {
-        Ok(mut run) => {
-            let found = run.next().and_then(Result::ok).map(|record| Fingerprint::of(&record));
-            Ok(found.is_some_and(|found| found.offset == last.offset && found != last))
-        }
-        Err(ConsumeError::OffsetOutOfRange { .. } | ConsumeError::Damaged { .. }) => Ok(false),
+        Ok(mut run) => Ok(match run.next() {
+            Some(Ok(record)) if record.offset == last.offset => Fingerprint::of(&record) != last,
+            Some(Err(_)) => false,
+            // If the run has the offset, then it belongs to a marker or to an aborted record.
+            _ => !run.leader_epochs().is_empty() && run.compacted_from() != Some(last.offset),
+        }),
+        Err(
+            ConsumeError::OffsetOutOfRange { .. }
+            | ConsumeError::Damaged { .. }
+            | ConsumeError::Corrupt { .. },
+        ) => Ok(false),
         Err(error) => Err(Failure::cannot(READ, &error)),
     }
 }

@@ -83,7 +83,11 @@ pub(super) async fn divergence(task: &Task<'_>, partition: u32, position: &Posit
 }
 
 /// Returns the leader epoch and the offset that a lookup has found.
-async fn look_up(task: &Task<'_>, partition: u32, at: OffsetAt) -> Result<(Option<i32>, i64), Failure> {
+pub(super) async fn look_up(
+    task: &Task<'_>,
+    partition: u32,
+    at: OffsetAt,
+) -> Result<(Option<i32>, i64), Failure> {
     let admin = task.shared.client.admin();
     let partitions = [partition];
     let found = Box::pin(admin.list_offsets(task.input(), &partitions, at)).await.map_err(cannot_read)?.pop();

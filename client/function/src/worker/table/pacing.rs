@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A table that has read all its input waits this long for the rest of a burst.
-const LINGER: Duration = Duration::from_secs(1);
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 
 /// What decides whether uncommitted changes are due.
 #[derive(Clone, Copy, Debug)]

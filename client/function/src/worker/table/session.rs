@@ -9,7 +9,7 @@ use super::{
     input::{Input, Probe},
     memory::Account,
     options::row_options,
-    pacing::{Freshness, Pending},
+    pacing::{Freshness, LINGER, Pending},
     positions::Positions,
     stall::Stall,
     start,
@@ -20,7 +20,7 @@ use crate::worker::{
     failure::{Cause, Failure},
     function::now_ms,
 };
-use cairn_pool::{TableProgress, WorkerState};
+use cairn_pool::{LossCause, TableProgress, WorkerState};
 use cairn_table::{
     iceberg::{self, Append, Outcome, Table},
     rows::{Options, WriteError, Writer, initial_schema},
@@ -187,8 +187,11 @@ impl<'a> Session<'a> {
             self.task.recover();
         }
         let Some(changed_at) = self.changed_at else { return Ok(()) };
+        // The worker skips a malformed batch one offset at a time.
+        let may_grow = changed_at.elapsed() < LINGER
+            && self.positions.losses.last().is_some_and(|loss| loss.cause == LossCause::Corrupt);
         // Only a committed loss is reported, and the next revision would count it as acknowledged.
-        if self.positions.counters.losses > self.committed_losses {
+        if self.positions.counters.losses > self.committed_losses && !may_grow {
             return Box::pin(self.commit()).await;
         }
         let now_ms = now_ms();
