@@ -186,7 +186,11 @@ struct Home {
 }
 
 const HOMES: &[Home] = &[
-    Home { word: "unsafe", homes: &["broker/disk/src/map.rs"], why: "maps are the only unsafe code" },
+    Home {
+        word: "unsafe",
+        homes: &["broker/disk/src/map.rs", "client/cli/src/support/allocator.rs"],
+        why: "only maps and the allocator's option need unsafe code",
+    },
     Home { word: "memmap2", homes: &["broker/disk/src/map.rs"], why: "no memory map leaves the disk crate" },
     Home {
         word: "openraft",
