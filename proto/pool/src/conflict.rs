@@ -33,6 +33,9 @@ pub enum Conflict {
     /// Another table of the pool has the destination.
     #[error("table {0} already writes to this destination")]
     DestinationInUse(String),
+    /// The destination contains that of another table of the pool, or lies in it.
+    #[error("this destination and that of table {0} are nested: give each table its own folder")]
+    DestinationNested(String),
 }
 
 impl Pool {
@@ -70,6 +73,9 @@ impl Pool {
                 }
                 Ok(current) if current.spec.has_destination_of(spec) => {
                     return Err(Conflict::DestinationInUse(other.clone()));
+                }
+                Ok(current) if current.spec.lies_below(spec) || spec.lies_below(&current.spec) => {
+                    return Err(Conflict::DestinationNested(other.clone()));
                 }
                 _ => {}
             }

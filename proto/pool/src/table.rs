@@ -6,6 +6,7 @@ use crate::{
     Invalid, Unreadable, format,
     validate::{check_topic_name, require},
 };
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -117,6 +118,7 @@ impl TableSpec {
                 require(!self.destination.contains(['?', '#']), || {
                     "the destination takes no options: put them into the workers' --warehouse".to_owned()
                 })?;
+                check_path(&self.decoded_destination())?;
             }
         }
         require(self.columns.is_empty() || self.format != TableFormat::Raw, || {
@@ -132,9 +134,30 @@ impl TableSpec {
     }
 
     pub(crate) fn has_destination_of(&self, other: &Self) -> bool {
-        self.catalog == other.catalog
-            && self.destination.trim_end_matches('/') == other.destination.trim_end_matches('/')
+        self.catalog == other.catalog && self.decoded_destination() == other.decoded_destination()
     }
+
+    /// Another engine would remove the inner table's files as orphans of the outer one.
+    pub(crate) fn lies_below(&self, other: &Self) -> bool {
+        self.decoded_destination().starts_with(&format!("{}/", other.decoded_destination()))
+    }
+
+    fn decoded_destination(&self) -> String {
+        percent_decode_str(&self.destination).decode_utf8_lossy().trim_end_matches('/').to_owned()
+    }
+}
+
+/// Allows one spelling of each folder, so that equal destinations compare equal.
+fn check_path(url: &str) -> Result<(), Invalid> {
+    let path = match url.strip_prefix("file://") {
+        Some(rest) => rest.strip_prefix('/'),
+        None => url.split_once("://").map(|(_, rest)| rest),
+    };
+    let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\\');
+    require(path.is_some_and(|path| path.split('/').all(is_plain)), || {
+        "the destination needs an absolute path without '//', '.', '..' or a backslash, as in file:///lake/orders"
+            .to_owned()
+    })
 }
 
 /// The errors do not repeat the URL, which may have a password.

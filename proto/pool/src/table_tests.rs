@@ -80,6 +80,23 @@ fn table_keeps_its_input_and_owns_its_destination() {
     assert!(matches!(pool.check_table("t", &moved), Err(Conflict::TableMoved { .. })));
     let same = TableSpec { destination: "file:///lake/orders/".into(), ..moved };
     assert_eq!(pool.check_table("u", &same), Err(Conflict::DestinationInUse("t".into())));
+    let check = |to: &str| pool.check_table("u", &TableSpec { destination: to.into(), ..spec() });
+    assert_eq!(check("file:///lake/%6Frders"), Err(Conflict::DestinationInUse("t".into())));
+    for nested in ["file:///lake", "file:///lake/orders/data"] {
+        assert_eq!(check(nested), Err(Conflict::DestinationNested("t".into())));
+    }
+    assert_eq!(check("file:///lake/orders2"), Ok(()));
+}
+
+#[test]
+fn destination_has_one_spelling() {
+    let validate = |to: &str| TableSpec { destination: to.into(), ..spec() }.validate();
+    for to in ["file:///a/./b", "file:///a/%2e%2e/b", "file://localhost/a", "file:///a\\b", "s3://a//b"] {
+        assert!(validate(to).unwrap_err().to_string().contains("absolute path"), "{to}");
+    }
+    for to in ["file:///my%20lake/.a/", "s3://a/b..c"] {
+        assert!(validate(to).is_ok(), "{to}");
+    }
 }
 
 #[test]
