@@ -48,7 +48,7 @@ pub(super) async fn run(Named { name, pool }: &Named, session: &Session) -> Resu
         workers: view.workers.iter().map(worker).collect(),
     };
     session.output.print(&description, || text(&pool.pool, &view, &summary, &lags))?;
-    if let Some(note) = no_worker_note(pool, &view) {
+    for note in no_worker_note(pool, &view).into_iter().chain(list::deleted_note(&view, &lags)) {
         session.output.print_note(&format!("note: {note}"));
     }
     Ok(())
@@ -86,7 +86,7 @@ fn text(pool: &str, view: &TableView, summary: &Summary<'_>, lags: &[PartitionLa
     let mut text = field_lines(fields);
     if !lags.is_empty() {
         let mut table = Table::new(&["PARTITION", "POSITION", "END", "LAG"].map(|name| (name, Align::Right)));
-        for PartitionLag { partition, position, end, lag } in lags {
+        for PartitionLag { partition, position, end, lag, .. } in lags {
             table.row([partition.to_string(), position.to_string(), end.to_string(), lag.to_string()]);
         }
         text += &format!("\n{}", table.render());

@@ -6,11 +6,11 @@ use crate::{
     support::{
         failure::Failure,
         session::Session,
-        table::{Align, Table, printable},
+        table::{Align, Table, counted, printable},
         values,
     },
 };
-use cairn_client::Admin;
+use cairn_client::{Admin, OffsetAt};
 use cairn_pool::{Fault, FunctionState, TableCounters, TableFormat, TableLoss, TableView};
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
@@ -30,6 +30,8 @@ pub(super) struct PartitionLag {
     /// The last stable offset.
     pub(super) end: i64,
     pub(super) lag: u64,
+    /// The offsets after the position that the topic has deleted. A worker may have read them and not committed them yet.
+    pub(super) deleted: u64,
 }
 
 /// One table, as `--output json` prints it. The fields of an unreadable definition are null.
@@ -87,7 +89,8 @@ async fn look_up_lags(admin: &Admin, view: &TableView) -> Option<Vec<PartitionLa
     }
     let partitions = Vec::from_iter(0..topic.partitions);
     let mut lags = Vec::new();
-    for found in admin.last_stable_offsets(input, &partitions).await.ok()? {
+    let starts = admin.list_offsets(input, &partitions, OffsetAt::Earliest).await.ok()?;
+    for (found, start) in admin.last_stable_offsets(input, &partitions).await.ok()?.into_iter().zip(starts) {
         let partition = found.partition;
         let end = found.offset?;
         lags.push(PartitionLag {
@@ -95,9 +98,22 @@ async fn look_up_lags(admin: &Admin, view: &TableView) -> Option<Vec<PartitionLa
             position: progress.offset(partition),
             end,
             lag: progress.lag_in(partition, end),
+            deleted: progress.lag_in(partition, start.offset?),
         });
     }
     Some(lags)
+}
+
+/// Warns of a loss that no worker can report yet. A running worker reports its own, and may still hold the deleted records.
+pub(super) fn deleted_note(view: &TableView, lags: &[PartitionLag]) -> Option<String> {
+    let deleted = lags.iter().map(|partition| partition.deleted).fold(0, u64::saturating_add);
+    (deleted > 0 && view.state != FunctionState::Running).then(|| {
+        format!(
+            "the topic has deleted {} that table '{}' lacks; raise the topic's retention to keep the rest",
+            counted(deleted, "offset"),
+            view.name
+        )
+    })
 }
 
 pub(super) async fn run(pool: &PoolArg, session: &Session) -> Result<(), Failure> {
@@ -114,7 +130,7 @@ pub(super) async fn run(pool: &PoolArg, session: &Session) -> Result<(), Failure
         pool.option()
     );
     session.output.print_list(&rows, &table(&rows), &hint)?;
-    for view in &views {
+    for (view, lags) in views.iter().zip(&lags) {
         if let (FunctionState::Failing | FunctionState::Stopped | FunctionState::Unreadable, Some(error)) =
             (view.state, &view.error)
         {
@@ -124,7 +140,7 @@ pub(super) async fn run(pool: &PoolArg, session: &Session) -> Result<(), Failure
                 view.state.name()
             )));
         }
-        if let Some(note) = no_worker_note(pool, view) {
+        for note in no_worker_note(pool, view).into_iter().chain(deleted_note(view, lags)) {
             session.output.print_note(&format!("note: {note}"));
         }
     }
