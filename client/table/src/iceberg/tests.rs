@@ -238,6 +238,29 @@ async fn changed_schema_or_dropped_table_supersedes_a_commit() {
 }
 
 #[tokio::test]
+async fn table_is_current_until_its_positions_schema_or_identity_change() {
+    for world in World::both().await {
+        let table = prepared(&world).await;
+        assert_eq!(table.is_current().await, Ok(true));
+        world.commit_as_other_engine().await;
+        assert_eq!(table.is_current().await, Ok(true));
+        world.edit(|metadata| metadata["last-column-id"] = json!(50)).await;
+        assert_eq!(table.is_current().await, Ok(false));
+
+        let table = prepared(&world).await;
+        commit(&mut world.open().await.unwrap(), 1, 0).await;
+        assert_eq!(table.is_current().await, Ok(false));
+
+        let table = prepared(&world).await;
+        world.reset().await;
+        assert_eq!(table.is_current().await, Ok(false));
+        // The new table has the same positions and schema.
+        assert_eq!(prepared(&world).await.is_current().await, Ok(true));
+        assert_eq!(table.is_current().await, Ok(false));
+    }
+}
+
+#[tokio::test]
 async fn commit_keeps_what_other_engines_wrote() {
     for world in World::both().await {
         let mut table = prepared(&world).await;
