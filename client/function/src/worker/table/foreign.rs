@@ -37,12 +37,7 @@ pub(super) async fn find(
             continue;
         };
         let (_, end) = Box::pin(look_up(task, partition, OffsetAt::Latest)).await?;
-        let unavailable = |_| Failure::cannot(READ, &format!("partition {partition} delivers no records"));
-        if last.offset >= end
-            || timeout(BLOCKED_AFTER, Box::pin(differs(task, partition, last)))
-                .await
-                .map_err(unavailable)??
-        {
+        if last.offset >= end || differs(task, partition, last).await? {
             found.push((partition, known_offset));
         }
     }
@@ -50,7 +45,14 @@ pub(super) async fn find(
 }
 
 /// Returns whether the partition has something else at the offset. A record that is deleted, compacted or corrupt proves nothing.
-async fn differs(task: &Task<'_>, partition: u32, last: Fingerprint) -> Result<bool, Failure> {
+pub(super) async fn differs(task: &Task<'_>, partition: u32, last: Fingerprint) -> Result<bool, Failure> {
+    timeout(BLOCKED_AFTER, Box::pin(read_and_compare(task, partition, last))).await.map_err(|_elapsed| {
+        let reason = format!("partition {partition} delivers no record at offset {}", last.offset);
+        Failure::cannot(READ, &reason)
+    })?
+}
+
+async fn read_and_compare(task: &Task<'_>, partition: u32, last: Fingerprint) -> Result<bool, Failure> {
     let builder = task.shared.client.consumer().buffer_bytes(FETCH_BUFFER_BYTES);
     let builder = builder.assign_at(task.input(), partition, last.offset, None);
     let mut consumer = Box::pin(builder.build()).await.map_err(|error| Failure::cannot(READ, &error))?;

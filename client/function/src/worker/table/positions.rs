@@ -134,6 +134,14 @@ impl Positions {
         self.change(partition, |position| position.last = Some(Fingerprint::of(record)));
     }
 
+    /// Forgets the last rows before `known` offsets. A clone that has rewound the table and added such a row has displaced no record,
+    /// so the row must not count as a sign of a [rollback](super::rollback).
+    pub(super) fn forget_last_before(&mut self, known: &[i64]) {
+        for (position, offset) in self.partitions.iter_mut().zip(known) {
+            position.last = position.last.filter(|last| last.offset >= *offset);
+        }
+    }
+
     /// Moves forward over records that cannot be read.
     pub(super) fn skip_to(&mut self, partition: u32, offset: i64, cause: LossCause, finder: Finder) {
         let from = self.get(partition).offset;
@@ -188,6 +196,8 @@ impl Positions {
             self.rewind_to(partition, shared_ends.get(index).copied().unwrap_or(0), finder);
         }
         self.forget_epochs();
+        // A record that has returned through Kafka can have another timestamp.
+        self.partitions.iter_mut().for_each(|position| position.last = None);
     }
 
     /// Moves to a cluster that was restored from `ancestor`.

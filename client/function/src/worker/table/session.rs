@@ -11,6 +11,7 @@ use super::{
     options::row_options,
     pacing::{Freshness, LINGER, Pending},
     positions::Positions,
+    rollback::Checks,
     stall::Stall,
     start,
     task::Task,
@@ -76,6 +77,7 @@ pub(super) struct Session<'a> {
     probes: watch::Receiver<Option<Probe>>,
     freshness: Freshness,
     stall: Stall,
+    rollback_checks: Checks,
 }
 
 impl<'a> Session<'a> {
@@ -117,6 +119,9 @@ impl<'a> Session<'a> {
             publish(task, &table, stored, None, probes.borrow_and_update().as_ref());
         }
         let mut positions = Box::pin(start::resolve(task, &input, stored.as_ref())).await?;
+        if let Some(known) = known.as_ref().filter(|known| known.counters.losses < counters.losses) {
+            positions.forget_last_before(&known.offsets);
+        }
         for (partition, offset) in foreign {
             positions.rewind_to(partition, offset, task.finder());
         }
@@ -134,6 +139,7 @@ impl<'a> Session<'a> {
             probes,
             freshness: Freshness::default(),
             stall: Stall::default(),
+            rollback_checks: Checks::default(),
         })
     }
 

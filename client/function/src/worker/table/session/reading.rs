@@ -4,10 +4,7 @@ use super::{Interruption, Session, cannot_load, cannot_write};
 use crate::worker::{
     failure::Failure,
     function::now_ms,
-    table::{
-        input::{self, READ},
-        schemas,
-    },
+    table::{foreign, input::READ, rollback, schemas},
 };
 use cairn_client::{ConsumeError, ConsumedRecord, Consumer, RecordRun, StartAt, epochs};
 use cairn_pool::{Fault, LossCause};
@@ -107,6 +104,12 @@ impl Session<'_> {
     async fn on_run(&mut self, mut run: RecordRun, consumer: &mut Consumer) -> Result<(), Interruption> {
         let task = self.task;
         let partition = run.partition_number();
+        if self.rollback_checks.is_due(partition, Instant::now())
+            && let Some(offset) = Box::pin(self.check_last_row(partition)).await?
+        {
+            return Box::pin(self.rewind_to(consumer, partition, offset)).await;
+        }
+        self.rollback_checks.record_run(partition, Instant::now());
         self.positions.add_epochs(partition, run.leader_epochs());
         let mut waiting = None;
         loop {
@@ -130,6 +133,21 @@ impl Session<'_> {
                 }
             }
         }
+    }
+
+    /// Returns the offset to rewind to if the partition no longer has the record of its last row.
+    async fn check_last_row(&mut self, partition: u32) -> Result<Option<i64>, Interruption> {
+        let position = self.positions.get(partition);
+        let Some(last) = position.last else { return Ok(None) };
+        let differs = foreign::differs(self.task, partition, last).await;
+        if matches!(differs, Ok(false)) {
+            return Ok(None);
+        }
+        // A deleted or recreated topic explains both an error and another record.
+        self.require_same_input().await?;
+        let offset = Box::pin(rollback::shared_end(self.task, partition, &position, differs?)).await?;
+        self.require_same_input().await?;
+        Ok(Some(offset))
     }
 
     /// Appends records, and moves the position over them. `waiting` holds the record that needs a schema or memory. Computes for long.
@@ -217,20 +235,30 @@ impl Session<'_> {
             ConsumeError::OffsetOutOfRange { partition, .. }
             | ConsumeError::LogTruncated { partition, .. } => {
                 let position = self.positions.get(partition);
-                let divergence = Box::pin(input::divergence(self.task, partition, &position)).await?;
+                let divergence =
+                    Box::pin(rollback::shared_end(self.task, partition, &position, false)).await?;
                 self.require_same_input().await?;
                 // Only a deposed leader can have rejected a position that the log contains.
                 if divergence >= position.offset {
                     return Err(Failure::cannot(READ, &error).into());
                 }
-                self.positions.rewind_to(partition, divergence, self.task.finder());
-                self.mark_changed();
-                *consumer = self.start_consumer().await?;
-                Ok(())
+                Box::pin(self.rewind_to(consumer, partition, divergence)).await
             }
             ConsumeError::UnknownTopic { .. } => Err(Interruption::InputChanged),
             _ => Err(Failure::cannot(READ, &error).into()),
         }
+    }
+
+    async fn rewind_to(
+        &mut self,
+        consumer: &mut Consumer,
+        partition: u32,
+        offset: i64,
+    ) -> Result<(), Interruption> {
+        self.positions.rewind_to(partition, offset, self.task.finder());
+        self.mark_changed();
+        *consumer = self.start_consumer().await?;
+        Ok(())
     }
 
     async fn skip_to(
