@@ -1,4 +1,6 @@
-//! A table's rows and positions through a killed writer, a pause, deleted records, a recreated topic, a promoted link and a clone.
+//! A table's rows and positions through a killed writer, a pause, deleted records, a recreated topic and a promoted link.
+
+mod copies;
 
 use super::{Site, Worker, error_of};
 use crate::function_deploy::{Background, expect};
@@ -6,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Record, TopicAlteration};
 use cairn_tests::waiting::eventually;
 use serde_json::{Value, json};
-use std::{fs, ops::Range, process::Command};
+use std::{fs, ops::Range, path::PathBuf};
 use tempfile::TempDir;
 
 /// A warehouse for the table `t` of the topic `in`.
@@ -28,14 +30,17 @@ impl Lake {
         site.worker(&format!("--warehouse file://{} --session-timeout 2s", self.0.path().display()))
     }
 
+    fn metadata_file(&self) -> Result<PathBuf> {
+        let directory = self.0.path().join("t/metadata");
+        let version = fs::read_to_string(directory.join("version-hint.text"))?;
+        Ok(directory.join(format!("v{}.metadata.json", version.trim())))
+    }
+
     /// Waits until the table has all its input. Requires this many rows in its status and in its current snapshot.
     async fn expect_rows(&self, site: &Site, rows: u64) -> Result<Value> {
         wait_for(site, "/counters/rows", rows).await?;
         let described = wait_for(site, "/lag", 0).await?;
-        let directory = self.0.path().join("t/metadata");
-        let version = fs::read_to_string(directory.join("version-hint.text"))?;
-        let text = fs::read_to_string(directory.join(format!("v{}.metadata.json", version.trim())))?;
-        let metadata: Value = serde_json::from_str(&text)?;
+        let metadata: Value = serde_json::from_slice(&fs::read(self.metadata_file()?)?)?;
         let mut snapshots = metadata["snapshots"].as_array().into_iter().flatten();
         let current = snapshots.find(|snapshot| snapshot["snapshot-id"] == metadata["current-snapshot-id"]);
         let summary = &current.context("the table has no snapshot")?["summary"];
@@ -167,58 +172,6 @@ async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_
     old.wait_for("stopped").await?;
     lake.expect_rows(&target, 8).await?;
     new.terminate()
-}
-
-/// The broker first runs as a clone that adds three rows, and then returns to the original's data. That gets one transaction.
-async fn continue_after_a_clone(original_records: u64) -> Result<()> {
-    let mut site = Site::start().await?;
-    let lake = Lake::new()?;
-    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
-    lake.create_table(&site)?;
-    let worker = lake.worker(&site)?;
-    lake.expect_rows(&site, 2).await?;
-    worker.terminate()?;
-    let data = site.cluster.data(1)?;
-    let original = data.with_extension("original");
-    site.cluster.stop(1)?;
-    ensure!(Command::new("cp").arg("-a").args([&data, &original]).status()?.success());
-
-    site.cluster.start_all()?;
-    site.run("seq 11 13 | cairn produce in")?;
-    let worker = lake.worker(&site)?;
-    lake.expect_rows(&site, 5).await?;
-    worker.terminate()?;
-    site.cluster.stop(1)?;
-    site.cluster.wipe(1)?;
-    fs::rename(original, data)?;
-
-    site.cluster.start_all()?;
-    let client = site.cluster.client().await?;
-    let mut producer = client.producer().transactional("original").build().await?;
-    let mut transaction = producer.begin();
-    for _ in 0..original_records {
-        transaction.send(Record::to("in").partition(0).value("{}")).await?;
-    }
-    transaction.commit().await?;
-    let worker = lake.worker(&site)?;
-    let described = lake.expect_rows(&site, 5 + original_records).await?;
-    assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);
-    worker.terminate()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn table_skips_no_record_at_the_offsets_that_a_clone_has_used() -> Result<()> {
-    continue_after_a_clone(5).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn table_skips_no_record_if_a_clone_has_passed_the_end_of_the_topic() -> Result<()> {
-    continue_after_a_clone(1).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn table_skips_no_record_if_a_marker_has_the_last_offset_of_a_clone() -> Result<()> {
-    continue_after_a_clone(2).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

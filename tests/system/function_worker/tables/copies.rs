@@ -1,0 +1,148 @@
+//! A table beside copies of its cluster: a clone, disks that were rolled back, and a restored cluster that has taken the table.
+
+use super::{Lake, Site, error_of, losses, wait_for};
+use anyhow::{Context as _, Result, ensure};
+use cairn_client::Record;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+use tokio::time::sleep;
+
+/// Restarts the broker, and returns a copy of its data from the time when it was stopped.
+fn copy_disk(site: &mut Site) -> Result<PathBuf> {
+    let data = site.cluster.data(1)?;
+    let copy = data.with_extension("copy");
+    site.cluster.stop(1)?;
+    ensure!(Command::new("cp").arg("-a").args([&data, &copy]).status()?.success());
+    site.cluster.start_all()?;
+    Ok(copy)
+}
+
+/// Restarts the broker from a copy of its data.
+fn roll_back(site: &mut Site, copy: &Path) -> Result<()> {
+    site.cluster.kill(1)?;
+    site.cluster.wipe(1)?;
+    fs::rename(copy, site.cluster.data(1)?)?;
+    site.cluster.start_all()
+}
+
+/// The broker first runs as a clone that adds three rows, and then returns to the original's data. That gets one transaction.
+async fn continue_after_a_clone(original_records: u64) -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    worker.terminate()?;
+
+    let original = copy_disk(&mut site)?;
+    site.run("seq 11 13 | cairn produce in")?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 5).await?;
+    worker.terminate()?;
+
+    roll_back(&mut site, &original)?;
+    let client = site.cluster.client().await?;
+    let mut producer = client.producer().transactional("original").build().await?;
+    let mut transaction = producer.begin();
+    for _ in 0..original_records {
+        transaction.send(Record::to("in").partition(0).value("{}")).await?;
+    }
+    transaction.commit().await?;
+    let worker = lake.worker(&site)?;
+    let described = lake.expect_rows(&site, 5 + original_records).await?;
+    assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_at_the_offsets_that_a_clone_has_used() -> Result<()> {
+    continue_after_a_clone(5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_if_a_clone_has_passed_the_end_of_the_topic() -> Result<()> {
+    continue_after_a_clone(1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_if_a_marker_has_the_last_offset_of_a_clone() -> Result<()> {
+    continue_after_a_clone(2).await
+}
+
+/// The worker is frozen while the broker loses three records that the table has, and gets new ones in the same leader epoch.
+async fn continue_after_a_rollback(new_records: u64, session_timeout: &str) -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let folder = lake.0.path().display();
+    let worker = site.worker(&format!("--warehouse file://{folder} --session-timeout {session_timeout}"))?;
+    lake.expect_rows(&site, 2).await?;
+    let copy = copy_disk(&mut site)?;
+    site.run("seq 11 13 | cairn produce in")?;
+    lake.expect_rows(&site, 5).await?;
+
+    kill_process(Pid::from_child(&worker.child), Signal::STOP)?;
+    roll_back(&mut site, &copy)?;
+    site.run(&format!("seq {new_records} | cairn produce in"))?;
+    // The worker assumes that a rollback takes this long.
+    sleep(Duration::from_secs(2)).await;
+    kill_process(Pid::from_child(&worker.child), Signal::CONT)?;
+    let described = lake.expect_rows(&site, 5 + new_records).await?;
+    assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_skips_no_record_after_a_rollback() -> Result<()> {
+    continue_after_a_rollback(5, "10s").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writer_whose_session_has_expired_skips_no_record_after_a_rollback() -> Result<()> {
+    continue_after_a_rollback(5, "2s").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_skips_no_record_of_a_shorter_log_after_a_rollback() -> Result<()> {
+    continue_after_a_rollback(1, "10s").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_cluster_stops_and_cannot_start_the_table_again() -> Result<()> {
+    let site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    worker.terminate()?;
+
+    // A restored cluster's worker keeps the topic's id, and commits its own cluster's.
+    let file = lake.metadata_file()?;
+    let mut metadata: Value = serde_json::from_slice(&fs::read(&file)?)?;
+    let property = &mut metadata["properties"]["cairn.positions"];
+    let mut positions: Value = serde_json::from_str(property.as_str().context("no positions")?)?;
+    positions["cluster_id"] = "restored".into();
+    *property = positions.to_string().into();
+    fs::write(&file, metadata.to_string())?;
+
+    for line in ["seq 3 | cairn produce in", "cairn table resume t --start beginning"] {
+        site.run(line)?;
+        let worker = lake.worker(&site)?;
+        worker.wait_for("stopped").await?;
+        let stopped = wait_for(&site, "/state", "stopped").await?;
+        let error = error_of(&stopped);
+        ensure!(error.contains("has moved to another cluster") && !error.contains("--start"), "{stopped}");
+        worker.terminate()?;
+        ensure!(lake.metadata_file()? == file, "the replaced cluster has committed");
+    }
+    Ok(())
+}
