@@ -1,11 +1,11 @@
 //! When the coordinator of a Kafka consumer group dies, the next one knows the members, their assignments and their
 //! committed offsets.
 
-use super::{create_replicated, eventually, fixture, kafka::connect, start_three};
-use anyhow::{Result, ensure};
+use super::{TIMEOUT, create_replicated, eventually, fixture, kafka::connect, start_three};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_proto::kafka::{
-    ErrorCode,
+    ErrorCode, Request,
     find_coordinator::FindCoordinatorRequest,
     heartbeat::HeartbeatRequest,
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponseMember},
@@ -13,7 +13,8 @@ use cairn_proto::kafka::{
     offset_fetch::OffsetFetchRequest,
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
-use cairn_tests::{cluster::Cluster, kafka::KafkaConnection};
+use cairn_tests::cluster::Cluster;
+use std::time::{Duration, Instant};
 
 const GROUP: &str = "g";
 const TOPIC: &str = "t";
@@ -21,54 +22,107 @@ const TOPIC: &str = "t";
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
 /// Longer than any coordinator outage.
 const SESSION_TIMEOUT_MS: i32 = 120_000;
+/// The errors after which a client looks up the coordinator again and repeats its request.
+const COORDINATOR_ERRORS: [ErrorCode; 3] = [
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+];
+/// The errors with which an incomplete rebalance makes a member join again.
+const REJOIN_ERRORS: [ErrorCode; 2] = [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::REBALANCE_IN_PROGRESS];
 
-/// Polls one broker until it names a group coordinator other than `dead`.
-async fn coordinator(cluster: &Cluster, broker: usize, dead: Option<usize>) -> Result<usize> {
-    eventually("a coordinator", async || {
-        let request = FindCoordinatorRequest { key: GROUP.into(), ..Default::default() };
-        let found = connect(cluster, broker).await?.call(3, &request).await?;
-        let node = usize::try_from(found.node_id).ok().filter(|_| found.error_code.is_none());
-        Ok(node.filter(|node| Some(*node) != dead))
-    })
-    .await
+/// Asks a running broker for the group's coordinator.
+async fn coordinator(cluster: &Cluster) -> Result<u8> {
+    let running = cluster.ids().into_iter().find(|id| cluster.broker(*id).is_ok());
+    let request = FindCoordinatorRequest { key: GROUP.into(), ..Default::default() };
+    let mut kafka = connect(cluster, usize::from(running.context("a broker is running")?)).await?;
+    let found = kafka.call(3, &request).await?;
+    ensure!(found.error_code.is_none(), "{found:?}");
+    Ok(u8::try_from(found.node_id)?)
 }
 
+/// Sends a request to the current coordinator, and returns that broker and its response. Any request may need a retry,
+/// because a stalled broker loses its leaderships and regains them later.
+async fn call<R: Request>(
+    cluster: &Cluster,
+    version: i16,
+    request: &R,
+    error_code: fn(&R::Response) -> ErrorCode,
+) -> Result<(u8, R::Response)> {
+    eventually("a response from the coordinator", async || {
+        let broker = coordinator(cluster).await?;
+        let mut kafka = connect(cluster, usize::from(broker)).await?;
+        let response = kafka.call(version, request).await;
+        if let Ok(response) = &response {
+            let code = error_code(response);
+            ensure!(!COORDINATOR_ERRORS.contains(&code), "broker {broker} responded with {code:?}");
+        }
+        // A broken connection or a missing response fails the test without a retry.
+        Ok(Some(response.map(|response| (broker, response))))
+    })
+    .await?
+}
+
+#[derive(Default)]
 struct Member {
-    kafka: KafkaConnection,
     id: String,
     generation: i32,
 }
 
 impl Member {
-    /// Joins and syncs. The group leader gives each member its own id as its assignment.
-    async fn join(cluster: &Cluster, coordinator: usize) -> Result<Self> {
+    /// Joins until the member has its assignment in a generation of two members. A generation is durable only after
+    /// its sync, so a coordinator that takes over earlier does not know the members.
+    async fn join(cluster: &Cluster) -> Result<Self> {
+        let mut member = Self::default();
+        let started = Instant::now();
+        loop {
+            let code = member.try_join(cluster).await?;
+            if code.is_none() {
+                return Ok(member);
+            }
+            ensure!(REJOIN_ERRORS.contains(&code) && started.elapsed() < TIMEOUT, "cannot join: {code:?}");
+            if code == ErrorCode::UNKNOWN_MEMBER_ID {
+                member.id.clear();
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Joins and syncs once. The group leader gives each member its own id as its assignment.
+    async fn try_join(&mut self, cluster: &Cluster) -> Result<ErrorCode> {
         let metadata = Bytes::from_static(SUBSCRIPTION);
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
+            member_id: self.id.clone(),
             session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: SESSION_TIMEOUT_MS,
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
             ..Default::default()
         };
-        let (kafka, joined) = eventually("a place in the group", async || {
-            let mut kafka = connect(cluster, coordinator).await?;
-            let joined = kafka.call(3, &request).await?;
-            Ok(joined.error_code.is_none().then_some((kafka, joined)))
-        })
-        .await?;
+        let (_, joined) = call(cluster, 3, &request, |joined| joined.error_code).await?;
+        if !joined.error_code.is_none() {
+            return Ok(joined.error_code);
+        }
+        self.id = joined.member_id;
+        self.generation = joined.generation_id;
+        if joined.members.len() == 1 {
+            // The other member missed the initial rebalance delay. Its join starts another rebalance.
+            return Ok(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
         let assignment = |member: &JoinGroupResponseMember| SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
             assignment: Bytes::from(member.member_id.clone()),
         };
-        let assignments = joined.members.iter().map(assignment).collect();
-        let mut member = Self { kafka, id: joined.member_id, generation: joined.generation_id };
-        member.sync(assignments).await?;
-        Ok(member)
+        self.sync(cluster, joined.members.iter().map(assignment).collect()).await
     }
 
-    /// Fetches the member's assignment, which is its own id.
-    async fn sync(&mut self, assignments: Vec<SyncGroupRequestAssignment>) -> Result<()> {
+    /// Fetches the member's assignment, which must be its own id unless the returned code is an error.
+    async fn sync(
+        &self,
+        cluster: &Cluster,
+        assignments: Vec<SyncGroupRequestAssignment>,
+    ) -> Result<ErrorCode> {
         let request = SyncGroupRequest {
             group_id: GROUP.into(),
             generation_id: self.generation,
@@ -76,29 +130,28 @@ impl Member {
             assignments,
             ..Default::default()
         };
-        let synced = self.kafka.call(3, &request).await?;
-        ensure!(synced.error_code.is_none() && synced.assignment == self.id.as_bytes(), "{synced:?}");
-        Ok(())
+        let (_, synced) = call(cluster, 3, &request, |synced| synced.error_code).await?;
+        ensure!(!synced.error_code.is_none() || synced.assignment == self.id.as_bytes(), "{synced:?}");
+        Ok(synced.error_code)
     }
 
-    /// Continues at another coordinator in the same generation.
-    async fn resume(&mut self, cluster: &Cluster, coordinator: usize) -> Result<()> {
+    /// Continues at another coordinator in the same generation and with the same assignment.
+    async fn resume(&self, cluster: &Cluster) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
             generation_id: self.generation,
             member_id: self.id.clone(),
             ..Default::default()
         };
-        self.kafka = eventually("the same place in the group", async || {
-            let mut kafka = connect(cluster, coordinator).await?;
-            let response = kafka.call(3, &request).await?;
-            Ok(response.error_code.is_none().then_some(kafka))
-        })
-        .await?;
-        self.sync(Vec::new()).await
+        let (_, response) = call(cluster, 3, &request, |response| response.error_code).await?;
+        ensure!(response.error_code.is_none(), "{response:?}");
+        let code = self.sync(cluster, Vec::new()).await?;
+        ensure!(code.is_none(), "cannot sync: {code:?}");
+        Ok(())
     }
 
-    async fn commit(&mut self, partition_index: i32, committed_offset: i64) -> Result<()> {
+    /// Returns the broker that acknowledged the commit.
+    async fn commit(&self, cluster: &Cluster, partition_index: i32, committed_offset: i64) -> Result<u8> {
         let partition =
             OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() };
         let request = OffsetCommitRequest {
@@ -108,19 +161,20 @@ impl Member {
             topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] }],
             ..Default::default()
         };
-        let response = self.kafka.call(7, &request).await?;
+        let (broker, response) =
+            call(cluster, 7, &request, |response| response.topics[0].partitions[0].error_code).await?;
         ensure!(response.topics[0].partitions[0].error_code == ErrorCode::NONE, "{response:?}");
-        Ok(())
+        Ok(broker)
     }
+}
 
-    /// Returns all of the group's committed offsets, by partition.
-    async fn committed(&mut self) -> Result<Vec<(i32, i64)>> {
-        let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
-        let found = self.kafka.call(5, &request).await?;
-        ensure!(found.error_code.is_none(), "{found:?}");
-        let partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.map(|entry| (entry.partition_index, entry.committed_offset)).collect())
-    }
+/// Returns all of the group's committed offsets, by partition.
+async fn committed_offsets(cluster: &Cluster) -> Result<Vec<(i32, i64)>> {
+    let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
+    let (_, found) = call(cluster, 5, &request, |found| found.error_code).await?;
+    ensure!(found.error_code.is_none(), "{found:?}");
+    let partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.map(|entry| (entry.partition_index, entry.committed_offset)).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,23 +183,20 @@ async fn kafka_group_continues_after_its_coordinator_is_killed() -> Result<()> {
     let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
     create_replicated(&client, TOPIC, 2).await?;
-    let first = coordinator(&cluster, 1, None).await?;
-    let (mut one, mut other) =
-        tokio::try_join!(Member::join(&cluster, first), Member::join(&cluster, first))?;
+    let (one, other) = tokio::try_join!(Member::join(&cluster), Member::join(&cluster))?;
     ensure!(one.generation == other.generation, "they are not in one group");
-    one.commit(0, 3).await?;
-    other.commit(1, 5).await?;
+    one.commit(&cluster, 0, 3).await?;
+    let first = other.commit(&cluster, 1, 5).await?;
 
-    cluster.kill(u8::try_from(first)?)?;
-    let second = coordinator(&cluster, first % 3 + 1, Some(first)).await?;
-    for member in [&mut one, &mut other] {
-        member.resume(&cluster, second).await?;
-        let committed = member.committed().await?;
+    cluster.kill(first)?;
+    for member in [&one, &other] {
+        member.resume(&cluster).await?;
+        let committed = committed_offsets(&cluster).await?;
         ensure!(committed == [(0, 3), (1, 5)], "{committed:?}");
     }
-    one.commit(0, 4).await?;
-    other.commit(1, 6).await?;
-    let committed = one.committed().await?;
+    one.commit(&cluster, 0, 4).await?;
+    other.commit(&cluster, 1, 6).await?;
+    let committed = committed_offsets(&cluster).await?;
     ensure!(committed == [(0, 4), (1, 6)], "{committed:?}");
     client.close().await;
     Ok(())
