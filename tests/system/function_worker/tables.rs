@@ -1,9 +1,10 @@
-//! A table's rows and positions through a killed writer, a pause, deleted records, a recreated topic and a promoted link.
+//! A table's rows and positions through a killed writer, a pause, deleted records and a recreated topic.
 
 mod copies;
+mod links;
 
 use super::{Site, Worker, error_of};
-use crate::function_deploy::{Background, expect};
+use crate::function_deploy::expect;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Record, TopicAlteration};
 use cairn_tests::waiting::eventually;
@@ -121,6 +122,7 @@ async fn table_reports_deleted_records_and_stops_at_a_recreated_topic() -> Resul
     site.write("in", objects(3..7)).await?;
     wait_for(&site, "/lag", 4).await?;
     admin.delete_records("in", 0, Some(5)).await?;
+    expect(&site.cairn, "cairn table describe t", 0, "has deleted 2 offsets")?;
     admin.alter_topic(TopicAlteration::of("in").partitions(2)).await?;
     site.send([Record::to("in").partition(1).value("{}")]).await?;
     site.run("cairn table resume t")?;
@@ -139,39 +141,6 @@ async fn table_reports_deleted_records_and_stops_at_a_recreated_topic() -> Resul
     site.run("cairn table resume t --start beginning")?;
     lake.expect_rows(&site, 15).await?;
     worker.terminate()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_up() -> Result<()> {
-    let source = Site::start().await?;
-    let target = Site::start().await?;
-    let lake = Lake::new()?;
-    source.create(&["in"]).await?;
-    source.write("in", objects(0..3)).await?;
-    let link = Background::start(
-        &target.cairn,
-        &format!("link run old in --source {}", source.cluster.addresses()[0]),
-    )?;
-    target.read("in", 3).await?;
-    drop(link);
-    source.write("in", objects(3..5)).await?;
-    lake.create_table(&source)?;
-    let old = lake.worker(&source)?;
-    lake.expect_rows(&source, 5).await?;
-
-    // These records get the offsets 3 to 5, of which the table has already read two.
-    target.run("cairn link promote old in --force")?;
-    target.write("in", objects(5..8)).await?;
-    lake.create_table(&target)?;
-    let new = lake.worker(&target)?;
-    target.follow_advice(&wait_for(&target, "/state", "stopped").await?)?;
-    assert_eq!(losses(&lake.expect_rows(&target, 8).await?), [r#""source_truncated" 3 5"#]);
-
-    // The old cluster's worker can no longer commit.
-    source.write("in", objects(8..9)).await?;
-    old.wait_for("stopped").await?;
-    lake.expect_rows(&target, 8).await?;
-    new.terminate()
 }
 
 #[tokio::test(flavor = "multi_thread")]

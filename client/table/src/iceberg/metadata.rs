@@ -135,7 +135,7 @@ impl Metadata {
         }
         if !self.snapshots.is_empty() && self.property(POSITIONS).is_none() {
             return Err(Error::table(format!(
-                "the table has snapshots but no property {POSITIONS}: choose another destination, or restore the property"
+                "the table has snapshots but no property {POSITIONS}, so another program has written it: choose another destination, or restore the property if it was removed"
             )));
         }
         // A statement that recreates or replaces a table can keep its properties without its rows.

@@ -76,6 +76,33 @@ async fn table_skips_no_record_if_a_marker_has_the_last_offset_of_a_clone() -> R
     continue_after_a_clone(2).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn table_skips_no_record_at_the_offsets_of_a_transaction_that_a_clone_has_aborted() -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    worker.terminate()?;
+
+    let original = copy_disk(&mut site)?;
+    let client = site.cluster.client().await?;
+    let mut producer = client.producer().transactional("clone").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
+    transaction.abort().await?;
+    let worker = lake.worker(&site)?;
+    wait_for(&site, "/partitions/0/position", 4).await?;
+    worker.terminate()?;
+
+    roll_back(&mut site, &original)?;
+    site.run("seq 3 | cairn produce in")?;
+    let worker = lake.worker(&site)?;
+    assert_eq!(losses(&lake.expect_rows(&site, 5).await?), [""; 0]);
+    worker.terminate()
+}
+
 /// The worker is frozen while the broker loses three records that the table has, and gets new ones in the same leader epoch.
 async fn continue_after_a_rollback(new_records: u64, session_timeout: &str) -> Result<()> {
     let mut site = Site::start().await?;

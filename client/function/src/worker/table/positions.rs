@@ -142,6 +142,14 @@ impl Positions {
         }
     }
 
+    /// Moves back over offsets that have no rows, which is no loss. Does nothing if the table has not read that far.
+    pub(super) fn return_to(&mut self, partition: u32, offset: i64) {
+        self.change(partition, |position| {
+            position.offset = offset.min(position.offset);
+            position.epochs.retain(|(start, _)| *start < position.offset);
+        });
+    }
+
     /// Moves forward over records that cannot be read.
     pub(super) fn skip_to(&mut self, partition: u32, offset: i64, cause: LossCause, finder: Finder) {
         let from = self.get(partition).offset;
@@ -190,14 +198,20 @@ impl Positions {
         self.partitions = log_starts.iter().map(position).collect();
     }
 
-    /// Moves to a link's copy of the topic, which has the same records before `shared_ends`, and its own leader epochs.
-    pub(super) fn follow_link(&mut self, shared_ends: &[i64], finder: Finder) {
-        for (partition, index) in (0_u32..).zip(0..self.partitions.len()) {
-            self.rewind_to(partition, shared_ends.get(index).copied().unwrap_or(0), finder);
+    /// Moves one partition to a link's copy of the topic, which has its own leader epochs. The copy has the same records before
+    /// `shared_end`, and up to the last row if it `has_last_row`.
+    pub(super) fn follow_link(
+        &mut self,
+        partition: u32,
+        shared_end: i64,
+        has_last_row: bool,
+        finder: Finder,
+    ) {
+        match self.get(partition).last.filter(|_| has_last_row) {
+            Some(last) => self.return_to(partition, shared_end.max(last.offset.saturating_add(1))),
+            None => self.rewind_to(partition, shared_end, finder),
         }
-        self.forget_epochs();
-        // A record that has returned through Kafka can have another timestamp.
-        self.partitions.iter_mut().for_each(|position| position.last = None);
+        self.change(partition, |position| position.epochs.clear());
     }
 
     /// Moves to a cluster that was restored from `ancestor`.
@@ -278,10 +292,20 @@ mod tests {
     #[test]
     fn promoted_copy_keeps_the_offsets_that_it_shares_and_no_epochs() {
         let mut positions = positions();
-        positions.follow_link(&[90, 12, 7], Finder::default());
+        positions.follow_link(0, 90, false, Finder::default());
+        positions.follow_link(1, 12, false, Finder::default());
         assert_eq!([0, 1, 2].map(|partition| positions.get(partition).offset), [80, 12, 0]);
         assert!(positions.get(0).epochs.is_empty());
         assert_eq!(losses(&positions), [(1, LossCause::SourceTruncated, 12, Some(20))]);
+    }
+
+    #[test]
+    fn copy_that_has_the_last_row_continues_after_it_without_a_loss() {
+        let mut positions = positions();
+        positions.change(0, |position| position.last = Some(Fingerprint { offset: 77, digest: 1 }));
+        positions.follow_link(0, 60, true, Finder::default());
+        assert_eq!(positions.offsets(), [78, 20]);
+        assert_eq!(losses(&positions), []);
     }
 
     #[test]

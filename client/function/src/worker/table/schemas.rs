@@ -1,22 +1,74 @@
 //! Looks up the registered schema that a record names, and decides whether a failure belongs to the record or to the table.
 
+use super::{input::Input, task::Task};
 use crate::worker::failure::Failure;
-use cairn_client::{SchemaError, SchemaRegistry, SchemaVersion};
+use cairn_client::{AdminError, OffsetAt, SchemaError, SchemaRegistry, SchemaVersion};
 use cairn_proto::{
     record::schema_id::{Part, SchemaId},
     schemas::code,
 };
 use cairn_sandbox::schemas::{fetch, parse};
 use cairn_schema::Schema;
-use std::sync::Arc;
-use tokio::task::block_in_place;
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep},
+};
+
+/// How long a link may take to import the schema of a record that it has copied. By default, it imports every 30 s.
+const IMPORT_WAIT: Duration = Duration::from_secs(60);
+const IMPORT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The inner error becomes the row's `_error`. An outage or a missing permission is the outer error, and the table retries.
-pub(super) async fn look_up(
-    registry: &SchemaRegistry,
-    topic: &str,
-    id: SchemaId,
-) -> Result<Result<Arc<Schema>, String>, Failure> {
+type Lookup = Result<Result<Arc<Schema>, String>, Failure>;
+
+/// Waits for the schemas of a link's copy, which can arrive after their records.
+#[derive(Debug, Default)]
+pub(super) struct Imports {
+    /// The ends of the partitions before the last wait that failed. The records before them get no further wait, so unknown ids
+    /// cannot stop the table.
+    waited_ends: Vec<i64>,
+}
+
+impl Imports {
+    /// Looks up the schema of the record at `offset`.
+    pub(super) async fn look_up(
+        &mut self,
+        task: &Task<'_>,
+        input: &Input,
+        partition: u32,
+        offset: i64,
+        id: SchemaId,
+    ) -> Lookup {
+        let registry = task.shared.client.schemas();
+        let mut schema = Box::pin(look_up(&registry, task.input(), id)).await?;
+        let has_waited = self.waited_ends.get(partition as usize).is_some_and(|end| offset < *end);
+        if schema.is_ok() || has_waited || !Box::pin(is_copy(task, input)).await? {
+            return Ok(schema);
+        }
+        let ends = input.offsets(task, OffsetAt::Latest).await?;
+        let deadline = Instant::now() + IMPORT_WAIT;
+        while schema.is_err() && Instant::now() < deadline {
+            sleep(IMPORT_POLL_INTERVAL).await;
+            schema = Box::pin(look_up(&registry, task.input(), id)).await?;
+        }
+        if schema.is_err() {
+            self.waited_ends = ends;
+        }
+        Ok(schema)
+    }
+}
+
+/// Whether a link still writes the input.
+async fn is_copy(task: &Task<'_>, input: &Input) -> Result<bool, Failure> {
+    match task.shared.client.admin().linked_topics().await {
+        Ok(topics) => Ok(topics.iter().any(|topic| topic.topic_id == input.topic_id && !topic.is_promoted)),
+        Err(AdminError::Refused { retryable: false, .. }) => Ok(false),
+        Err(error) => Err(Failure::cannot("list the linked topics", &error)),
+    }
+}
+
+async fn look_up(registry: &SchemaRegistry, topic: &str, id: SchemaId) -> Lookup {
     let subject = Part::Value.subject(topic);
     let error = match fetch(registry, id, &subject).await {
         Ok(resolved) => return Ok(block_in_place(|| parse(resolved)).map(Arc::new)),

@@ -12,6 +12,7 @@ use super::{
     pacing::{Freshness, LINGER, Pending},
     positions::Positions,
     rollback::Checks,
+    schemas::Imports,
     stall::Stall,
     start,
     task::Task,
@@ -33,10 +34,12 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Why a session stops reading before its revision ends.
+/// Why a session stops reading early.
 enum Interruption {
     /// The input's name now leads to another topic or cluster, or to more partitions. The rows that were read are still valid.
     InputChanged,
+    /// The revision has ended within a run of records. The rest of that run is dropped, so the session must not take another.
+    Ended,
     /// Another worker has committed, or another engine has changed the schema. The uncommitted rows are void.
     Superseded,
     Failed(Failure),
@@ -77,6 +80,7 @@ pub(super) struct Session<'a> {
     probes: watch::Receiver<Option<Probe>>,
     freshness: Freshness,
     stall: Stall,
+    imports: Imports,
     rollback_checks: Checks,
 }
 
@@ -110,12 +114,14 @@ impl<'a> Session<'a> {
         {
             return Err(identity::mismatch(task, known, &found));
         }
-        let foreign = match known.as_ref().zip(stored.as_ref()) {
-            Some((known, stored)) => Box::pin(foreign::find(task, &input, known, stored)).await?,
-            None => Vec::new(),
-        };
+        let mut foreign = Vec::new();
+        let mut without_rows = Vec::new();
+        if let Some((known, stored)) = known.as_ref().zip(stored.as_ref()) {
+            foreign = Box::pin(foreign::find(task, &input, known, stored)).await?;
+            without_rows = Box::pin(foreign::find_without_rows(task, &input, known, stored)).await?;
+        }
         // The status must keep the known offsets until the table has returned to them.
-        if let Some(stored) = stored.as_ref().filter(|_| foreign.is_empty()) {
+        if let Some(stored) = stored.as_ref().filter(|_| foreign.is_empty() && without_rows.is_empty()) {
             publish(task, &table, stored, None, probes.borrow_and_update().as_ref());
         }
         let mut positions = Box::pin(start::resolve(task, &input, stored.as_ref())).await?;
@@ -124,6 +130,9 @@ impl<'a> Session<'a> {
         }
         for (partition, offset) in foreign {
             positions.rewind_to(partition, offset, task.finder());
+        }
+        for (partition, offset) in without_rows {
+            positions.return_to(partition, offset);
         }
         let writer = new_writer(&options, &table)?;
         Ok(Self {
@@ -139,6 +148,7 @@ impl<'a> Session<'a> {
             probes,
             freshness: Freshness::default(),
             stall: Stall::default(),
+            imports: Imports::default(),
             rollback_checks: Checks::default(),
         })
     }
@@ -148,13 +158,17 @@ impl<'a> Session<'a> {
         let result = match Box::pin(self.begin()).await {
             Ok(()) => match Box::pin(self.read()).await {
                 // The topic may be gone, and these rows with it unless the table gets them now.
-                Ok(()) | Err(Interruption::InputChanged) => Box::pin(self.commit()).await,
+                Ok(()) | Err(Interruption::InputChanged | Interruption::Ended) => {
+                    Box::pin(self.commit()).await
+                }
                 interrupted => interrupted,
             },
             interrupted => interrupted,
         };
         match result {
-            Ok(()) | Err(Interruption::InputChanged | Interruption::Superseded) => Ok(()),
+            Ok(()) | Err(Interruption::InputChanged | Interruption::Ended | Interruption::Superseded) => {
+                Ok(())
+            }
             Err(Interruption::Failed(failure)) => Err(failure),
         }
     }

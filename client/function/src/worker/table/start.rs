@@ -1,6 +1,11 @@
 //! Decides where a table continues if its positions belong to no topic, to another cluster or to another topic.
 
-use super::{input::Input, positions::Positions, task::Task};
+use super::{
+    foreign::{self, Found},
+    input::Input,
+    positions::Positions,
+    task::Task,
+};
 use crate::worker::{
     EventKind,
     failure::{Cause, Failure},
@@ -98,7 +103,7 @@ async fn follow_link(task: &Task<'_>, input: &Input, positions: &mut Positions) 
     let shared_ends = if linked.is_promoted {
         input.offsets(task, OffsetAt::EpochEnd(linked.leader_epoch.saturating_sub(1).max(0))).await?
     } else if positions.offsets().iter().enumerate().all(is_copied) {
-        ends
+        ends.clone()
     } else {
         let message = format!(
             "waiting until link {} has copied the table's records, or has promoted the topic",
@@ -106,6 +111,24 @@ async fn follow_link(task: &Task<'_>, input: &Input, positions: &mut Positions) 
         );
         return Err(Failure::new(Cause::Environment, message));
     };
-    positions.follow_link(&shared_ends, task.finder());
+    // `cairn link revert --replace` has replaced the table's topic, because the two clusters had diverged at an unknown offset.
+    let is_replaced = input.cluster_id.is_some() && input.cluster_id == positions.cluster_id;
+    for (partition, index) in (0_u32..).zip(0..positions.offsets().len()) {
+        let position = positions.get(partition);
+        let shared_end = shared_ends.get(index).copied().unwrap_or(0);
+        let found = match position.last.filter(|last| ends.get(index).is_some_and(|end| last.offset < *end)) {
+            Some(last) => foreign::compare(task, partition, last).await?,
+            None => Found::Nothing,
+        };
+        let is_refuted = found == Found::Other && position.last.is_some_and(|last| last.offset < shared_end);
+        if is_refuted || (is_replaced && found != Found::Same && position.offset > 0) {
+            return Err(stop(format!(
+                "partition {partition} of this copy lacks the table's last record, so the table's positions could skip records; use \
+                 a new destination, or add all records of this topic again with `{} --start beginning`",
+                resume_command(task)
+            )));
+        }
+        positions.follow_link(partition, shared_end, found == Found::Same, task.finder());
+    }
     Ok(())
 }

@@ -4,7 +4,7 @@ use super::{Interruption, Session, cannot_load, cannot_write};
 use crate::worker::{
     failure::Failure,
     function::now_ms,
-    table::{foreign, input::READ, rollback, schemas},
+    table::{foreign, input::READ, rollback},
 };
 use cairn_client::{ConsumeError, ConsumedRecord, Consumer, RecordRun, StartAt, epochs};
 use cairn_pool::{Fault, LossCause};
@@ -104,10 +104,15 @@ impl Session<'_> {
     async fn on_run(&mut self, mut run: RecordRun, consumer: &mut Consumer) -> Result<(), Interruption> {
         let task = self.task;
         let partition = run.partition_number();
-        if self.rollback_checks.is_due(partition, Instant::now())
-            && let Some(offset) = Box::pin(self.check_last_row(partition)).await?
-        {
-            return Box::pin(self.rewind_to(consumer, partition, offset)).await;
+        if self.rollback_checks.is_due(partition, Instant::now()) {
+            let shared_end = tokio::select! {
+                biased;
+                () = task.ended() => return Err(Interruption::Ended),
+                shared_end = Box::pin(self.check_last_row(partition)) => shared_end?,
+            };
+            if let Some(offset) = shared_end {
+                return Box::pin(self.rewind_to(consumer, partition, offset)).await;
+            }
         }
         self.rollback_checks.record_run(partition, Instant::now());
         self.positions.add_epochs(partition, run.leader_epochs());
@@ -118,8 +123,12 @@ impl Session<'_> {
                 Pause::MemoryFull => self.commit_if_due().await?,
                 Pause::NeedsMemory => Box::pin(self.commit()).await?,
                 Pause::NeedsSchema(id) => {
-                    let registry = task.shared.client.schemas();
-                    let schema = Box::pin(schemas::look_up(&registry, task.input(), id)).await?;
+                    let offset = waiting.as_ref().map_or(0, |record| record.offset);
+                    let schema = tokio::select! {
+                        biased;
+                        () = task.ended() => return Err(Interruption::Ended),
+                        schema = Box::pin(self.imports.look_up(task, &self.input, partition, offset, id)) => schema?,
+                    };
                     // Another cluster may have another schema under this id.
                     if !self.input.is_in_cluster(task) {
                         return Err(Interruption::InputChanged);
