@@ -38,7 +38,8 @@ class Engine:
         self._catalog = FileCatalog(store)
         self._location = location
         self._offsets = offsets
-        self._changes = [self._set_retention, self._append, self._add_column, self._rewrite, self._append, self._drop_column, self._expire]
+        # A rewrite that takes longer than the retention always fails, so the first one runs before the retention is short.
+        self._changes = [self._append, self._add_column, self._rewrite, self._set_retention, self._append, self._drop_column, self._expire]
         self._schedule = itertools.cycle(self._changes)
         self._next = next(self._schedule)
         self._column = ""
