@@ -22,6 +22,8 @@ FREEZE_SECONDS = 25
 PAUSE_SECONDS_MAX = 10
 # Without a coordinator, a worker is prompted by closing its idle connections, which can take several attempts.
 SWEEPS_SECONDS = 8
+# Longer than a fetch waits for records: 5 s in franz-go, and 0.5 s in the other clients.
+SETTLE_SECONDS = 6
 JOB_MS = 200
 JOBS_PER_WORKER = 90
 
@@ -52,6 +54,9 @@ def setups(clients: list[str]) -> list[Setup]:
 def prepare(trial: Trial, setup: Setup) -> None:
     trial.create(PARTITIONS, "earliest")
     trial.join(setup.workers, records_max=1, socket_timeout_ms=setup.socket_timeout_ms)
+    # The first worker to join briefly has all partitions, and its fetches outlast that assignment. If they acquired jobs of
+    # the backlog, the worker of another broker's partition would have to acknowledge one on the frozen broker.
+    time.sleep(SETTLE_SECONDS)
 
 
 def send_backlog(trial: Trial, setup: Setup) -> None:
