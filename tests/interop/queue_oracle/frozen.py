@@ -1,8 +1,8 @@
 """Freezes a broker while the workers of share groups have a backlog, and measures the pauses.
 
 librdkafka's workers must continue on all partitions. A busy worker of Java or franz-go waits for its acknowledgement on the
-frozen broker until its own timeout, so with those only the partitions of the other brokers must continue. No job of the
-other brokers may run twice.
+frozen broker until its own timeout, so with those only the partitions of the other brokers must continue. Java's worker
+must also continue once a frozen leader has thawed. No job of the other brokers may run twice.
 """
 
 import math
@@ -41,6 +41,9 @@ class Setup:
         # A lone worker waits for the frozen broker before it fetches from the others.
         if not was_on_frozen_broker and self.workers == PARTITIONS:
             return PAUSE_SECONDS_MAX
+        # The thawed leader's response must end the wait of `commitSync`.
+        if self.client == "java" and role == "leader":
+            return FREEZE_SECONDS + PAUSE_SECONDS_MAX
         if self.client != "librdkafka":
             return math.inf
         return PAUSE_SECONDS_MAX + (SWEEPS_SECONDS if role == "coordinator" else 0)

@@ -46,7 +46,9 @@ impl ToErrorCode for QueueError {
             // Clients retry on this code. The Java client fails on a coordinator's code in a partition's result.
             Self::Unavailable(_) => ErrorCode::OFFSET_NOT_AVAILABLE,
             Self::NotLocked(_) => ErrorCode::INVALID_RECORD_STATE,
-            Self::OutcomeUnknown(_) => ErrorCode::REQUEST_TIMED_OUT,
+            // The queue has dropped its locks, so no retry can succeed. Java's client would retry REQUEST_TIMED_OUT, and
+            // block in `commitSync` for 60 s if its metadata no longer lists this broker.
+            Self::OutcomeUnknown(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         }
     }
 }
