@@ -243,7 +243,7 @@ impl Consumer {
                     self.reset_progress(index, Position { offset, last_epoch: -1 });
                 }
                 Event::Failed { error, .. } => return Poll::Ready(Some(Err(error))),
-                Event::Records { index, batches, aborted, offsets, .. } => {
+                Event::Records { index, batches, aborted, offsets, subscription, .. } => {
                     let Some((topic, partition)) = name_of(index) else { continue };
                     drop(state);
                     credit.into_iter().for_each(|broker| self.shared.notify(broker));
@@ -253,9 +253,8 @@ impl Consumer {
                             progress.record_batch(header.base_offset, header.leader_epoch)
                         });
                     }
-                    let (position, next_offset) = offsets;
                     let run =
-                        RecordRun::new(topic, partition, index, batches, aborted, position, next_offset);
+                        RecordRun::new(topic, partition, index, subscription, batches, aborted, offsets);
                     return Poll::Ready(Some(Ok(run)));
                 }
             }

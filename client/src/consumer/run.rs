@@ -39,6 +39,7 @@ pub struct RecordRun {
     topic: Arc<str>,
     partition: u32,
     pub(super) index: usize,
+    subscription: u32,
     batches: vec::IntoIter<Batch>,
     records: Option<RecordIter>,
     /// The offset of the next record. Earlier records in the first batch are skipped.
@@ -56,10 +57,10 @@ impl RecordRun {
         topic: Arc<str>,
         partition: u32,
         index: usize,
+        subscription: u32,
         mut batches: Vec<Batch>,
         aborted: Vec<AbortedTransaction>,
-        position: i64,
-        next_offset: i64,
+        (position, next_offset): (i64, i64),
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
         let mut leader_epochs = Vec::new();
@@ -82,6 +83,7 @@ impl RecordRun {
             topic,
             partition,
             index,
+            subscription,
             batches,
             records: None,
             position,
@@ -128,6 +130,13 @@ impl RecordRun {
     #[must_use]
     pub fn compacted_from(&self) -> Option<i64> {
         self.compacted_from
+    }
+
+    /// Identifies the request that the broker has answered with this run. If it differs from that of the partition's previous run,
+    /// the consumer has asked again in between, for example after a lost connection. Each consumer has its own numbers.
+    #[must_use]
+    pub fn subscription_id(&self) -> u32 {
+        self.subscription
     }
 
     /// Returns the offset of the next record, or [`next_offset`](Self::next_offset) after the last one.

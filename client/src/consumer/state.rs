@@ -39,6 +39,7 @@ pub(super) enum Event {
         aborted: Vec<AbortedTransaction>,
         offsets: (i64, i64),
         broker: u32,
+        subscription: u32,
     },
     /// The out-of-range policy moved the partition to this offset.
     Reset {

@@ -99,7 +99,8 @@ impl State {
                     Isolation::ReadCommitted => aborted.to_vec(),
                     Isolation::ReadUncommitted => Vec::new(),
                 };
-                self.push(Event::Records { index, batches, aborted, offsets, broker });
+                let subscription = entry.subscription;
+                self.push(Event::Records { index, batches, aborted, offsets, broker, subscription });
             }
             Err(reason) => {
                 let error = ConsumeError::Corrupt {
