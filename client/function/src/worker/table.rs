@@ -16,6 +16,7 @@ mod memory;
 mod options;
 mod pacing;
 mod positions;
+mod reread;
 mod rollback;
 mod schemas;
 mod session;

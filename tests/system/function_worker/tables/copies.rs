@@ -9,9 +9,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
 };
-use tokio::time::sleep;
 
 /// Restarts the broker, and returns a copy of its data from the time when it was stopped.
 fn copy_disk(site: &mut Site) -> Result<PathBuf> {
@@ -29,6 +27,15 @@ fn roll_back(site: &mut Site, copy: &Path) -> Result<()> {
     site.cluster.wipe(1)?;
     fs::rename(copy, site.cluster.data(1)?)?;
     site.cluster.start_all()
+}
+
+/// Adds an aborted record and its marker.
+async fn abort_one_record(site: &Site) -> Result<()> {
+    let client = site.cluster.client().await?;
+    let mut producer = client.producer().transactional("aborting").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
+    Ok(transaction.abort().await?)
 }
 
 /// The broker first runs as a clone that adds three rows, and then returns to the original's data. That gets one transaction.
@@ -87,11 +94,7 @@ async fn table_skips_no_record_at_the_offsets_of_a_transaction_that_a_clone_has_
     worker.terminate()?;
 
     let original = copy_disk(&mut site)?;
-    let client = site.cluster.client().await?;
-    let mut producer = client.producer().transactional("clone").build().await?;
-    let mut transaction = producer.begin();
-    transaction.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
-    transaction.abort().await?;
+    abort_one_record(&site).await?;
     let worker = lake.worker(&site)?;
     wait_for(&site, "/partitions/0/position", 4).await?;
     worker.terminate()?;
@@ -101,6 +104,81 @@ async fn table_skips_no_record_at_the_offsets_of_a_transaction_that_a_clone_has_
     let worker = lake.worker(&site)?;
     assert_eq!(losses(&lake.expect_rows(&site, 5).await?), [""; 0]);
     worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_gets_a_transaction_that_only_a_clone_has_aborted() -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 1 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 1).await?;
+    worker.terminate()?;
+    let mut producer = site.client.producer().transactional("open").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
+    site.run("seq 1 | cairn produce in")?;
+
+    // A new producer with the same id aborts the transaction. The last row is then the record at offset 2, which both have.
+    let original = copy_disk(&mut site)?;
+    drop(site.cluster.client().await?.producer().transactional("open").build().await?);
+    let worker = lake.worker(&site)?;
+    wait_for(&site, "/partitions/0/position", 4).await?;
+    worker.terminate()?;
+
+    roll_back(&mut site, &original)?;
+    transaction.commit().await?;
+    let worker = lake.worker(&site)?;
+    assert_eq!(losses(&lake.expect_rows(&site, 4).await?), [r#""source_truncated" 1 4"#]);
+    worker.terminate()
+}
+
+/// The table has `shared` rows, and then passes `lost` records and an aborted transaction. A rollback under the frozen worker
+/// replaces both with `new` records. Returns the table's losses.
+async fn continue_after_a_rollback_of_markers(shared: u64, lost: u64, new: u64) -> Result<Vec<String>> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run(&format!("cairn topic create in -p 1 && seq {shared} | cairn produce in"))?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    wait_for(&site, "/partitions/0/position", shared).await?;
+    let copy = copy_disk(&mut site)?;
+    site.run(&format!("seq 11 {} | cairn produce in", 10 + lost))?;
+    abort_one_record(&site).await?;
+    wait_for(&site, "/partitions/0/position", shared + lost + 2).await?;
+
+    kill_process(Pid::from_child(&worker.child), Signal::STOP)?;
+    roll_back(&mut site, &copy)?;
+    site.run(&format!("seq {new} | cairn produce in"))?;
+    kill_process(Pid::from_child(&worker.child), Signal::CONT)?;
+    let described = lake.expect_rows(&site, shared + lost + new).await?;
+    worker.terminate()?;
+    Ok(losses(&described))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_reads_the_records_that_have_replaced_markers() -> Result<()> {
+    assert_eq!(continue_after_a_rollback_of_markers(1, 0, 3).await?, [""; 0]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_without_a_row_reads_the_records_that_have_replaced_markers() -> Result<()> {
+    assert_eq!(continue_after_a_rollback_of_markers(0, 0, 3).await?, [""; 0]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_reads_a_shorter_log_that_has_replaced_markers() -> Result<()> {
+    assert_eq!(continue_after_a_rollback_of_markers(1, 0, 1).await?, [r#""source_truncated" 1 3"#]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_writer_reads_a_shorter_log_that_has_replaced_its_last_row() -> Result<()> {
+    assert_eq!(continue_after_a_rollback_of_markers(1, 1, 2).await?, [r#""source_truncated" 1 4"#]);
+    Ok(())
 }
 
 /// The worker is frozen while the broker loses three records that the table has, and gets new ones in the same leader epoch.
@@ -119,8 +197,6 @@ async fn continue_after_a_rollback(new_records: u64, session_timeout: &str) -> R
     kill_process(Pid::from_child(&worker.child), Signal::STOP)?;
     roll_back(&mut site, &copy)?;
     site.run(&format!("seq {new_records} | cairn produce in"))?;
-    // The worker assumes that a rollback takes this long.
-    sleep(Duration::from_secs(2)).await;
     kill_process(Pid::from_child(&worker.child), Signal::CONT)?;
     let described = lake.expect_rows(&site, 5 + new_records).await?;
     assert_eq!(losses(&described), [r#""source_truncated" 2 5"#]);

@@ -3,6 +3,8 @@
 use super::{Lake, Site, error_of, losses, objects, wait_for};
 use crate::function_deploy::Background;
 use anyhow::{Result, ensure};
+use cairn_client::Record;
+use cairn_tests::waiting::eventually;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -41,6 +43,40 @@ async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_
     source.write("in", objects(8..9)).await?;
     old.wait_for("stopped").await?;
     lake.expect_rows(&target, 8).await?;
+    new.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_reports_a_row_whose_transaction_a_promotion_has_aborted() -> Result<()> {
+    let source = Site::start().await?;
+    let target = Site::start().await?;
+    let lake = Lake::new()?;
+    source.create(&["in"]).await?;
+    let mut first = source.client.producer().transactional("first").build().await?;
+    let mut second = source.client.producer().transactional("second").build().await?;
+    let (mut committed, mut aborted) = (first.begin(), second.begin());
+    committed.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
+    aborted.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
+    committed.commit().await?;
+
+    // The link stops before the open transaction's record, so the copy lacks the first one's marker.
+    let link = start_link(&source, &target)?;
+    let is_copied =
+        "cairn consume in --exit-at-end --from beginning --isolation read-uncommitted | grep -q .";
+    eventually("the copied record", async || target.run(is_copied).map(Some)).await?;
+    drop(link);
+    aborted.abort().await?;
+    lake.create_table(&source)?;
+    let old = lake.worker(&source)?;
+    wait_for(&source, "/partitions/0/position", 4).await?;
+    old.terminate()?;
+
+    target.run("cairn link promote old in --force")?;
+    target.write("in", objects(0..1)).await?;
+    lake.create_table(&target)?;
+    let new = lake.worker(&target)?;
+    target.follow_advice(&wait_for(&target, "/state", "stopped").await?)?;
+    assert_eq!(losses(&lake.expect_rows(&target, 2).await?), [r#""source_truncated" 1 4"#]);
     new.terminate()
 }
 

@@ -92,7 +92,20 @@ pub(super) async fn look_up(
     let partitions = [partition];
     let found = Box::pin(admin.list_offsets(task.input(), &partitions, at)).await.map_err(cannot_read)?.pop();
     let found = found.and_then(|found| Some((found.leader_epoch, found.offset?)));
-    found.ok_or_else(|| Failure::cannot(READ, &"the leader did not report the end of its log"))
+    found.ok_or_else(no_end)
+}
+
+/// Returns the offset up to which a `read_committed` consumer can read.
+pub(super) async fn last_stable_offset(task: &Task<'_>, partition: u32) -> Result<i64, Failure> {
+    let admin = task.shared.client.admin();
+    let partitions = [partition];
+    let found =
+        Box::pin(admin.last_stable_offsets(task.input(), &partitions)).await.map_err(cannot_read)?.pop();
+    found.and_then(|found| found.offset).ok_or_else(no_end)
+}
+
+fn no_end() -> Failure {
+    Failure::cannot(READ, &"the leader did not report the end of its log")
 }
 
 /// The input's id and ends at one time.

@@ -6,6 +6,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use cairn_client::{ConsumedRecord, Lineage, epochs};
 use cairn_pool::{LossCause, TableCounters, TableLoss, TableStart};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// Readers ignore unknown fields, so a field that a worker must not ignore needs a new number.
 const FORMAT: u32 = 1;
@@ -41,6 +42,17 @@ pub(super) struct Position {
     /// The last record that became a row, unless a loss has followed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last: Option<Fingerprint>,
+    /// The first offset that the table has passed without a row, while there is no `last`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    passed_from: Option<i64>,
+}
+
+impl Position {
+    /// Returns the offsets before the position at which the table has found only markers, aborted records and gaps.
+    pub(super) fn without_rows(&self) -> Range<i64> {
+        let start = self.last.map(|last| last.offset.saturating_add(1)).or(self.passed_from);
+        start.unwrap_or(self.offset)..self.offset
+    }
 }
 
 /// Distinguishes a record from another one at the same offset.
@@ -126,12 +138,20 @@ impl Positions {
 
     /// Records that every record before `offset` is a row.
     pub(super) fn advance(&mut self, partition: u32, offset: i64) {
-        self.change(partition, |position| position.offset = offset.max(position.offset));
+        self.change(partition, |position| {
+            if position.last.is_none() {
+                position.passed_from.get_or_insert(position.offset);
+            }
+            position.offset = offset.max(position.offset);
+        });
     }
 
     /// Records the partition's newest row.
     pub(super) fn set_last(&mut self, partition: u32, record: &ConsumedRecord) {
-        self.change(partition, |position| position.last = Some(Fingerprint::of(record)));
+        self.change(partition, |position| {
+            position.last = Some(Fingerprint::of(record));
+            position.passed_from = None;
+        });
     }
 
     /// Forgets the last rows before `known` offsets. A clone that has rewound the table and added such a row has displaced no record,
@@ -165,6 +185,7 @@ impl Positions {
             self.change(partition, |position| {
                 position.offset = offset;
                 position.last = None;
+                position.passed_from = None;
                 position.epochs.retain(|(start, _)| *start < offset);
             });
             self.add_loss(partition, LossCause::SourceTruncated, offset, Some(to), finder);
@@ -254,9 +275,9 @@ mod tests {
         let mut positions = Positions::empty();
         positions.enter(&[0, 5], Finder::default());
         positions.add_epochs(0, &[(0, 4), (50, 6)]);
-        positions.advance(0, 80);
+        positions.change(0, |position| position.offset = 80);
         positions.add_epochs(1, &[(5, 2)]);
-        positions.advance(1, 20);
+        positions.change(1, |position| position.offset = 20);
         positions
     }
 
@@ -306,6 +327,18 @@ mod tests {
         positions.follow_link(0, 60, true, Finder::default());
         assert_eq!(positions.offsets(), [78, 20]);
         assert_eq!(losses(&positions), []);
+    }
+
+    #[test]
+    fn offsets_without_rows_start_at_the_latest_loss() {
+        let mut positions = positions();
+        positions.advance(0, 82);
+        positions.advance(0, 85);
+        assert_eq!(Positions::decode(&positions.encode()).unwrap().get(0).without_rows(), 80..85);
+        positions.rewind_to(0, 60, Finder::default());
+        assert!(positions.get(0).without_rows().is_empty());
+        positions.advance(0, 62);
+        assert_eq!(positions.get(0).without_rows(), 60..62);
     }
 
     #[test]

@@ -1,47 +1,53 @@
 //! Finds where a table continues after all brokers' disks have returned to an earlier copy.
 //!
 //! The brokers then choose the same leader epochs again, so a leader accepts a position that belongs to the lost records. The consumer
-//! also reconnects without an error. A session therefore compares a partition's last row with the topic whenever the brokers may have
-//! restarted, before it adds further rows.
+//! also reconnects without an error. A session therefore compares a partition's last row with the topic whenever the consumer has
+//! subscribed again, before it adds further rows.
 
 use super::{
     input::{self, look_up},
     positions::Position,
+    reread::{differs, first_unread},
     task::Task,
 };
 use crate::worker::failure::Failure;
 use cairn_client::{OffsetAt, epochs};
-use std::{collections::BTreeSet, time::Duration};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::sleep;
 
-/// A rollback interrupts the records of all partitions for at least this long.
-const SILENCE_MIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Decides which runs of records need a check of their partition's last row. Does no I/O.
-#[derive(Debug, Default)]
-pub(super) struct Checks {
-    /// The partitions that have delivered records since the last silence.
-    checked: BTreeSet<u32>,
-    last_run_at: Option<Instant>,
+/// How a partition compares with what the table has read.
+pub(super) enum Finding {
+    Intact,
+    /// The partition has the last row's record. The table has no row from this offset on, but the partition may have records.
+    Unread(i64),
+    /// The partition may have other records than the table from this offset on.
+    Replaced(i64),
 }
 
-impl Checks {
-    pub(super) fn is_due(&mut self, partition: u32, now: Instant) -> bool {
-        if self.last_run_at.is_some_and(|last_run_at| now >= last_run_at + SILENCE_MIN) {
-            self.checked.clear();
-        }
-        !self.checked.contains(&partition)
+pub(super) async fn check(task: &Task<'_>, partition: u32, position: &Position) -> Result<Finding, Failure> {
+    if let Some(last) = position.last
+        && differs(task, partition, last).await?
+    {
+        return Box::pin(shared_end(task, partition, position, true)).await.map(Finding::Replaced);
     }
+    let unread = first_unread(task, partition, position.without_rows()).await?;
+    Ok(unread.map_or(Finding::Intact, Finding::Unread))
+}
 
-    /// Call this after the check, so that a slow one does not cause the next.
-    pub(super) fn record_run(&mut self, partition: u32, now: Instant) {
-        self.checked.insert(partition);
-        self.last_run_at = Some(now);
+/// Waits until a partition whose [`check`] has failed can be checked.
+pub(super) async fn await_check(task: &Task<'_>, partition: u32, position: Position) {
+    loop {
+        sleep(RETRY_INTERVAL).await;
+        if Box::pin(check(task, partition, &position)).await.is_ok() {
+            return;
+        }
     }
 }
 
 /// Returns the offset from which the table must read a partition again. It is not before the position if the leader has all that the
-/// table has read. `is_replaced` means that the topic has something else at the offset of the last row.
+/// table has read. `is_replaced` means that the topic is known to have something else at the offset of the last row.
 pub(super) async fn shared_end(
     task: &Task<'_>,
     partition: u32,
@@ -49,10 +55,17 @@ pub(super) async fn shared_end(
     is_replaced: bool,
 ) -> Result<i64, Failure> {
     let divergence = Box::pin(input::divergence(task, partition, position)).await?;
-    let Some(last) = position.last else { return Ok(divergence) };
-    if divergence > last.offset && !is_replaced {
-        return Ok(divergence);
-    }
+    let last = match position.last {
+        Some(last) if is_replaced || divergence <= last.offset || differs(task, partition, last).await? => {
+            last
+        }
+        // A reused epoch can end after records that have replaced markers.
+        _ => {
+            let passed = position.without_rows();
+            let unread = first_unread(task, partition, passed.start..divergence.min(passed.end)).await?;
+            return Ok(unread.unwrap_or(divergence));
+        }
+    };
     let (current_epoch, _) = Box::pin(look_up(task, partition, OffsetAt::Latest)).await?;
     // Only a later leader truncates a log, and then the epochs show where.
     let last_epoch = epochs::last_before(&position.epochs, position.offset);
@@ -81,23 +94,4 @@ async fn last_shared_epoch_start(
         }
     }
     Ok(look_up(task, partition, OffsetAt::Earliest).await?.1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn partition_is_checked_at_first_and_after_a_silence_of_all_partitions() {
-        let start = Instant::now();
-        let mut checks = Checks::default();
-        let runs = [(0, 0), (0, 1), (1, 2), (1, 3), (0, 4), (1, 6), (0, 7), (1, 7)];
-        let due = runs.map(|(partition, second)| {
-            let now = start + Duration::from_secs(second);
-            let is_due = checks.is_due(partition, now);
-            checks.record_run(partition, now);
-            is_due
-        });
-        assert_eq!(due, [true, false, true, false, false, true, true, false]);
-    }
 }

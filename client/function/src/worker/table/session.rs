@@ -11,7 +11,6 @@ use super::{
     options::row_options,
     pacing::{Freshness, LINGER, Pending},
     positions::Positions,
-    rollback::Checks,
     schemas::Imports,
     stall::Stall,
     start,
@@ -27,7 +26,8 @@ use cairn_table::{
     iceberg::{self, Append, Outcome, Table},
     rows::{Options, WriteError, Writer, initial_schema},
 };
-use std::time::Duration;
+use futures_util::{future::BoxFuture, stream::FuturesUnordered};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     sync::watch,
     task::block_in_place,
@@ -81,7 +81,10 @@ pub(super) struct Session<'a> {
     freshness: Freshness,
     stall: Stall,
     imports: Imports,
-    rollback_checks: Checks,
+    /// The consumer's subscription to each partition when the session last checked it for a rollback.
+    checked: BTreeMap<u32, u32>,
+    /// Each future ends when a partition that was paused after a failed check can be checked.
+    unchecked: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
 impl<'a> Session<'a> {
@@ -149,7 +152,8 @@ impl<'a> Session<'a> {
             freshness: Freshness::default(),
             stall: Stall::default(),
             imports: Imports::default(),
-            rollback_checks: Checks::default(),
+            checked: BTreeMap::new(),
+            unchecked: FuturesUnordered::new(),
         })
     }
 

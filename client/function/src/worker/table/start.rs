@@ -1,9 +1,9 @@
 //! Decides where a table continues if its positions belong to no topic, to another cluster or to another topic.
 
 use super::{
-    foreign::{self, Found},
     input::Input,
     positions::Positions,
+    reread::{self, Found},
     task::Task,
 };
 use crate::worker::{
@@ -117,7 +117,7 @@ async fn follow_link(task: &Task<'_>, input: &Input, positions: &mut Positions) 
         let position = positions.get(partition);
         let shared_end = shared_ends.get(index).copied().unwrap_or(0);
         let found = match position.last.filter(|last| ends.get(index).is_some_and(|end| last.offset < *end)) {
-            Some(last) => foreign::compare(task, partition, last).await?,
+            Some(last) => reread::compare(task, partition, last).await?,
             None => Found::Nothing,
         };
         let is_refuted = found == Found::Other && position.last.is_some_and(|last| last.offset < shared_end);
@@ -128,7 +128,10 @@ async fn follow_link(task: &Task<'_>, input: &Input, positions: &mut Positions) 
                 resume_command(task)
             )));
         }
-        positions.follow_link(partition, shared_end, found == Found::Same, task.finder());
+        // The copy lacks offsets after the last row. If one had its commit marker, the promotion has aborted the row's record.
+        let is_cut =
+            position.last.is_some_and(|last| last.offset < shared_end) && shared_end < position.offset;
+        positions.follow_link(partition, shared_end, found == Found::Same && !is_cut, task.finder());
     }
     Ok(())
 }

@@ -4,12 +4,16 @@ use super::{Interruption, Session, cannot_load, cannot_write};
 use crate::worker::{
     failure::Failure,
     function::now_ms,
-    table::{foreign, input::READ, rollback},
+    table::{
+        input::READ,
+        rollback::{self, Finding},
+    },
 };
 use cairn_client::{ConsumeError, ConsumedRecord, Consumer, RecordRun, StartAt, epochs};
 use cairn_pool::{Fault, LossCause};
 use cairn_proto::record::schema_id::SchemaId;
 use cairn_table::rows::{Appended, WriteError};
+use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::{
     task::block_in_place,
@@ -50,6 +54,7 @@ impl Session<'_> {
                 () = &mut ended => return Ok(()),
                 Ok(()) = self.probes.changed() => self.check_probe()?,
                 _ = checks.tick() => self.commit_if_due().await?,
+                Some(()) = self.unchecked.next() => consumer = self.start_consumer().await?,
                 _ = reloads.tick(), if self.changed_at.is_none() => tokio::select! {
                     () = &mut ended => return Ok(()),
                     current = Box::pin(self.table.is_current()) => {
@@ -74,6 +79,8 @@ impl Session<'_> {
     /// Starts a `read_committed` consumer at the positions. With their epochs, each leader checks that its log has not been truncated.
     async fn start_consumer(&mut self) -> Result<Consumer, Interruption> {
         let task = self.task;
+        self.checked.clear();
+        self.unchecked.clear();
         let mut builder = task.shared.client.consumer().buffer_bytes(FETCH_BUFFER_BYTES);
         for partition in 0..self.input.partitions {
             let position = self.positions.get(partition);
@@ -104,17 +111,12 @@ impl Session<'_> {
     async fn on_run(&mut self, mut run: RecordRun, consumer: &mut Consumer) -> Result<(), Interruption> {
         let task = self.task;
         let partition = run.partition_number();
-        if self.rollback_checks.is_due(partition, Instant::now()) {
-            let shared_end = tokio::select! {
-                biased;
-                () = task.ended() => return Err(Interruption::Ended),
-                shared_end = Box::pin(self.check_last_row(partition)) => shared_end?,
-            };
-            if let Some(offset) = shared_end {
-                return Box::pin(self.rewind_to(consumer, partition, offset)).await;
-            }
+        let subscription = run.subscription_id();
+        if self.checked.insert(partition, subscription) != Some(subscription)
+            && !Box::pin(self.check_for_rollback(consumer, partition)).await?
+        {
+            return Ok(());
         }
-        self.rollback_checks.record_run(partition, Instant::now());
         self.positions.add_epochs(partition, run.leader_epochs());
         let mut waiting = None;
         loop {
@@ -144,19 +146,39 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the offset to rewind to if the partition no longer has the record of its last row.
-    async fn check_last_row(&mut self, partition: u32) -> Result<Option<i64>, Interruption> {
+    /// Returns whether the partition's next run continues the table. Otherwise the consumer has been replaced, or has paused it.
+    async fn check_for_rollback(
+        &mut self,
+        consumer: &mut Consumer,
+        partition: u32,
+    ) -> Result<bool, Interruption> {
+        let task = self.task;
         let position = self.positions.get(partition);
-        let Some(last) = position.last else { return Ok(None) };
-        let differs = foreign::differs(self.task, partition, last).await;
-        if matches!(differs, Ok(false)) {
-            return Ok(None);
+        let finding = tokio::select! {
+            biased;
+            () = task.ended() => return Err(Interruption::Ended),
+            finding = Box::pin(rollback::check(task, partition, &position)) => finding,
+        };
+        if !matches!(finding, Ok(Finding::Intact)) {
+            // A deleted or recreated topic explains both an error and other records.
+            self.require_same_input().await?;
         }
-        // A deleted or recreated topic explains both an error and another record.
-        self.require_same_input().await?;
-        let offset = Box::pin(rollback::shared_end(self.task, partition, &position, differs?)).await?;
-        self.require_same_input().await?;
-        Ok(Some(offset))
+        match finding {
+            Ok(Finding::Intact) => return Ok(true),
+            Ok(Finding::Unread(offset)) => {
+                self.positions.return_to(partition, offset);
+                self.mark_changed();
+                *consumer = self.start_consumer().await?;
+            }
+            Ok(Finding::Replaced(offset)) => Box::pin(self.rewind_to(consumer, partition, offset)).await?,
+            // The record may be in a remote store that is down, which must not stop the other partitions.
+            Err(failure) => {
+                task.fail(failure);
+                consumer.pause(task.input(), partition).map_err(|error| Failure::cannot(READ, &error))?;
+                self.unchecked.push(Box::pin(rollback::await_check(task, partition, position)));
+            }
+        }
+        Ok(false)
     }
 
     /// Appends records, and moves the position over them. `waiting` holds the record that needs a schema or memory. Computes for long.
