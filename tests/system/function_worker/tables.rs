@@ -188,7 +188,7 @@ async fn last_row_in_an_unavailable_store_stops_only_its_partition() -> Result<(
     wait_for(&site, "/state", "failing").await?;
     site.run("seq 3 | cairn produce in --partition 1")?;
     let described = wait_for(&site, "/partitions/1/position", 3).await?;
-    ensure!(described["partitions"][0]["position"] == 1, "{described}");
+    ensure!(described["partitions"][0]["position"] == 1 && described["state"] == "failing", "{described}");
 
     fs::remove_file(&store)?;
     fs::rename(&moved, &store)?;

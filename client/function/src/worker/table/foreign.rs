@@ -52,8 +52,8 @@ async fn has_more_records_than_rows(
     known: &TableProgress,
     stored: &Positions,
 ) -> Result<bool, Failure> {
-    // After a loss, the offsets no longer show how many rows there should be.
-    if known.counters.losses != stored.counters.losses {
+    // After a new or a longer loss, the offsets no longer show how many rows there should be.
+    if known.counters.losses != stored.counters.losses || known.losses.last() != stored.losses.last() {
         return Ok(false);
     }
     let mut rows = stored.counters.rows.saturating_sub(known.counters.rows);

@@ -5,15 +5,15 @@
 //! subscribed again, before it adds further rows.
 
 use super::{
-    input::{self, look_up},
+    input::{self, READ, look_up},
     positions::Position,
     reread::{differs, first_unread},
     task::Task,
 };
-use crate::worker::failure::Failure;
+use crate::worker::{failure::Failure, progress::BLOCKED_AFTER};
 use cairn_client::{OffsetAt, epochs};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ pub(super) enum Finding {
     Replaced(i64),
 }
 
-pub(super) async fn check(task: &Task<'_>, partition: u32, position: &Position) -> Result<Finding, Failure> {
+async fn check(task: &Task<'_>, partition: u32, position: &Position) -> Result<Finding, Failure> {
     if let Some(last) = position.last
         && differs(task, partition, last).await?
     {
@@ -34,6 +34,21 @@ pub(super) async fn check(task: &Task<'_>, partition: u32, position: &Position) 
     }
     let unread = first_unread(task, partition, position.without_rows()).await?;
     Ok(unread.map_or(Finding::Intact, Finding::Unread))
+}
+
+/// Runs a [`check`] that all partitions wait for, and shows in the table's status if it takes long.
+pub(super) async fn check_and_show_wait(
+    task: &Task<'_>,
+    partition: u32,
+    position: &Position,
+) -> Result<Finding, Failure> {
+    let mut finding = Box::pin(check(task, partition, position));
+    if let Ok(finding) = timeout(BLOCKED_AFTER, &mut finding).await {
+        return finding;
+    }
+    let reason = format!("all partitions wait while the writer checks partition {partition} for a rollback");
+    task.fail(Failure::cannot(READ, &reason));
+    finding.await
 }
 
 /// Waits until a partition whose [`check`] has failed can be checked.

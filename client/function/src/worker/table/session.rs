@@ -27,7 +27,10 @@ use cairn_table::{
     rows::{Options, WriteError, Writer, initial_schema},
 };
 use futures_util::{future::BoxFuture, stream::FuturesUnordered};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     task::block_in_place,
@@ -83,7 +86,9 @@ pub(super) struct Session<'a> {
     imports: Imports,
     /// The consumer's subscription to each partition when the session last checked it for a rollback.
     checked: BTreeMap<u32, u32>,
-    /// Each future ends when a partition that was paused after a failed check can be checked.
+    /// The partitions whose check has failed.
+    paused: BTreeSet<u32>,
+    /// Each future ends when one of the paused partitions can be checked.
     unchecked: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
@@ -153,6 +158,7 @@ impl<'a> Session<'a> {
             stall: Stall::default(),
             imports: Imports::default(),
             checked: BTreeMap::new(),
+            paused: BTreeSet::new(),
             unchecked: FuturesUnordered::new(),
         })
     }
@@ -295,7 +301,9 @@ impl<'a> Session<'a> {
             self.freshness.reached_ms,
             self.probes.borrow().as_ref(),
         );
-        self.task.recover();
+        if self.paused.is_empty() {
+            self.task.recover();
+        }
     }
 }
 

@@ -80,6 +80,7 @@ impl Session<'_> {
     async fn start_consumer(&mut self) -> Result<Consumer, Interruption> {
         let task = self.task;
         self.checked.clear();
+        self.paused.clear();
         self.unchecked.clear();
         let mut builder = task.shared.client.consumer().buffer_bytes(FETCH_BUFFER_BYTES);
         for partition in 0..self.input.partitions {
@@ -157,7 +158,7 @@ impl Session<'_> {
         let finding = tokio::select! {
             biased;
             () = task.ended() => return Err(Interruption::Ended),
-            finding = Box::pin(rollback::check(task, partition, &position)) => finding,
+            finding = Box::pin(rollback::check_and_show_wait(task, partition, &position)) => finding,
         };
         if !matches!(finding, Ok(Finding::Intact)) {
             // A deleted or recreated topic explains both an error and other records.
@@ -175,6 +176,7 @@ impl Session<'_> {
             Err(failure) => {
                 task.fail(failure);
                 consumer.pause(task.input(), partition).map_err(|error| Failure::cannot(READ, &error))?;
+                self.paused.insert(partition);
                 self.unchecked.push(Box::pin(rollback::await_check(task, partition, position)));
             }
         }
@@ -253,6 +255,8 @@ impl Session<'_> {
 
     async fn on_error(&mut self, error: ConsumeError, consumer: &mut Consumer) -> Result<(), Interruption> {
         match error {
+            // The pause has dropped the records before this error. The next consumer reads them, and gets the error again.
+            ConsumeError::Damaged { partition, .. } if self.paused.contains(&partition) => Ok(()),
             ConsumeError::OffsetOutOfRange { partition, log_start, .. }
                 if self.positions.get(partition).offset < log_start =>
             {
