@@ -6,7 +6,10 @@ use super::{
     rpc::{Request, Response},
 };
 use crate::simulator::{listener::Listener, queues::QueueListener};
-use cairn_base::ids::{Offset, TopicPartition};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{Offset, TopicPartition},
+};
 use cairn_coordinator::{
     CommittedOffsets, Coordinator, CoordinatorError, StableOffsets,
     groups::{MemberRef, PartitionKey},
@@ -30,8 +33,8 @@ pub(super) struct CoordinationListener {
     /// Only the checks use it.
     pub(super) coordinator: Coordinator,
     pub(super) history: Rc<RefCell<History>>,
-    /// The transactional commits in flight, each with its partition, until a fetch reports that partition as stable.
-    pub(super) committing: RefCell<BTreeMap<u64, PartitionKey>>,
+    /// The transactional commits in flight, each with its partition, and the time when a fetch first reported that as stable.
+    pub(super) committing: RefCell<BTreeMap<u64, (PartitionKey, Option<Monotonic>)>>,
 }
 
 impl CoordinationListener {
@@ -126,12 +129,16 @@ impl CoordinationListener {
         // A commit that waits for the coordinator to load has not begun.
         let begins_now = group == GROUP && self.coordinator.stable_offsets(GROUP, Some(&[])).is_ok();
         let key = offsets.keys().next().filter(|_| begins_now).cloned();
-        self.committing.borrow_mut().extend(key.clone().map(|key| (number, key)));
+        self.committing.borrow_mut().extend(key.map(|key| (number, (key, None))));
         let result = self
             .transactions
             .commit_offsets_in_transaction(context, group, member, transaction, offsets)
             .await;
-        if self.committing.borrow_mut().remove(&number) != key && result.is_ok() {
+        // The record and an abort marker after it can become durable together. A fetch may then run before this task gets its result.
+        if let Some((key, Some(stable_at))) = self.committing.borrow_mut().remove(&number)
+            && stable_at < self.listener.now()
+            && result.is_ok()
+        {
             self.history.borrow_mut().report(format!("T8: {key:?} was stable during a transactional commit"));
         }
         result
@@ -142,7 +149,11 @@ impl CoordinationListener {
         let context =
             self.listener.context_with(if number.is_multiple_of(8) { DEADLINE } else { STABLE_WAIT });
         let found = self.groups.stable_offsets(&context, GROUP, None).await?;
-        self.committing.borrow_mut().retain(|_, key| found.unstable.contains(key));
+        for (key, stable_at) in self.committing.borrow_mut().values_mut() {
+            if !found.unstable.contains(key) {
+                stable_at.get_or_insert(self.listener.now());
+            }
+        }
         Ok(found)
     }
 }
