@@ -2,12 +2,13 @@
 
 mod copies;
 mod links;
+mod remote;
 
 use super::{Site, Worker, error_of};
 use crate::function_deploy::expect;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Record, TopicAlteration};
-use cairn_tests::{cluster::ClusterOptions, waiting::eventually};
+use cairn_tests::waiting::eventually;
 use serde_json::{Value, json};
 use std::{fs, ops::Range, path::PathBuf};
 use tempfile::TempDir;
@@ -159,39 +160,5 @@ async fn loss_does_not_wait_for_the_commit_interval() -> Result<()> {
     site.write("in", objects(2..5)).await?;
     site.run("cairn topic purge in && cairn table resume t")?;
     assert_eq!(losses(&wait_for(&site, "/counters/losses", 1).await?), [r#""deleted" 2 5"#]);
-    worker.terminate()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn last_row_in_an_unavailable_store_stops_only_its_partition() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let (store, moved) = (directory.path().join("store"), directory.path().join("moved"));
-    fs::create_dir(&store)?;
-    let options = ClusterOptions::of(1).argument("--remote-store", &format!("file://{}", store.display()));
-    let site = Site::start_with(options.argument("--remote-upload-interval-ms", "500")).await?;
-    let lake = Lake::new()?;
-    site.run("cairn topic create in -p 2 -c remote.storage.enable=true -c segment.bytes=65536 -c local.retention.bytes=1")?;
-    // Each of these records fills a segment.
-    let large = || [Record::to("in").partition(0).value("a".repeat(60_000))];
-    site.send(large()).await?;
-    lake.create_table(&site)?;
-    let worker = lake.worker(&site)?;
-    lake.expect_rows(&site, 1).await?;
-    worker.terminate()?;
-    site.send(large()).await?;
-    let is_freed = "cairn tier status in --output json | grep -q '\"local_start\": *1'";
-    eventually("the first segment is freed", async || site.run(is_freed).map(Some)).await?;
-
-    fs::rename(&store, &moved)?;
-    fs::write(&store, "")?;
-    let worker = lake.worker(&site)?;
-    wait_for(&site, "/state", "failing").await?;
-    site.run("seq 3 | cairn produce in --partition 1")?;
-    let described = wait_for(&site, "/partitions/1/position", 3).await?;
-    ensure!(described["partitions"][0]["position"] == 1 && described["state"] == "failing", "{described}");
-
-    fs::remove_file(&store)?;
-    fs::rename(&moved, &store)?;
-    assert_eq!(losses(&lake.expect_rows(&site, 5).await?), [""; 0]);
     worker.terminate()
 }
