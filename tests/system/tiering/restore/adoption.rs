@@ -108,7 +108,8 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
         tiered.run_line("tier adopt --force --accept-data-loss", 1)?.errors.contains("is corrupt: retry")
     );
     copies.iter().try_for_each(|copy| fs::write(copy, &intact))?;
-    tiered.run_line("tier adopt --accept-data-loss", 0)?;
+    let adopted = tiered.run_line("tier adopt --accept-data-loss", 0)?;
+    ensure!(!adopted.errors.contains("warning"), "{}", adopted.errors);
     eventually("the later records", async || expect_records(&tiered.client, "behind", 0..40).await.map(Some))
         .await?;
     produce(&tiered.client, "behind", 0, 40..42).await?;
