@@ -32,6 +32,8 @@ pub(super) struct Env {
     pub(super) settings: Settings,
     /// Whether a topic is deleted before the others are created, so that producers may have outlived it.
     pub(super) deletes_a_topic: bool,
+    /// Whether the quorum was recovered, and not all leaders have applied its adoption.
+    pub(super) lacks_adoption: bool,
 }
 
 impl Env {
@@ -41,9 +43,10 @@ impl Env {
     }
 
     /// Whether an adoption may still replace the logs, including what they have acknowledged since the recovery. Producers
-    /// write meanwhile, but get no responses. Consumers and the checks of the replicas wait.
+    /// write meanwhile, but get no responses. Consumers and the checks of the replicas wait. Like `cairn tier adopt`, clients also
+    /// wait until the leaders have applied the adoption.
     pub(super) fn is_outcome_open(&self) -> bool {
-        self.settings.unclean_election && self.quorum.latest().tiering.is_recovered
+        self.settings.unclean_election && (self.quorum.latest().tiering.is_recovered || self.lacks_adoption)
     }
 
     /// Adds a line to the trace.

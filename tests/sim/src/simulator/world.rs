@@ -72,6 +72,7 @@ impl World {
             .with_queue_fault(scenario.queue_fault);
         let mut env = Env {
             deletes_a_topic: random.random_bool(0.25) && !scenario.transactions,
+            lacks_adoption: false,
             queue: EventQueue::new(),
             random,
             network: Network::new(),
@@ -289,6 +290,9 @@ impl World {
     /// Checks all partitions after a new command, and otherwise the changed partitions of the affected broker.
     fn check(&mut self, affected: Option<BrokerId>) -> Result<()> {
         let latest = self.env.quorum.latest();
+        self.env.lacks_adoption = latest.tiering.is_recovered
+            || (self.env.lacks_adoption
+                && self.partitions.iter().any(|id| self.is_leader_behind(*id, &latest)));
         let mut changed = Vec::new();
         if latest.index > self.checked {
             self.checked = latest.index;
@@ -313,7 +317,9 @@ impl World {
             }
         }
         for id in changed {
-            if self.env.is_outcome_open() {
+            if self.env.is_outcome_open()
+                && (latest.tiering.is_recovered || self.is_leader_behind(id, &latest))
+            {
                 self.env.oracle.partition(id).unchecked_acks.clear();
                 continue;
             }
@@ -324,6 +330,15 @@ impl World {
         }
         self.env.queue_history.borrow_mut().check()?;
         self.env.history.borrow().check()
+    }
+
+    /// Whether the partition's leader still leads in an earlier epoch.
+    fn is_leader_behind(&self, id: TopicPartition, latest: &ClusterState) -> bool {
+        latest.partition(id).is_some_and(|record| {
+            let process = record.leader.and_then(|leader| self.machines.get(&leader)?.process.as_ref());
+            let status = process.and_then(|process| process.replicas.describe(id));
+            status.is_some_and(|status| status.leading && status.leader_epoch < record.leader_epoch)
+        })
     }
 
     /// Compares a partition's replicas with the model of its transactions, and its new batches with the queues' history.
