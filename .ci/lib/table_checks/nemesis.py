@@ -161,6 +161,8 @@ class Run:
             if self._engine_due is not None and time.monotonic() > self._engine_due:
                 self._engine.step()
                 self._engine_due = time.monotonic() + ENGINE_INTERVAL_SECONDS
+                # The engine's retries can take longer than a whole wait, which must not end with the earlier observation.
+                self._observer.poll()
 
     def _wait(self, condition: Callable[[], object], seconds: float) -> bool:
         def step_and_test() -> object:

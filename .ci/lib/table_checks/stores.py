@@ -109,7 +109,9 @@ class S3(Store):
 
     def worker_flags(self) -> list[str]:
         credentials = self._scratch / "s3.credentials"
-        credentials.write_text(f"AWS_ACCESS_KEY_ID={self.KEY_ID}\nAWS_SECRET_ACCESS_KEY={self.KEY}\n")
+        # A worker that has just started may be reading the file.
+        if not credentials.exists():
+            credentials.write_text(f"AWS_ACCESS_KEY_ID={self.KEY_ID}\nAWS_SECRET_ACCESS_KEY={self.KEY}\n")
         return [f"--warehouse={self.warehouse}?endpoint={self.worker_endpoint}", f"--warehouse-credentials={credentials}"]
 
     def duckdb_secret(self) -> str:
