@@ -30,7 +30,7 @@ def append(table: Table, rows: Sequence[Row], properties: dict[str, str] | None 
 
 
 class Engine:
-    """Attempts each kind of change in turn, and repeats one that conflicts with a worker's commit."""
+    """Attempts each kind of change in turn, and repeats one that conflicts with a worker's commit, except a later rewrite."""
 
     def __init__(self, store: Store, location: str, offsets: Callable[[], Sequence[int]]) -> None:
         self.rows: list[Row] = []
@@ -51,6 +51,9 @@ class Engine:
         except (CommitFailedException, ValidationException, FileNotFoundError, ValueError) as error:
             logging.getLogger(__name__).warning("%s failed: %r", self._next.__name__, error)
             self.commits["conflicts"] += 1
+            # A rewrite gets slower as the table grows, so one that has lost against the workers' commits would keep losing.
+            if self._next == self._rewrite and self.commits["rewrite"]:
+                self._next = next(self._schedule)
         else:
             self.commits[self._next.__name__.strip("_")] += 1
             self._next = next(self._schedule)

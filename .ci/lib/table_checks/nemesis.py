@@ -8,7 +8,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -108,6 +108,7 @@ class Run:
         for pool in (DEFAULT_POOL, RIVAL):
             self._site.create_table(TABLE, TOPIC, [f"--pool={pool}", "--format=json", *destination])
         self._require_growth()
+        self._rewrite_once()
         self._engine_due = time.monotonic()
         self._define_forbidden_tables()
 
@@ -154,6 +155,18 @@ class Run:
                 expect(created.returncode == 0, f"cannot create the table {name}: {created.stderr}")
                 self._site.wait_for_table(name, f"the state {state}", partial(_is_rejected, state))
                 self._cluster.admin("table", "delete", name)
+
+    def _rewrite_once(self) -> None:
+        """Lets the other engine's first rewrite succeed on a slow machine too. The workers then commit with the metadata from before it."""
+
+        def has_rewritten() -> bool:
+            self._engine.step()
+            return self._engine.commits["rewrite"] > 0
+
+        with ExitStack() as frozen:
+            for worker in self._workers.values():
+                frozen.enter_context(_frozen(worker))
+            self._require("the other engine's first rewrite", has_rewritten)
 
     def _step(self) -> None:
         if self._may_use_store:
