@@ -213,7 +213,7 @@ impl<'a> Session<'a> {
     /// Commits if the changes are due or include a loss, or if other tables need the memory.
     async fn commit_if_due(&mut self) -> Result<(), Interruption> {
         let is_caught_up = self.check_caught_up();
-        if is_caught_up {
+        if is_caught_up && self.paused.is_empty() {
             self.task.recover();
         }
         let Some(changed_at) = self.changed_at else { return Ok(()) };
