@@ -31,10 +31,12 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     options.accept_data_loss = args.accept_data_loss;
     let report = session.client.admin().adopt_store(options, show_progress(session.output)).await?;
     let pending = if report.applied { &report.replaced[..] } else { &[] };
-    let warning = Box::pin(wait_for_leaders(&session.client.admin(), pending)).await.err().map(|error| {
+    let unconfirmed = Box::pin(wait_for_leaders(&session.client.admin(), pending)).await;
+    let warning = (!unconfirmed.is_empty()).then(|| {
         format!(
-            "a leader may still accept records into a log that it will replace ({error}); start producers only when \
-             `cairn cluster health` passes"
+            "a leader may still accept records that it then discards, so start producers only when `cairn topic describe` shows \
+             the listed ends of these topics: {}",
+            unconfirmed.join(", ")
         )
     });
     warning.iter().for_each(|warning| session.output.print_note(&format!("warning: {warning}")));
@@ -70,17 +72,25 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
 }
 
 /// Waits until the leaders have replaced their logs. Before that, one with older metadata acknowledges records that it then discards.
-async fn wait_for_leaders(admin: &Admin, logs: &[ReplacedLog]) -> Result<(), AdminError> {
+/// Returns each topic that it could not confirm, with the reason.
+async fn wait_for_leaders(admin: &Admin, logs: &[ReplacedLog]) -> Vec<String> {
+    let mut unconfirmed = Vec::new();
     for logs in logs.chunk_by(|left, right| left.topic == right.topic) {
         let Some(ReplacedLog { topic, .. }) = logs.first() else { continue };
-        if !admin.sync_routes(topic).await? {
-            return Err(AdminError::Unreachable("the brokers have no quorum".to_owned()));
-        }
-        // The request names the leader epoch that the adoption has begun, so only a leader in that epoch answers it.
         let partitions: Vec<_> = logs.iter().map(|log| log.partition).collect();
-        admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
+        if let Err(error) = ask_leaders(admin, topic, &partitions).await {
+            unconfirmed.push(format!("{topic} ({error})"));
+        }
     }
-    Ok(())
+    unconfirmed
+}
+
+async fn ask_leaders(admin: &Admin, topic: &str, partitions: &[u32]) -> Result<(), AdminError> {
+    if !admin.sync_routes(topic).await? {
+        return Err(AdminError::Unreachable("the brokers have no quorum".to_owned()));
+    }
+    // The request names the leader epoch that the adoption has begun, so only a leader in that epoch answers it.
+    admin.list_offsets(topic, partitions, OffsetAt::Latest).await.map(drop)
 }
 
 /// The logs as a table and a blank line, or nothing if there are none.
