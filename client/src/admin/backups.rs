@@ -81,6 +81,10 @@ impl Admin {
     /// Makes a restored or recovered cluster the owner of the objects that it uses, so that it deletes them when they
     /// expire. Check [`AdoptReport::applied`].
     ///
+    /// A leader accepts records into a [replaced](AdoptReport::replaced) log until it learns of the adoption, and then
+    /// discards them. Start producers only after [`sync_routes`](Self::sync_routes) has returned `true` for the topic, and
+    /// [`list_offsets`](Self::list_offsets) has then succeeded for those partitions.
+    ///
     /// # Errors
     /// See [`AdminError`]. The broker rejects the call while another running cluster uses the objects.
     pub async fn adopt_store(
