@@ -60,8 +60,9 @@ impl RecordRun {
         subscription: u32,
         mut batches: Vec<Batch>,
         aborted: Vec<AbortedTransaction>,
-        (position, next_offset): (i64, i64),
+        offsets: (i64, i64),
     ) -> Self {
+        let (position, next_offset) = offsets;
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
         let mut leader_epochs = Vec::new();
         let mut compacted_from = None;

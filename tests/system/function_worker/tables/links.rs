@@ -54,7 +54,8 @@ async fn table_reports_a_row_whose_transaction_a_promotion_has_aborted() -> Resu
     source.create(&["in"]).await?;
     let mut first = source.client.producer().transactional("first").build().await?;
     let mut second = source.client.producer().transactional("second").build().await?;
-    let (mut committed, mut aborted) = (first.begin(), second.begin());
+    let mut committed = first.begin();
+    let mut aborted = second.begin();
     committed.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
     aborted.send_with_delivery(Record::to("in").partition(0).value("{}")).await?.await?;
     committed.commit().await?;
