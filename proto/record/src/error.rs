@@ -240,14 +240,6 @@ pub enum ProducedProblem {
         /// Attributes found.
         attributes: i16,
     },
-    /// The producer id is of the kind that only imported batches have.
-    #[error(
-        "its producer id {producer_id} belongs to another cluster: restart the producer, so that it gets a new id"
-    )]
-    ForeignProducer {
-        /// Producer id found.
-        producer_id: i64,
-    },
     /// The producer id, epoch and sequence are inconsistent.
     #[error(
         "producer id {producer_id} with epoch {producer_epoch} and sequence {base_sequence} is \
@@ -289,5 +281,13 @@ pub enum ProducedProblem {
         declared_ms: i64,
         /// Max timestamp of the records.
         actual_ms: i64,
+    },
+    /// The producer id is of the kind that only imported batches have.
+    #[error(
+        "its producer id {producer_id} belongs to another cluster: restart the producer, so that it gets a new id"
+    )]
+    ForeignProducer {
+        /// Producer id found.
+        producer_id: i64,
     },
 }
