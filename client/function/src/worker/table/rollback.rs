@@ -47,8 +47,9 @@ pub(super) async fn check_and_show_wait(
         return finding;
     }
     let reason = format!("all partitions wait while the writer checks partition {partition} for a rollback");
-    task.fail(Failure::cannot(READ, &reason));
-    finding.await
+    let _shown = task.show_wait(Failure::cannot(READ, &reason));
+    // The failure replaces the wait at once, or the table would report a recovery between them.
+    finding.await.inspect_err(|failure| _ = task.fail(failure.clone()))
 }
 
 /// Waits until a partition whose [`check`] has failed can be checked.

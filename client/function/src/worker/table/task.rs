@@ -30,6 +30,8 @@ struct Health {
     outage: Option<Failure>,
     /// Like `outage`, for a partition whose leader responds and delivers no records.
     stall: Option<Failure>,
+    /// Why all partitions wait for slow work. It is no fault of this worker, so another would not do better.
+    wait: Option<Failure>,
     /// The fault that the status shows.
     shown: Option<Failure>,
     /// The times of the first and the latest fault since the table last had none.
@@ -37,7 +39,7 @@ struct Health {
 }
 
 impl Health {
-    fn current(&self) -> Option<&Failure> {
+    fn fault(&self) -> Option<&Failure> {
         self.failure.as_ref().or(self.outage.as_ref()).or(self.stall.as_ref())
     }
 
@@ -47,7 +49,7 @@ impl Health {
 
     /// A failure that is only still shown does not count, because the writer may be reading again. Every worker would stop alike.
     fn keeps_failing(&self) -> bool {
-        self.current().is_some_and(|failure| failure.cause != Cause::Stop)
+        self.fault().is_some_and(|failure| failure.cause != Cause::Stop)
             && self.faults.is_some_and(|(first, latest)| latest >= first + RESIGN_AFTER)
     }
 }
@@ -194,6 +196,18 @@ impl<'a> Task<'a> {
         self.show(&mut health);
     }
 
+    /// Shows why all partitions wait, unless there is a fault, until the result is dropped.
+    pub(super) fn show_wait(&self, reason: Failure) -> ShownWait<'_> {
+        self.set_wait(Some(reason));
+        ShownWait(self)
+    }
+
+    fn set_wait(&self, wait: Option<Failure>) {
+        let mut health = self.health.lock();
+        health.wait = wait;
+        self.show(&mut health);
+    }
+
     /// Whether this worker has failed for so long that another should try.
     pub(super) fn keeps_failing(&self) -> bool {
         self.health.lock().keeps_failing()
@@ -208,7 +222,10 @@ impl<'a> Task<'a> {
     }
 
     fn show(&self, health: &mut Health) {
-        let current = health.current().cloned();
+        if health.fault().is_none() {
+            health.faults = None;
+        }
+        let current = health.fault().or(health.wait.as_ref()).cloned();
         if current == health.shown {
             return;
         }
@@ -218,7 +235,6 @@ impl<'a> Task<'a> {
                 (self.shared.report)(Event::of_table(kind, self.name, message));
             }
             None => {
-                health.faults = None;
                 self.update_status(|status| {
                     status.state = health.state;
                     status.error = None;
@@ -227,6 +243,16 @@ impl<'a> Task<'a> {
             }
         }
         health.shown = current;
+    }
+}
+
+/// See [`Task::show_wait`].
+#[must_use]
+pub(super) struct ShownWait<'a>(&'a Task<'a>);
+
+impl Drop for ShownWait<'_> {
+    fn drop(&mut self) {
+        self.0.set_wait(None);
     }
 }
 

@@ -160,6 +160,8 @@ impl Session<'_> {
             () = task.ended() => return Err(Interruption::Ended),
             finding = Box::pin(rollback::check_and_show_wait(task, partition, &position)) => finding,
         };
+        // The other partitions have waited for the check, so a probe from that time shows no stall.
+        self.probes.mark_unchanged();
         if !matches!(finding, Ok(Finding::Intact)) {
             // A deleted or recreated topic explains both an error and other records.
             self.require_same_input().await?;
