@@ -81,9 +81,8 @@ impl Admin {
     /// Makes a restored or recovered cluster the owner of the objects that it uses, so that it deletes them when they
     /// expire. Check [`AdoptReport::applied`].
     ///
-    /// A leader accepts records into a [replaced](AdoptReport::replaced) log until it learns of the adoption, and then
-    /// discards them. Start producers only after [`sync_routes`](Self::sync_routes) has returned `true` for the topic, and
-    /// [`list_offsets`](Self::list_offsets) has then succeeded for those partitions.
+    /// The call waits up to 30 seconds for the leaders of the [replaced](AdoptReport::replaced) logs. Check
+    /// [`AdoptReport::warning`] before you start producers. Brokers of the third release neither wait nor warn.
     ///
     /// # Errors
     /// See [`AdminError`]. The broker rejects the call while another running cluster uses the objects.
@@ -95,7 +94,8 @@ impl Admin {
         let AdoptOptions { dry_run, force, accept_data_loss } = options;
         let request = v1::AdoptStoreRequest { dry_run, force, accept_data_loss };
         let open = |channel| async move { client(channel).adopt_store(request).await };
-        self.last_update(open, on_progress).await?.adopt.map(types::adopt).ok_or_else(no_result)
+        let v1::BackupUpdate { adopt, message, .. } = self.last_update(open, on_progress).await?;
+        adopt.map(|result| types::adopt(result, message)).ok_or_else(no_result)
     }
 
     /// Checks that the objects that this cluster uses exist and match their checksums.
@@ -136,8 +136,8 @@ impl Admin {
         let lost = |status: Status| AdminError::OutcomeUnknown { reason: status.message().to_owned() };
         let call = async {
             let mut updates = core.request_any(false, open).await.map_err(|error| call_error(&error))?;
-            while let Some(mut update) = updates.message().await.map_err(lost)? {
-                check_code("", update.error, std::mem::take(&mut update.message))?;
+            while let Some(update) = updates.message().await.map_err(lost)? {
+                check_code("", update.error, update.message.clone())?;
                 let Some(v1::BackupProgress { step, done, total }) = update.progress else {
                     return Ok(update);
                 };

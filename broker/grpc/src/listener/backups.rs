@@ -161,7 +161,21 @@ impl Labels<'_> {
         match result {
             BackupResult::List(backups) => update.backups = backups.iter().map(summary).collect(),
             BackupResult::Restore(restored) => update.restore = Some(self.restored(restored)),
-            BackupResult::Adopt(Adopted { applied, partitions, replaced, abandoned }) => {
+            BackupResult::Adopt {
+                adopted: Adopted { applied, partitions, replaced, abandoned },
+                unconfirmed,
+            } => {
+                if !unconfirmed.is_empty() {
+                    let names: Vec<_> = unconfirmed
+                        .iter()
+                        .map(|log| format!("{}/{}", label(log.topic), log.partition))
+                        .collect();
+                    update.message = format!(
+                        "the leaders of these partitions have not confirmed the adoption, and may accept records that they then \
+                         discard; start their producers only when a repeated adoption no longer lists them: {}",
+                        names.join(", ")
+                    );
+                }
                 let log = |name: Option<&str>, PartitionRange { partition, offsets }| v1::ReplacedLog {
                     topic: self.broker.admin().topic_label(self.context, partition.topic, name),
                     partition: partition.partition.get(),

@@ -3,8 +3,8 @@
 
 use crate::{Admin, OffsetRequest, with_timeout};
 use bytes::Bytes;
-use cairn_base::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
-use cairn_metadata::{DeletionRule, TierKind, TierPointer};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_metadata::{ClusterState, DeletionRule, TierKind, TierPointer};
 use cairn_proto::internal_v1::{
     DeletionCount, DeletionCounts, DeletionQueries, DeletionQuery, deletion_query::Rule,
 };
@@ -23,7 +23,8 @@ const QUERIES_MAX: usize = 1_000;
 type Query = (TopicPartition, DeletionRule);
 
 impl Admin {
-    /// Returns one count for each query; `None` if the partition has no leader, or that one does not respond in time.
+    /// Returns one count for each query; `None` if the partition has no leader, or that one does not respond in time. A leader
+    /// responds only in the leader epoch that this broker knows.
     pub(crate) async fn count_deletions(&self, queries: &[Query]) -> Vec<Option<u64>> {
         let mut counts = vec![None; queries.len()];
         let count_all = async {
@@ -58,11 +59,12 @@ impl Admin {
     /// Fills in the counts of one leader. Returns whether it has counted all.
     async fn count_at(&self, leader: BrokerId, mut missing: Vec<(Query, &mut Option<u64>)>) -> bool {
         for chunk in missing.chunks_mut(QUERIES_MAX) {
+            let image = self.base.image();
             let request =
-                DeletionQueries { queries: chunk.iter().map(|(query, _)| encode(*query)).collect() };
+                DeletionQueries { queries: chunk.iter().map(|(query, _)| encode(*query, &image)).collect() };
             let response = if leader == self.base.id {
                 Some(self.serve_deletion_counts(request).await)
-            } else if let Some(peer) = PeerAddress::of(&self.base.image(), leader) {
+            } else if let Some(peer) = PeerAddress::of(&image, leader) {
                 self.lag_source.count_deletions(&peer, request).await
             } else {
                 None
@@ -80,14 +82,16 @@ impl Admin {
         let queries: Vec<Option<Query>> = request.queries.iter().map(decode).collect();
         let now_ms = self.base.clock.wall_ms();
         // The lookup also fails on a new leader that does not know its high watermark yet.
-        let lookup = |&(partition, rule): &Query| {
+        let lookup = |wire: &DeletionQuery| {
+            let (partition, rule) = decode(wire)?;
             let query = match rule {
                 DeletionRule::OlderThan(ms) => OffsetQuery::Timestamp(now_ms.saturating_sub(ms).max(0)),
                 _ => OffsetQuery::Latest,
             };
-            OffsetRequest { partition, leader_epoch: None, query, isolation: Isolation::ReadUncommitted }
+            let leader_epoch = wire.leader_epoch.map(LeaderEpoch);
+            Some(OffsetRequest { partition, leader_epoch, query, isolation: Isolation::ReadUncommitted })
         };
-        let lookups = queries.iter().flatten().map(lookup).collect();
+        let lookups = request.queries.iter().filter_map(lookup).collect();
         let mut found = self.partitions.look_up_offsets(lookups).await.into_iter();
         let image = self.base.image();
         let mut count = |(partition, rule): Query| {
@@ -143,7 +147,7 @@ fn share(total: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(product.div_ceil(whole.max(1).into())).unwrap_or(total).min(total)
 }
 
-fn encode(query: Query) -> DeletionQuery {
+fn encode(query: Query, image: &ClusterState) -> DeletionQuery {
     let (partition, rule) = query;
     DeletionQuery {
         topic_id: Bytes::copy_from_slice(partition.topic.as_bytes()),
@@ -154,6 +158,7 @@ fn encode(query: Query) -> DeletionQuery {
             DeletionRule::Beyond(bytes) => Some(Rule::BeyondBytes(bytes)),
             DeletionRule::Any => None,
         },
+        leader_epoch: image.partition(partition).map(|record| record.leader_epoch.0),
     }
 }
 

@@ -18,8 +18,10 @@ use cairn_access::{
 };
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{
-    Rejection, SecurityChange, group_config::DEAD_LETTER_TOPIC, topic_config::DEAD_LETTERS_ENABLE,
+    DeletionRule, Rejection, SecurityChange, group_config::DEAD_LETTER_TOPIC,
+    topic_config::DEAD_LETTERS_ENABLE,
 };
+use cairn_proto::internal_v1::{DeletionQueries, DeletionQuery};
 use cairn_replication::FetchError;
 use cairn_tier::restore::TopicContents;
 use std::{collections::BTreeMap, path::Path};
@@ -309,5 +311,22 @@ async fn each_partition_of_a_request_has_its_own_result() {
     let wanted = wanted.map(|(topic, path)| (topic.into(), 0, path.into()));
     let checked = admin.check_log_dirs(root, wanted.into()).await.unwrap();
     assert_eq!(checked, [Err(LogDirError::UnknownDirectory), Err(LogDirError::UnknownPartition), Ok(())]);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn leader_does_not_count_for_an_epoch_that_it_has_not_reached() {
+    let broker = Fixture::start().await;
+    let partition = broker.partition(OPEN, 0);
+    let epoch = broker.admin().base.image().partition(partition).unwrap().leader_epoch.0;
+    assert_eq!(broker.admin().count_deletions(&[(partition, DeletionRule::Any)]).await, [Some(0)]);
+    let query = |epoch| DeletionQuery {
+        topic_id: partition.topic.as_bytes().to_vec().into(),
+        leader_epoch: Some(epoch),
+        ..DeletionQuery::default()
+    };
+    let queries = vec![query(epoch), query(epoch + 1)];
+    let counts = broker.admin().serve_deletion_counts(DeletionQueries { queries }).await.counts;
+    assert_eq!(counts.iter().map(|count| count.records).collect::<Vec<_>>(), [Some(0), None]);
     broker.stop().await;
 }

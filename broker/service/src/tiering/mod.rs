@@ -1,6 +1,7 @@
 //! Restores a cluster from the remote store, and reports where a restored cluster comes from.
 
 mod lineage;
+mod replaced_logs;
 #[doc(hidden)]
 pub mod restore;
 mod restore_notes;

@@ -2,7 +2,7 @@
 
 use crate::{Access, Admin, AdmissionError, Context, audit::Audit};
 use cairn_access::Operation;
-use cairn_base::ids::{ClusterId, TopicId};
+use cairn_base::ids::{ClusterId, TopicId, TopicPartition};
 use cairn_tier::{
     Tier,
     restore::{OnProgress, RestoreOptions, VerifyOptions},
@@ -34,7 +34,11 @@ pub enum BackupRequest {
 pub enum BackupResult {
     List(Vec<BackupSummary>),
     Restore(Restored),
-    Adopt(Adopted),
+    /// The leaders of the `unconfirmed` logs may still accept records that they discard.
+    Adopt {
+        adopted: Adopted,
+        unconfirmed: Vec<TopicPartition>,
+    },
     Verify(Verified),
 }
 
@@ -84,8 +88,9 @@ impl Admin {
         let work = self.resolve_backup_request(context, request)?;
         let audit = work.audit();
         let mut task = JoinSet::new();
-        task.spawn_on(async move { work.run(&tier, &|now| _ = progress.send_replace(now)).await }, runtime);
-        let metadata = self.metadata.clone();
+        let report = progress.clone();
+        task.spawn_on(async move { work.run(&tier, &|now| _ = report.send_replace(now)).await }, runtime);
+        let admin = self.clone();
         let mut applied = self.base.images.clone();
         let call = async move {
             let result = task.join_next().await.and_then(Result::ok).ok_or(AdmissionError::ShuttingDown)?;
@@ -94,16 +99,22 @@ impl Admin {
                     Some(audit),
                     Ok(
                         BackupResult::Restore(Restored { applied: false, .. })
-                        | BackupResult::Adopt(Adopted { applied: false, .. }),
+                        | BackupResult::Adopt { adopted: Adopted { applied: false, .. }, .. },
                     ),
                 ) => audit.finish(&Err::<(), _>("the loss of data was not accepted")),
                 (Some(audit), result) => audit.finish(result),
                 (None, _) => {}
             }
             // The tier reads the newest image, but the caller's next request sees only the applied one.
-            let index = metadata.image().index;
+            let index = admin.metadata.image().index;
             applied.wait_for(|image| image.index >= index).await.or(Err(AdmissionError::ShuttingDown))?;
-            Ok(result?)
+            let mut result = result?;
+            if let BackupResult::Adopt { adopted, unconfirmed } = &mut result
+                && adopted.applied
+            {
+                *unconfirmed = admin.await_replacement(&adopted.replaced, &progress).await;
+            }
+            Ok(result)
         };
         Ok(call.boxed())
     }
@@ -198,7 +209,10 @@ impl Work {
             Self::Restore(source, options) => {
                 tier.restore(source, options, on_progress).await.map(BackupResult::Restore)
             }
-            Self::Adopt(options) => tier.adopt(options, on_progress).await.map(BackupResult::Adopt),
+            Self::Adopt(options) => {
+                let adopted = tier.adopt(options, on_progress).await?;
+                Ok(BackupResult::Adopt { adopted, unconfirmed: Vec::new() })
+            }
             Self::Verify(options) => tier.verify(options, on_progress).await.map(BackupResult::Verify),
         }
     }

@@ -127,6 +127,8 @@ pub struct AdoptReport {
     /// The uploads that only a restore can bring back: later backups of compacted logs, and partitions that the recovered
     /// metadata does not know.
     pub abandoned: Vec<ReplacedLog>,
+    /// Names the logs whose leaders have not responded. Those leaders may still accept records that they then discard.
+    pub warning: Option<String>,
 }
 
 /// A recovered log that lacks records of the store's copy.
@@ -198,6 +200,7 @@ pub(super) fn restore(result: v1::RestoreResult) -> RestoreReport {
 
 pub(super) fn adopt(
     v1::AdoptResult { applied, partitions, replaced, abandoned }: v1::AdoptResult,
+    message: String,
 ) -> AdoptReport {
     let log = |v1::ReplacedLog { topic, partition, end_offset }| ReplacedLog { topic, partition, end_offset };
     AdoptReport {
@@ -205,6 +208,7 @@ pub(super) fn adopt(
         partitions,
         replaced: replaced.into_iter().map(log).collect(),
         abandoned: abandoned.into_iter().map(log).collect(),
+        warning: (!message.is_empty()).then_some(message),
     }
 }
 

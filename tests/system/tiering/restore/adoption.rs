@@ -4,9 +4,11 @@ use super::{
     FLAGS, Tiered, compacted_topic, expect_records, files, produce, restored_range, tiered_topic, write_keyed,
 };
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::waiting::eventually;
+use cairn_client::{AdoptOptions, Client};
+use cairn_tests::{command_line::CommandLine, waiting::eventually};
 use serde_json::json;
 use std::{fs, process::Command};
+use tokio::task::block_in_place;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
@@ -110,8 +112,6 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
     copies.iter().try_for_each(|copy| fs::write(copy, &intact))?;
     let adopted = tiered.run_line("tier adopt --accept-data-loss", 0)?;
     ensure!(!adopted.errors.contains("warning"), "{}", adopted.errors);
-    eventually("the later records", async || expect_records(&tiered.client, "behind", 0..40).await.map(Some))
-        .await?;
     produce(&tiered.client, "behind", 0, 40..42).await?;
     for (topic, end) in [("behind", 42), ("current", 12)] {
         tiered.wait_stored(topic, end).await?;
@@ -123,4 +123,92 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
     )
     .await?;
     tiered.run_line("tier verify", 0).map(drop)
+}
+
+/// Three brokers, recovered from a copy that has 10 of the 40 stored records of the topic `behind`. Its only replica is frozen.
+struct FrozenLeader {
+    tiered: Tiered,
+    leader: u8,
+    /// The address of a broker that runs, and its client.
+    address: String,
+    client: Client,
+}
+
+impl FrozenLeader {
+    async fn start() -> Result<Self> {
+        let mut tiered = Tiered::start(3, FLAGS).await?;
+        tiered.client.admin().create_topic(tiered_topic("behind").replication_factor(1)).await?;
+        produce(&tiered.client, "behind", 0, 0..10).await?;
+        let leader =
+            u8::try_from(tiered.client.admin().describe_topic("behind").await?.partitions[0].replicas[0])?;
+        let data = tiered.cluster.data(leader)?;
+        let copy = tiered.fixture.path().join("copy");
+        tiered.wait_backed_up().await?;
+        tiered.cluster.kill_all()?;
+        ensure!(Command::new("cp").arg("-a").args([&data, &copy]).status()?.success());
+        tiered.start_again().await?;
+        produce(&tiered.client, "behind", 0, 10..40).await?;
+        tiered.wait_stored("behind", 40).await?;
+        tiered.cluster.kill_all()?;
+        tiered.cluster.ids().into_iter().try_for_each(|id| tiered.cluster.wipe(id))?;
+        fs::rename(copy, &data)?;
+        tiered.run_line(&format!("cluster recover --accept-data-loss --data-dir {}", data.display()), 0)?;
+        tiered.start_again().await?;
+        expect_records(&tiered.client, "behind", 0..10).await?;
+
+        let address = tiered.cluster.addresses().swap_remove(usize::from(leader % 3));
+        let client = Client::builder(&address).build().await?;
+        let admin = client.admin();
+        eventually("all voters", async || {
+            Ok((admin.describe_quorum().await?.voters.len() == 3).then_some(()))
+        })
+        .await?;
+        tiered.run_line("cluster health --wait 50s", 0)?;
+        tiered.cluster.pause(leader, true)?;
+        eventually("another controller", async || {
+            Ok(admin.describe_quorum().await?.leader.filter(|controller| *controller != u32::from(leader)))
+        })
+        .await?;
+        Ok(Self { tiered, leader, address, client })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adoption_waits_for_a_leader_with_older_metadata() -> Result<()> {
+    let FrozenLeader { tiered, leader, client, .. } = FrozenLeader::start().await?;
+    let mut options = AdoptOptions::default();
+    options.force = true;
+    options.accept_data_loss = true;
+    let mut thawed = None;
+    let admin = client.admin();
+    let adoption = admin.adopt_store(options, |progress| {
+        if progress.step == "logs replaced" {
+            thawed.get_or_insert_with(|| tiered.cluster.pause(leader, false));
+        }
+    });
+    let report = adoption.await?;
+    thawed.context("the call did not wait for the leader")??;
+    ensure!(report.replaced.len() == 1 && report.warning.is_none(), "{report:?}");
+    produce(&tiered.client, "behind", 0, 40..42).await?;
+    expect_records(&tiered.client, "behind", 0..42).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adoption_warns_about_a_leader_that_does_not_respond() -> Result<()> {
+    let FrozenLeader { tiered, leader, address, .. } = FrozenLeader::start().await?;
+    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address);
+    let line = "tier adopt --force --accept-data-loss --output json";
+    let adopt = || block_in_place(|| cairn.run(line.split(' ')))?.expect_code(0)?.json();
+    for call in ["first", "repeated"] {
+        let report = adopt()?;
+        ensure!(
+            report["warning"].as_str().is_some_and(|warning| warning.ends_with(": behind/0")),
+            "{call} call: {report}"
+        );
+    }
+    tiered.cluster.pause(leader, false)?;
+    let report = adopt()?;
+    ensure!(report["warning"].is_null(), "{report}");
+    produce(&tiered.client, "behind", 0, 40..42).await?;
+    expect_records(&tiered.client, "behind", 0..42).await
 }

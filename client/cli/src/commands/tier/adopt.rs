@@ -6,7 +6,7 @@ use crate::support::{
     session::Session,
     table::{Align, Table, counted},
 };
-use cairn_client::{Admin, AdminError, AdoptOptions, AdoptReport, OffsetAt, ReplacedLog};
+use cairn_client::{AdoptOptions, AdoptReport, ReplacedLog};
 use serde_json::json;
 
 /// Arguments of `tier adopt`.
@@ -30,16 +30,9 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     options.force = args.force;
     options.accept_data_loss = args.accept_data_loss;
     let report = session.client.admin().adopt_store(options, show_progress(session.output)).await?;
-    let pending = if report.applied { &report.replaced[..] } else { &[] };
-    let unconfirmed = Box::pin(wait_for_leaders(&session.client.admin(), pending)).await;
-    let warning = (!unconfirmed.is_empty()).then(|| {
-        format!(
-            "a leader may still accept records that it then discards, so start producers only when `cairn topic describe` shows \
-             the listed ends of these topics: {}",
-            unconfirmed.join(", ")
-        )
-    });
-    warning.iter().for_each(|warning| session.output.print_note(&format!("warning: {warning}")));
+    if let Some(warning) = &report.warning {
+        session.output.print_note(&format!("warning: {warning}"));
+    }
     let log = |log: &ReplacedLog| json!({ "topic": log.topic, "partition": log.partition, "end_offset": log.end_offset });
     let replaced: Vec<_> = report.replaced.iter().map(log).collect();
     let abandoned: Vec<_> = report.abandoned.iter().map(log).collect();
@@ -48,7 +41,7 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         "partitions": report.partitions,
         "replaced": replaced,
         "abandoned": abandoned,
-        "warning": warning,
+        "warning": report.warning,
     });
     session.output.print(&value, || text(&report))?;
     if report.applied || args.dry_run {
@@ -69,28 +62,6 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     ];
     Err(Failure::failed("the store has records that this cluster's logs of the listed partitions lack")
         .advise(advice.into_iter().flatten().collect::<Vec<_>>().join("\n")))
-}
-
-/// Waits until the leaders have replaced their logs. Before that, one with older metadata acknowledges records that it then discards.
-/// Returns each topic that it could not confirm, with the reason.
-async fn wait_for_leaders(admin: &Admin, logs: &[ReplacedLog]) -> Vec<String> {
-    let mut unconfirmed = Vec::new();
-    for logs in logs.chunk_by(|left, right| left.topic == right.topic) {
-        let Some(ReplacedLog { topic, .. }) = logs.first() else { continue };
-        let partitions: Vec<_> = logs.iter().map(|log| log.partition).collect();
-        if let Err(error) = ask_leaders(admin, topic, &partitions).await {
-            unconfirmed.push(format!("{topic} ({error})"));
-        }
-    }
-    unconfirmed
-}
-
-async fn ask_leaders(admin: &Admin, topic: &str, partitions: &[u32]) -> Result<(), AdminError> {
-    if !admin.sync_routes(topic).await? {
-        return Err(AdminError::Unreachable("the brokers have no quorum".to_owned()));
-    }
-    // The request names the leader epoch that the adoption has begun, so only a leader in that epoch answers it.
-    admin.list_offsets(topic, partitions, OffsetAt::Latest).await.map(drop)
 }
 
 /// The logs as a table and a blank line, or nothing if there are none.

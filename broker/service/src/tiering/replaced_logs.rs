@@ -1,0 +1,58 @@
+//! Waits for the leaders of the logs that an adoption has replaced. The adoption begins a leader epoch for each. A leader that has
+//! not reached that epoch still acknowledges records, and discards them with its log.
+
+use super::restore::{PartitionRange, Progress};
+use crate::Admin;
+use cairn_base::ids::TopicPartition;
+use cairn_metadata::{ClusterState, DeletionRule, TierKind};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::sync::watch;
+
+/// Bounds the wait, because a partition may stay without a leader.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const STEP: &str = "logs replaced";
+
+impl Admin {
+    /// Returns the partitions whose leaders have not responded in time. This broker must have applied the adoption.
+    pub(super) async fn await_replacement(
+        &self,
+        logs: &[PartitionRange],
+        progress: &watch::Sender<Progress>,
+    ) -> Vec<TopicPartition> {
+        let mut pending = earlier_replacements(&self.base.image());
+        pending.extend(logs.iter().map(|log| log.partition));
+        let total = pending.len() as u64;
+        let wait = async {
+            loop {
+                progress.send_replace(Progress { step: STEP, done: total - pending.len() as u64, total });
+                // Any count proves that the leader has reached the epoch.
+                let queries: Vec<_> = pending.iter().map(|log| (*log, DeletionRule::Any)).collect();
+                let mut counts = self.count_deletions(&queries).await.into_iter();
+                let image = self.base.image();
+                pending.retain(|log| counts.next().flatten().is_none() && image.partition(*log).is_some());
+                if pending.is_empty() {
+                    return;
+                }
+                self.base.sleep(RETRY_DELAY).await;
+            }
+        };
+        self.base.with_timeout(WAIT_MAX, wait).await;
+        pending.into_iter().collect()
+    }
+}
+
+/// Returns the logs that an earlier call may have replaced: the tiered ones without an upload since their last loss event.
+fn earlier_replacements(image: &ClusterState) -> BTreeSet<TopicPartition> {
+    let mut logs = BTreeSet::new();
+    for (log, pointer) in &image.tiering.pointers {
+        if pointer.kind == TierKind::Tier
+            && let Some(manifest) = pointer.manifest
+            && let Some(loss) = image.partition(*log).and_then(|record| record.loss_events.last())
+            && manifest.epoch < loss.leader_epoch
+        {
+            logs.insert(*log);
+        }
+    }
+    logs
+}
