@@ -81,11 +81,12 @@ impl Admin {
     pub async fn serve_deletion_counts(&self, request: DeletionQueries) -> DeletionCounts {
         let queries: Vec<Option<Query>> = request.queries.iter().map(decode).collect();
         let now_ms = self.base.clock.wall_ms();
-        // The lookup also fails on a new leader that does not know its high watermark yet.
+        // Except for `Earliest`, the lookup also fails on a new leader that does not know its high watermark yet.
         let lookup = |wire: &DeletionQuery| {
             let (partition, rule) = decode(wire)?;
             let query = match rule {
                 DeletionRule::OlderThan(ms) => OffsetQuery::Timestamp(now_ms.saturating_sub(ms).max(0)),
+                DeletionRule::RemoteOnly => OffsetQuery::Earliest,
                 _ => OffsetQuery::Latest,
             };
             let leader_epoch = wire.leader_epoch.map(LeaderEpoch);
@@ -119,7 +120,7 @@ impl Admin {
     }
 }
 
-/// `end` is the first offset that is young enough for an age limit, and otherwise the high watermark.
+/// `end` is the first offset that is young enough for an age limit, and otherwise the high watermark. `RemoteOnly` ignores it.
 fn count_records(
     rule: DeletionRule,
     log: &PartitionStatus,

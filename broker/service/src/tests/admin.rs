@@ -21,7 +21,7 @@ use cairn_metadata::{
     DeletionRule, Rejection, SecurityChange, group_config::DEAD_LETTER_TOPIC,
     topic_config::DEAD_LETTERS_ENABLE,
 };
-use cairn_proto::internal_v1::{DeletionQueries, DeletionQuery};
+use cairn_proto::internal_v1::{DeletionQueries, DeletionQuery, deletion_query::Rule};
 use cairn_replication::FetchError;
 use cairn_tier::restore::TopicContents;
 use std::{collections::BTreeMap, path::Path};
@@ -319,9 +319,10 @@ async fn leader_does_not_count_for_an_epoch_that_it_has_not_reached() {
     let broker = Fixture::start().await;
     let partition = broker.partition(OPEN, 0);
     let epoch = broker.admin().base.image().partition(partition).unwrap().leader_epoch.0;
-    assert_eq!(broker.admin().count_deletions(&[(partition, DeletionRule::Any)]).await, [Some(0)]);
+    assert_eq!(broker.admin().count_deletions(&[(partition, DeletionRule::RemoteOnly)]).await, [Some(0)]);
     let query = |epoch| DeletionQuery {
         topic_id: partition.topic.as_bytes().to_vec().into(),
+        rule: Some(Rule::RemoteOnly(true)),
         leader_epoch: Some(epoch),
         ..DeletionQuery::default()
     };

@@ -26,8 +26,8 @@ impl Admin {
         let wait = async {
             loop {
                 progress.send_replace(Progress { step: STEP, done: total - pending.len() as u64, total });
-                // Any count proves that the leader has reached the epoch.
-                let queries: Vec<_> = pending.iter().map(|log| (*log, DeletionRule::Any)).collect();
+                // A count proves that the leader has reached the epoch. This one needs no high watermark, and so no followers.
+                let queries: Vec<_> = pending.iter().map(|log| (*log, DeletionRule::RemoteOnly)).collect();
                 let mut counts = self.count_deletions(&queries).await.into_iter();
                 let image = self.base.image();
                 pending.retain(|log| counts.next().flatten().is_none() && image.partition(*log).is_some());

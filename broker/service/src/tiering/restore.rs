@@ -87,6 +87,7 @@ impl Admin {
         let (tier, runtime) = self.tier.get().cloned().zip(self.tier_runtime.get()).ok_or_else(no_store)?;
         let work = self.resolve_backup_request(context, request)?;
         let audit = work.audit();
+        let is_dry_run = matches!(work, Work::Adopt(AdoptOptions { dry_run: true, .. }));
         let mut task = JoinSet::new();
         let report = progress.clone();
         task.spawn_on(async move { work.run(&tier, &|now| _ = report.send_replace(now)).await }, runtime);
@@ -111,6 +112,7 @@ impl Admin {
             let mut result = result?;
             if let BackupResult::Adopt { adopted, unconfirmed } = &mut result
                 && adopted.applied
+                && !is_dry_run
             {
                 *unconfirmed = admin.await_replacement(&adopted.replaced, &progress).await;
             }
