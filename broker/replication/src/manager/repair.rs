@@ -7,6 +7,7 @@
 use crate::{
     FetchError, RemoteCopyError, Replicas, partition::ranges::Range, protocol::floor::RepairSources,
 };
+use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{ClusterState, PartitionRecord, TierKind};
 use cairn_storage::{Log, MissingRange, Repair, RepairError, Residency};
@@ -179,6 +180,10 @@ impl RepairJob<'_> {
         while from < missing.to {
             let piece = if from < copy.end() {
                 copy.read(from..missing.to).map(|read| (read.batches, read.next_offset))
+            } else if from == copy.end()
+                && let Some(gap_end) = self.log.gap_after_corrupt_batch(from)
+            {
+                Ok((Bytes::new(), gap_end.min(missing.to)))
             } else {
                 // The range of a compacted log includes intact batches. Those after the backup still have their tombstones.
                 let read = self.log.read(from, missing.to, RANGE_BYTES, Residency::MayBlock).ok();

@@ -16,6 +16,7 @@ use crate::{
 };
 use cairn_base::ids::Offset;
 use cairn_disk::{DiskErrorKind, read_file};
+use cairn_record::{BatchHeader, HEADER_BYTES};
 use std::sync::Arc;
 
 /// The diagnosis of a failed read.
@@ -103,6 +104,29 @@ impl Log {
         self.engine.mark_dirty(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");
+    }
+
+    /// Returns the end of the corrupt range that contains `batch_end`, if no batch has the offsets between the two. Another
+    /// copy of the log must have shown that a batch ends at `batch_end`, because a corrupt header cannot. May block.
+    pub fn gap_after_corrupt_batch(&self, batch_end: Offset) -> Option<Offset> {
+        let state = self.core.state.lock();
+        let DamagedRange { from, to, position, .. } = *state.damage_at(batch_end)?;
+        let segment = state.segments.get(state.segment_index(from)?).filter(|segment| !segment.gapless)?;
+        let plan = ReadPlan::new(&state, segment, Paging::Read, |_| (from, position), from);
+        drop(state);
+        let open = self.open(&plan).ok()?;
+        let mut walk = Walk::new(&*open.file, ByteRange { position, offset: from, ..plan.full_range() });
+        let mut last = None;
+        while let Some(header) = walk.peek().ok()?.filter(|header| header.base_offset < to.get()) {
+            last = Some((walk.position, header));
+            walk.advance(&header);
+        }
+        let (position, header) = last.filter(|_| walk.offset == batch_end)?;
+        // A corrupt length can span further batches.
+        let mut bytes = vec![0; header.total_bytes()];
+        open.file.read_at(position, &mut bytes).ok().filter(|read| *read == bytes.len())?;
+        let mut inner = bytes.windows(HEADER_BYTES).filter_map(|bytes| BatchHeader::parse(bytes).ok());
+        inner.all(|inner| !(batch_end..to).contains(&Offset(inner.base_offset))).then_some(to)
     }
 
     /// Runs `visit` on a segment from offset `wanted` on. Skips corruption before `wanted`, which the caller did not
@@ -205,7 +229,7 @@ impl Log {
         let mut index = Index::new(plan.base, self.engine.options.index_interval_bytes);
         let mut walk = Walk::new(&*open.file, byte_range);
         loop {
-            match walk.peek() {
+            match walk.peek_verified() {
                 Ok(Some(header)) => {
                     index.record(
                         Offset(header.base_offset),
@@ -217,7 +241,8 @@ impl Log {
                 }
                 Ok(None) => return Ok(index),
                 Err(WalkError::Bad(bad)) => {
-                    let bad = walk.first_damage(bad);
+                    // The corrupt batches may have had any timestamp, so no lookup by time may start after them.
+                    index.raise_max_timestamp(plan.max_timestamp_ms);
                     let (offset, position) = find_next_readable(&*open.file, byte_range, &bad, |_| None);
                     if position < byte_range.limit {
                         index.force_entry(offset, position);

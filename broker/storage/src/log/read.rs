@@ -29,6 +29,8 @@ pub(crate) struct ReadPlan {
     pub(crate) base: Offset,
     pub(crate) id: SegmentId,
     pub(crate) generation: u32,
+    /// The segment's greatest timestamp, from its index.
+    pub(super) max_timestamp_ms: i64,
     open: Option<Arc<OpenSegment>>,
     index: PlanIndex,
     byte_range: ByteRange,
@@ -167,12 +169,7 @@ impl Log {
         open: &OpenSegment,
         walk: &mut Walk<'_>,
     ) -> Result<ReadRun, WalkError> {
-        let first = loop {
-            match walk.peek()? {
-                Some(header) if header.next_offset() <= request.offset.get() => walk.advance(&header),
-                first => break first,
-            }
-        };
+        let first = walk.seek(request.offset)?;
         // After an offset gap, the log may continue in another segment or in a later epoch than the plan's.
         let continue_at = match first {
             None => Some(plan.byte_range.end),
@@ -209,16 +206,18 @@ impl Log {
     ) -> Result<bool, WalkError> {
         let Some(header) = walk.peek()? else { return Ok(false) };
         let bytes = walk.position - from + header.total_bytes() as u64;
-        let exceeds_limit = bytes > request.bytes_max as u64 && walk.position > from;
-        if exceeds_limit
-            || header.next_offset() > request.bound.get()
-            || (header.base_offset >= plan.epoch_end.get() && walk.position > from)
-        {
+        let is_below_bound = header.next_offset() <= request.bound.get();
+        let fits =
+            is_below_bound && bytes <= request.bytes_max as u64 && header.base_offset < plan.epoch_end.get();
+        if !fits && walk.position > from {
             return Ok(false);
         }
+        // Verify a first batch even if it crosses the bound, or a corrupt offset range would stall the reader without an error.
         walk.check(&header, plan.epoch)?;
-        walk.advance(&header);
-        Ok(true)
+        if is_below_bound {
+            walk.advance(&header);
+        }
+        Ok(is_below_bound)
     }
 
     /// Returns the segment's file. Blocks if it has to be opened.
@@ -290,6 +289,7 @@ impl ReadPlan {
             base: segment.base,
             id: segment.id(),
             generation: segment.generation,
+            max_timestamp_ms: segment.index.max_timestamp_ms(),
             open: segment.opened(),
             index: if on_disk { PlanIndex::OnDisk } else { PlanIndex::Resolved },
             byte_range: ByteRange {

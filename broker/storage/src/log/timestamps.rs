@@ -80,13 +80,13 @@ impl Log {
         let byte_range =
             self.resolve_range(plan, &open, |index| index.lookup_timestamp(search.timestamp_ms))?;
         self.scan_from(plan, search.start, Walk::new(&*open.file, byte_range), |walk| {
+            walk.seek(search.start)?;
             while let Some(header) = walk.peek()?.filter(|header| header.base_offset < search.bound.get()) {
-                let is_new = header.max_timestamp_ms >= search.timestamp_ms;
-                if is_new && header.next_offset() > search.start.get() {
-                    let batch = walk.batch(&header, None)?;
-                    if let Some(found) = first_record(&batch, search) {
-                        return Ok(Some(found));
-                    }
+                if header.max_timestamp_ms < search.timestamp_ms {
+                    // A corrupt timestamp would make a consumer start after records that it has requested.
+                    walk.check(&header, None)?;
+                } else if let Some(found) = first_record(&walk.batch(&header, None)?, search) {
+                    return Ok(Some(found));
                 }
                 walk.advance(&header);
             }
@@ -129,24 +129,32 @@ impl Log {
     /// The greatest timestamp of a segment's records between two offsets, negative if there is none.
     fn greatest_in(&self, plan: &ReadPlan, start: Offset, bound: Offset) -> Result<i64, WalkError> {
         let open = self.open(plan)?;
-        let mut greatest = -1;
-        self.scan_from(plan, start, Walk::new(&*open.file, plan.full_range()), |walk| {
-            greatest = greatest.max(greatest_of(walk, start, bound)?);
-            Ok(greatest)
-        })
+        let scan = |verifies: bool| {
+            let walk = Walk::new(&*open.file, plan.full_range());
+            self.scan_from(plan, start, walk, |walk| greatest_of(walk, start, bound, verifies))
+        };
+        // Verifying a whole segment is slow, so do it only if the index contradicts the headers.
+        let greatest = scan(false)?;
+        let is_partial = plan.base < start || bound < plan.full_range().end;
+        let agrees = greatest == plan.max_timestamp_ms || (is_partial && greatest < plan.max_timestamp_ms);
+        if agrees { Ok(greatest) } else { scan(true) }
     }
 }
 
 /// The greatest timestamp of the records between two offsets, from here to the end of the segment.
-fn greatest_of(walk: &mut Walk<'_>, start: Offset, bound: Offset) -> Result<i64, WalkError> {
+fn greatest_of(walk: &mut Walk<'_>, start: Offset, bound: Offset, verifies: bool) -> Result<i64, WalkError> {
     let mut greatest = -1;
+    walk.seek(start)?;
     while let Some(header) = walk.peek()?.filter(|header| header.base_offset < bound.get()) {
+        if verifies {
+            walk.check(&header, None)?;
+        }
         let inside = header.base_offset >= start.get() && header.next_offset() <= bound.get();
         if header.record_count == 0 {
             // Compaction removed all records and left only the header.
         } else if inside {
             greatest = greatest.max(header.max_timestamp_ms);
-        } else if header.next_offset() > start.get() && header.max_timestamp_ms > greatest {
+        } else if header.max_timestamp_ms > greatest {
             let batch = walk.batch(&header, None)?;
             let search = Search { timestamp_ms: i64::MIN, start, bound };
             let times = matching(&batch, search).map(|record| record.timestamp_ms);

@@ -303,6 +303,7 @@ fn byte_range_of(segment: &Segment, offset: Offset, position: u64) -> ByteRange 
 /// Trims a segment's index to its lowered end. The index file has been or will be removed.
 pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Segment) -> DiskResult<()> {
     let append_ms = segment.index.last_append_ms();
+    let max_timestamp_ms = segment.index.max_timestamp_ms();
     let open = segment.file(files, log)?;
     if !segment.index_complete {
         segment.index = segment.index.emptied();
@@ -311,11 +312,12 @@ pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Seg
     let (offset, _) = segment.index.lookup_position(from);
     segment.index_complete = true;
     segment.index_on_disk = 0;
-    for_each_batch(segment, &open, offset, from, |segment, found| {
-        if let Found::Batch(batch, position) = found {
+    for_each_batch(segment, &open, offset, from, |segment, found| match found {
+        Found::Batch(batch, position) => {
             let header = batch.header();
             segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
         }
+        Found::Damage(..) => segment.index.raise_max_timestamp(max_timestamp_ms),
     })
 }
 

@@ -62,6 +62,11 @@ impl Index {
         self.last_append_ms = self.last_append_ms.max(append_ms);
     }
 
+    /// Records that unreadable batches follow, whose timestamps are at most `timestamp_ms`.
+    pub(crate) fn raise_max_timestamp(&mut self, timestamp_ms: i64) {
+        self.max_timestamp_ms = self.max_timestamp_ms.max(timestamp_ms);
+    }
+
     /// Adds an entry at `position` regardless of the index interval, because a scan cannot cross the bytes before it.
     pub(crate) fn force_entry(&mut self, base_offset: Offset, position: u64) {
         let interval_bytes = std::mem::replace(&mut self.interval_bytes, 1);

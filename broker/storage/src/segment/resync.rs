@@ -65,18 +65,22 @@ impl<P: Pages + ?Sized> BatchFinder<'_, P> {
         let mut header = bad.header;
         let mut position = bad.position;
         while let Some(damaged) = header {
+            let damaged_position = position;
             position += damaged.total_bytes() as u64;
             if position == self.byte_range.limit {
                 return Some((self.byte_range.end, position));
             }
             let (following, is_intact) = self.probe(position);
-            if let Some(following) = following.filter(|_| is_intact) {
-                // Offsets between the two batches belong to no batch, unless the corrupt batch's offset range is wrong
-                // too.
-                let end = Offset(damaged.next_offset());
-                let base = Offset(following.base_offset);
-                let has_gap = !self.byte_range.gapless && end > self.byte_range.offset && end < base;
-                return Some((if has_gap { end } else { base }, position));
+            // If two batches with valid checksums overlap, either base offset may be the wrong one.
+            let is_ambiguous = |following: &BatchHeader| {
+                let byte_range = ByteRange { position: damaged_position, ..self.byte_range };
+                !byte_range.gapless
+                    && following.base_offset < damaged.next_offset()
+                    && Walk::new(self.file, byte_range).batch(&damaged, None).is_ok()
+            };
+            if let Some(following) = following.filter(|following| is_intact && !is_ambiguous(following)) {
+                // The corrupt batch's offset range may be wrong too, so a gap after it counts as corrupt.
+                return Some((Offset(following.base_offset), position));
             }
             header = following;
         }

@@ -240,7 +240,30 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             let expected = self.offset;
             return Err(self.bad(None, format!("found a batch at offset {base}, expected {expected}")));
         }
+        if base > self.offset && self.overlaps_next(&header)? {
+            return Err(self.bad(Some(header), format!("the batch at offset {base} overlaps the next one")));
+        }
         Ok(Some(header))
+    }
+
+    /// Returns whether the following batch starts before this one ends, at an offset that leaves room for this one. A
+    /// raised base offset has no other sign, and would hide the intact batches below it.
+    fn overlaps_next(&mut self, header: &BatchHeader) -> Result<bool, WalkError> {
+        let length = header.total_bytes() + HEADER_BYTES;
+        if self.position >= self.byte_range.trusted_from
+            || self.position + length as u64 > self.byte_range.limit
+        {
+            return Ok(false);
+        }
+        let bytes = match self.make_ready(length as u64).and_then(|()| self.slice(length)) {
+            // The scan reports unreadable bytes when it reaches them.
+            Err(WalkError::Bad(_)) => return Ok(false),
+            other => other?,
+        };
+        let next = BatchHeader::parse(bytes.get(header.total_bytes()..).unwrap_or_default());
+        let last_offset_min = self.offset.get() + i64::from(header.last_offset_delta);
+        Ok(next
+            .is_ok_and(|next| last_offset_min < next.base_offset && next.base_offset < header.next_offset()))
     }
 
     /// Like [`Walk::peek`], but also verifies the batch's checksum. After that, only the offset and length fields that
@@ -255,6 +278,29 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     pub(crate) fn advance(&mut self, header: &BatchHeader) {
         self.position += header.total_bytes() as u64;
         self.offset = Offset(header.next_offset());
+    }
+
+    /// Advances to the first batch that ends after `offset` and returns its header, or `None` at the end.
+    ///
+    /// If no batch has the offset, verifies the batch before the gap, because a corrupt length or offset range looks like
+    /// a gap too. The caller must verify the returned batch.
+    pub(crate) fn seek(&mut self, offset: Offset) -> Result<Option<BatchHeader>, WalkError> {
+        let mut skipped = None;
+        let found = loop {
+            match self.peek()? {
+                Some(header) if header.next_offset() <= offset.get() => {
+                    skipped = Some((self.offset, self.position, header));
+                    self.advance(&header);
+                }
+                found => break found,
+            }
+        };
+        let is_in_gap = offset < found.map_or(self.byte_range.end, |header| Offset(header.base_offset));
+        if is_in_gap && let Some((offset, position, header)) = skipped {
+            let byte_range = ByteRange { offset, position, ..self.byte_range };
+            Walk::new(self.file, byte_range).yielding_to(self.monitor).check(&header, None)?;
+        }
+        Ok(found)
     }
 
     /// Jumps forward to the batch with this offset and position.

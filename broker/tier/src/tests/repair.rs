@@ -179,6 +179,22 @@ fn backup_and_later_local_batches_repair_a_compacted_log_without_reviving_a_key(
 }
 
 #[test]
+fn last_batch_of_a_backup_is_repaired_although_a_gap_follows_it() {
+    let mut node = Node::start(&[COMPACT, ("min.cleanable.dirty.ratio", "0.01")]);
+    node.write_keys(0..2);
+    node.upload(0);
+    node.alter(&[PAUSE_UPLOADS]);
+    node.write("2", false);
+    node.write_keys(2..20);
+    node.run_until(|node| node.batches().unwrap().iter().all(|(offset, _)| *offset != 2));
+    let before = node.batches();
+    node.corrupt("1");
+    assert_eq!(node.log().damaged_ranges()[0].to, Offset(3));
+    assert!(node.repair());
+    assert_eq!(node.batches(), before);
+}
+
+#[test]
 fn backup_is_not_rewritten_without_a_batch_that_only_it_has() {
     let mut node = Node::start(&[COMPACT]);
     node.write_keys(0..2);

@@ -101,14 +101,14 @@ fn reading_resumes_across_an_offset_gap_after_corruption() {
     let (mut file, byte_range) = segment(&batches, 30, false);
     let from = batches[0].len();
     let resume_position = (batches[0].len() + batches[1].len()) as u64;
-    // If the length is corrupt, the offsets up to the next batch may have belonged to the corrupt batch.
-    for (at, to) in [(from + 9, 20), (from + 50, 10), (from + 65, 10)] {
-        file.0[at] ^= 1;
+    // A checksum does not show which field is corrupt, so the batch may have had any offset up to the next batch.
+    for at in [from + 9, from + 26, from + 50, from + 65] {
+        file.0[at] ^= 2;
         assert_eq!(
             find_corruption(&file, byte_range),
-            Some((from as u64, (Offset(to), resume_position))),
+            Some((from as u64, (Offset(20), resume_position))),
             "byte {at}"
         );
-        file.0[at] ^= 1;
+        file.0[at] ^= 2;
     }
 }

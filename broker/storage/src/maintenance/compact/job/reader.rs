@@ -50,15 +50,10 @@ impl Job {
         };
         let mut walk = Walk::new(&*reader.open.file, byte_range);
         let mut read_next = || -> Result<Option<Batch>, WalkError> {
-            while let Some(header) = walk.peek()? {
-                if header.next_offset() > from.get() {
-                    let batch = walk.batch(&header, None)?;
-                    walk.advance(&header);
-                    return Ok(Some(batch));
-                }
-                walk.advance(&header);
-            }
-            Ok(None)
+            let Some(header) = walk.seek(from)? else { return Ok(None) };
+            let batch = walk.batch(&header, None)?;
+            walk.advance(&header);
+            Ok(Some(batch))
         };
         let batch = read_next().map_err(|error| self.classify_read_error(source, error))?;
         reader.position = walk.position;
