@@ -218,6 +218,63 @@ async fn running_writer_skips_no_record_of_a_shorter_log_after_a_rollback() -> R
     continue_after_a_rollback(1, "10s").await
 }
 
+/// The table has two shared rows, and then the `lost` rows of each later epoch. A rollback under the frozen worker replaces those
+/// with the `new` records of more epochs, so the leader reports a truncation at the end of a reused epoch. With `aborts`, an
+/// aborted transaction precedes the lost rows.
+async fn continue_after_a_rollback_and_a_leader_change(
+    aborts: bool,
+    lost: &[u64],
+    new: &[u64],
+) -> Result<()> {
+    let produce_in_epochs = |site: &mut Site, counts: &[u64]| {
+        for (index, count) in counts.iter().enumerate() {
+            if index > 0 {
+                site.cluster.stop(1)?;
+                site.cluster.start_all()?;
+            }
+            site.run(&format!("seq {count} | cairn produce in"))?;
+        }
+        anyhow::Ok(())
+    };
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 2).await?;
+    let copy = copy_disk(&mut site)?;
+    if aborts {
+        abort_one_record(&site).await?;
+    }
+    produce_in_epochs(&mut site, lost)?;
+    let rows = 2 + lost.iter().sum::<u64>();
+    lake.expect_rows(&site, rows).await?;
+
+    kill_process(Pid::from_child(&worker.child), Signal::STOP)?;
+    roll_back(&mut site, &copy)?;
+    produce_in_epochs(&mut site, new)?;
+    kill_process(Pid::from_child(&worker.child), Signal::CONT)?;
+    let described = lake.expect_rows(&site, rows + new.iter().sum::<u64>()).await?;
+    let end = rows + 2 * u64::from(aborts);
+    assert_eq!(losses(&described), [format!(r#""source_truncated" 2 {end}"#)]);
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_change_after_a_rollback_hides_no_record_of_a_reused_epoch() -> Result<()> {
+    continue_after_a_rollback_and_a_leader_change(false, &[3], &[2, 4]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_change_after_a_rollback_hides_no_record_before_the_first_row_of_an_epoch() -> Result<()> {
+    continue_after_a_rollback_and_a_leader_change(true, &[1], &[1, 4]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_change_after_a_rollback_hides_no_record_of_several_reused_epochs() -> Result<()> {
+    continue_after_a_rollback_and_a_leader_change(false, &[3, 3], &[1, 3, 1]).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_cluster_stops_and_cannot_start_the_table_again() -> Result<()> {
     let site = Site::start().await?;

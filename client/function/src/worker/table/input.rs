@@ -67,11 +67,19 @@ async fn require_current_routes(task: &Task<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Returns the first offset that the partition no longer has as the table read it, which may be after the position.
-pub(super) async fn divergence(task: &Task<'_>, partition: u32, position: &Position) -> Result<i64, Failure> {
+/// Returns the first offset that the partition no longer has as the table read it, by the epoch of the record before `offset`. The
+/// result may be after `offset`.
+pub(super) async fn divergence(
+    task: &Task<'_>,
+    partition: u32,
+    position: &Position,
+    offset: i64,
+) -> Result<i64, Failure> {
     require_current_routes(task).await?;
-    let Some(last_epoch) = epochs::last_before(&position.epochs, position.offset) else {
-        return Ok(look_up(task, partition, OffsetAt::Latest).await?.1);
+    let Some(last_epoch) = epochs::last_before(&position.epochs, offset) else {
+        let at =
+            if epochs::has_forgotten(&position.epochs, -1) { OffsetAt::Earliest } else { OffsetAt::Latest };
+        return Ok(look_up(task, partition, at).await?.1);
     };
     match look_up(task, partition, OffsetAt::EpochEnd(last_epoch)).await? {
         (Some(epoch), end) if !epochs::has_forgotten(&position.epochs, epoch) => {

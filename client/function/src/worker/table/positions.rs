@@ -42,6 +42,9 @@ pub(super) struct Position {
     /// The last record that became a row, unless a loss has followed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last: Option<Fingerprint>,
+    /// The first row of each of the `epochs` that has one, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    first_rows: Vec<Fingerprint>,
     /// The first offset that the table has passed without a row, while there is no `last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     passed_from: Option<i64>,
@@ -52,6 +55,20 @@ impl Position {
     pub(super) fn without_rows(&self) -> Range<i64> {
         let start = self.last.map(|last| last.offset.saturating_add(1)).or(self.passed_from);
         start.unwrap_or(self.offset)..self.offset
+    }
+
+    /// Returns the newest row before `offset` that is the first of its epoch, and the start of that epoch.
+    pub(super) fn first_row_before(&self, offset: i64) -> Option<(Fingerprint, i64)> {
+        let row = self.first_rows.iter().rfind(|row| row.offset < offset)?;
+        let (start, _) = self.epochs.iter().rfind(|(start, _)| *start <= row.offset)?;
+        Some((*row, *start))
+    }
+
+    /// Returns the offsets directly before `end` whose epochs have no row before `end`.
+    pub(super) fn before_first_row(&self, end: i64) -> Range<i64> {
+        let row = self.first_row_before(end).map(|(row, _)| row.offset);
+        let start = self.epochs.iter().map(|(start, _)| *start).find(|start| row < Some(*start));
+        start.unwrap_or(end)..end
     }
 }
 
@@ -146,6 +163,18 @@ impl Positions {
         });
     }
 
+    /// Records a new row if it is the first of its leader epoch.
+    pub(super) fn add_if_first_row(&mut self, partition: u32, record: &ConsumedRecord) {
+        let Some(Position { epochs, first_rows, .. }) = self.partitions.get_mut(partition as usize) else {
+            return;
+        };
+        let Some((start, _)) = epochs.iter().rfind(|(start, _)| *start <= record.offset) else { return };
+        if first_rows.last().is_none_or(|row| row.offset < *start) {
+            first_rows.retain(|row| epochs.first().is_some_and(|(oldest, _)| *oldest <= row.offset));
+            first_rows.push(Fingerprint::of(record));
+        }
+    }
+
     /// Records the partition's newest row.
     pub(super) fn set_last(&mut self, partition: u32, record: &ConsumedRecord) {
         self.change(partition, |position| {
@@ -185,6 +214,7 @@ impl Positions {
             self.change(partition, |position| {
                 position.offset = offset;
                 position.last = None;
+                position.first_rows.retain(|row| row.offset < offset);
                 position.passed_from = None;
                 position.epochs.retain(|(start, _)| *start < offset);
             });

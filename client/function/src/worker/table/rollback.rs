@@ -62,6 +62,16 @@ pub(super) async fn await_check(task: &Task<'_>, partition: u32, position: Posit
     }
 }
 
+/// Waits until a partition whose [`shared_end`] has failed can be compared.
+pub(super) async fn await_shared_end(task: &Task<'_>, partition: u32, position: Position) {
+    loop {
+        sleep(RETRY_INTERVAL).await;
+        if Box::pin(shared_end(task, partition, &position, false)).await.is_ok() {
+            return;
+        }
+    }
+}
+
 /// Returns the offset from which the table must read a partition again. It is not before the position if the leader has all that the
 /// table has read. `is_replaced` means that the topic is known to have something else at the offset of the last row.
 pub(super) async fn shared_end(
@@ -70,7 +80,37 @@ pub(super) async fn shared_end(
     position: &Position,
     is_replaced: bool,
 ) -> Result<i64, Failure> {
-    let divergence = Box::pin(input::divergence(task, partition, position)).await?;
+    let mut end = Box::pin(shared_end_max(task, partition, position, is_replaced)).await?;
+    if end >= position.offset || position.last.is_some_and(|last| last.offset < end) {
+        return Ok(end);
+    }
+    // After a further leader change, a rollback looks like a truncation. Only the earlier epochs and their rows show the difference.
+    let (_, log_start) = Box::pin(look_up(task, partition, OffsetAt::Earliest)).await?;
+    while end > log_start {
+        let divergence = Box::pin(input::divergence(task, partition, position, end)).await?;
+        if divergence < end {
+            end = divergence;
+        } else if let Some((row, epoch_start)) = position.first_row_before(end)
+            && differs(task, partition, row).await?
+        {
+            end = epoch_start;
+        } else if let Some(unread) = first_unread(task, partition, position.before_first_row(end)).await? {
+            end = unread;
+        } else {
+            break;
+        }
+    }
+    Ok(end)
+}
+
+/// Returns an upper bound of the [`shared_end`], from the last row and the last epoch.
+async fn shared_end_max(
+    task: &Task<'_>,
+    partition: u32,
+    position: &Position,
+    is_replaced: bool,
+) -> Result<i64, Failure> {
+    let divergence = Box::pin(input::divergence(task, partition, position, position.offset)).await?;
     let last = match position.last {
         Some(last) if is_replaced || divergence <= last.offset || differs(task, partition, last).await? => {
             last

@@ -174,15 +174,19 @@ impl Session<'_> {
                 *consumer = self.start_consumer().await?;
             }
             Ok(Finding::Replaced(offset)) => Box::pin(self.rewind_to(consumer, partition, offset)).await?,
-            // The record may be in a remote store that is down, which must not stop the other partitions.
             Err(failure) => {
-                task.fail(failure);
-                consumer.pause(task.input(), partition).map_err(|error| Failure::cannot(READ, &error))?;
-                self.paused.insert(partition);
+                self.pause(consumer, partition, failure)?;
                 self.unchecked.push(Box::pin(rollback::await_check(task, partition, position)));
             }
         }
         Ok(false)
+    }
+
+    /// Pauses a partition that cannot be checked. Its record may be in a remote store that is down, which must not stop the others.
+    fn pause(&mut self, consumer: &mut Consumer, partition: u32, failure: Failure) -> Result<(), Failure> {
+        self.task.fail(failure);
+        self.paused.insert(partition);
+        consumer.pause(self.task.input(), partition).map_err(|error| Failure::cannot(READ, &error))
     }
 
     /// Appends records, and moves the position over them. `waiting` holds the record that needs a schema or memory. Computes for long.
@@ -221,6 +225,7 @@ impl Session<'_> {
                 }
             }
             next_offset = Some(record.offset.saturating_add(1));
+            self.positions.add_if_first_row(partition, &record);
             last_record = Some(record);
             self.memory.set(self.writer.memory_bytes());
             if self.memory.is_full() {
@@ -272,9 +277,17 @@ impl Session<'_> {
             ConsumeError::OffsetOutOfRange { partition, .. }
             | ConsumeError::LogTruncated { partition, .. } => {
                 let position = self.positions.get(partition);
-                let divergence =
-                    Box::pin(rollback::shared_end(self.task, partition, &position, false)).await?;
+                let divergence = Box::pin(rollback::shared_end(self.task, partition, &position, false)).await;
                 self.require_same_input().await?;
+                let divergence = match divergence {
+                    Ok(divergence) => divergence,
+                    Err(failure) => {
+                        self.pause(consumer, partition, failure)?;
+                        self.unchecked
+                            .push(Box::pin(rollback::await_shared_end(self.task, partition, position)));
+                        return Ok(());
+                    }
+                };
                 // Only a deposed leader can have rejected a position that the log contains.
                 if divergence >= position.offset {
                     return Err(Failure::cannot(READ, &error).into());
