@@ -98,7 +98,7 @@ impl<P: Pages + ?Sized> BatchFinder<'_, P> {
             bytes.get(at + MAGIC.0) == Some(&MAGIC.1)
                 && base.is_some_and(|base| base > self.byte_range.offset.get() && base < end.get())
         };
-        let candidates = (1..length.saturating_sub(HEADER_BYTES)).filter(is_candidate);
+        let candidates = (1..=length.saturating_sub(HEADER_BYTES)).filter(is_candidate);
         let positions = candidates.map(|at| from + at as u64);
         positions
             .filter_map(|position| Some((self.chain_to_boundary(position, end, limit)?, position)))

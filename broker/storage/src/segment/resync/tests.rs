@@ -112,3 +112,12 @@ fn reading_resumes_across_an_offset_gap_after_corruption() {
         file.0[at] ^= 2;
     }
 }
+
+#[test]
+fn reading_resumes_at_a_last_batch_without_records() {
+    let emptied = Batch::parse(batch(5, 1, b"b").into()).expect("parses").emptied();
+    let batches = [batch(0, 2, b"a"), emptied.bytes().to_vec()];
+    let (mut file, byte_range) = segment(&batches, 6, false);
+    file.0[MAGIC.0] = 0;
+    assert_eq!(find_corruption(&file, byte_range), Some((0, (Offset(5), batches[0].len() as u64))));
+}
