@@ -6,12 +6,13 @@ use super::{
     model::{LogModel, Model},
 };
 use anyhow::{Result, bail, ensure};
+use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
-use cairn_record::BatchHeader;
+use cairn_record::{Batch, HEADER_BYTES};
 use cairn_storage::{Log, MissingRange, ReadError, RepairError, Residency, Store};
 use rand::{Rng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
-use std::path::PathBuf;
+use std::{ops::Range, path::PathBuf};
 
 /// Maximum number of repair attempts, including those restarted because the log changed.
 const ATTEMPTS_MAX: usize = 50;
@@ -39,10 +40,15 @@ impl Run {
         }
         let may_be_compacted = self.state(id)?.may_be_compacted;
         self.model.0.lock().damaged = Some(id);
+        let batches = batch_ranges(&faulty_disk.content(&path)?);
         for _ in 0..self.random.random_range(1..4_u8) {
-            let position = self.random.random_range(0..length);
+            // Headers are a small part of a segment, but scans act on them before any checksum is verified.
+            let position = match batches.choose(&mut self.random).filter(|_| self.random.random_bool(0.5)) {
+                Some(batch) => batch.start + self.random.random_range(0..HEADER_BYTES as u64),
+                None => self.random.random_range(0..length),
+            };
             let bit = self.random.random_range(0..8);
-            if !may_be_compacted || !is_base_offset(&faulty_disk.content(&path)?, position) {
+            if !may_be_compacted || !may_be_base_offset(&batches, position) {
                 faulty_disk.flip_bit(&path, position, bit)?;
             }
         }
@@ -62,18 +68,23 @@ impl Run {
     }
 }
 
-/// Whether `position` is within a batch's base offset, which no checksum covers. The store detects a bad base offset
-/// only as a gap after the previous batch, and compacted logs have legitimate gaps.
-fn is_base_offset(segment: &[u8], position: u64) -> bool {
-    let mut at = 0;
-    while let Some(header) = segment.get(at..).and_then(|bytes| BatchHeader::parse(bytes).ok()) {
-        if (at as u64..at as u64 + 8).contains(&position) {
-            return true;
-        }
-        at += header.total_bytes();
+/// Returns the byte ranges of a segment's batches, up to the first corrupt one.
+fn batch_ranges(segment: &[u8]) -> Vec<Range<u64>> {
+    let mut rest = Bytes::copy_from_slice(segment);
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    while let Some(batch) = Batch::split_first(&mut rest).ok().flatten().filter(Batch::crc_ok) {
+        let end = start + batch.total_bytes() as u64;
+        ranges.push(start..end);
+        start = end;
     }
-    // Batch boundaries are unknown after corruption that needed no repair.
-    position >= at as u64
+    ranges
+}
+
+/// Whether `position` may be within a base offset, which no checksum covers. The store cannot detect a batch that has moved
+/// within the gaps of a compacted log. Batch boundaries are unknown after corruption that needed no repair.
+fn may_be_base_offset(batches: &[Range<u64>], position: u64) -> bool {
+    !batches.iter().any(|batch| (batch.start + 8..batch.end).contains(&position))
 }
 
 /// Reads a whole log and repairs any corruption.
