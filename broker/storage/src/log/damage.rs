@@ -9,7 +9,7 @@ use crate::{
         files::OpenSegment,
         hole::Hole,
         index::Index,
-        layout::LogFile,
+        layout::{LogFile, SegmentId},
         resync::find_next_readable,
         scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
@@ -104,6 +104,12 @@ impl Log {
         self.engine.mark_dirty(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");
+    }
+
+    /// Returns the corrupt ranges that were found in this file. Positions in a file that it has replaced do not apply to it.
+    pub(crate) fn damage_in(&self, segment: SegmentId) -> Vec<DamagedRange> {
+        let file = self.engine.files.file(self.core.id, LogFile::Segment(segment));
+        self.core.state.lock().damaged.iter().filter(|range| range.file == file).cloned().collect()
     }
 
     /// Returns the end of the corrupt range that contains `batch_end`, if no batch has the offsets between the two. Another

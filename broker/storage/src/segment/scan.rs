@@ -2,7 +2,7 @@
 //! ends the scan with a [`BadBatch`], and the bytes after it are not interpreted. A mapped page is accessed only if it
 //! is known to be in memory, or was loaded by a call that returns disk errors as errors.
 
-use crate::load::DiskMonitor;
+use crate::{DamagedRange, load::DiskMonitor};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_disk::{DiskError, DiskFile, DiskResult};
@@ -264,6 +264,22 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         let last_offset_min = self.offset.get() + i64::from(header.last_offset_delta);
         Ok(next
             .is_ok_and(|next| last_offset_min < next.base_offset && next.base_offset < header.next_offset()))
+    }
+
+    /// Like [`Walk::peek`], but also rejects a batch that starts below the `known` corrupt range at its position. Only a read from
+    /// that batch's index entry can notice that its base offset has moved into the gap before it.
+    pub(crate) fn peek_with_known(
+        &mut self,
+        known: &[DamagedRange],
+    ) -> Result<Option<BatchHeader>, WalkError> {
+        let Some(header) = self.peek()? else { return Ok(None) };
+        match known
+            .iter()
+            .find(|range| range.position == self.position && header.base_offset < range.from.get())
+        {
+            Some(range) => Err(self.bad(Some(header), &range.detail)),
+            None => Ok(Some(header)),
+        }
     }
 
     /// Like [`Walk::peek`], but also verifies the batch's checksum. After that, only the offset and length fields that

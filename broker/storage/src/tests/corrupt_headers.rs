@@ -120,6 +120,27 @@ fn base_offset_that_is_lowered_into_the_previous_batch_is_not_served() {
 }
 
 #[test]
+fn base_offset_that_only_the_index_contradicts_stays_corrupt_until_it_is_repaired() {
+    // The fifth batch has an index entry.
+    let fixture =
+        Fixture::new(&[0, 4, 8, 12, 24, 28], |batches| batches[3 * batch_bytes() + BASE_OFFSET] ^= 8);
+    let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval: std::time::Duration::ZERO };
+    let options = StoreOptions { scrub, ..small_options() };
+    let (store, _) = open_with(&fixture.0.path().join("data"), CommitDriver::Stepped, options);
+    let log = store.log(LOG).expect("there");
+    log.set_options(LogOptions { retention_ms: None, ..small_log() });
+    assert_eq!(corrupt_range(read(&log, 24)), (24, 28));
+    for _ in 0..50 {
+        store.maintain();
+    }
+    assert_eq!(corrupt_range(read(&log, 16)), (16, 28));
+    let mut repair = log.start_repair().expect("started").expect("corrupt");
+    repair.supply(sparse_batch(24).bytes().clone(), Offset(28)).expect("accepted");
+    repair.finish().expect("repaired");
+    assert_eq!(read(&log, 16).expect("readable").bytes, sparse_batch(24).bytes());
+}
+
+#[test]
 fn gap_after_a_corrupt_batch_needs_its_confirmed_end_and_no_hidden_batch() {
     let gaps = |fixture: Fixture| {
         let (_store, log) = fixture.open();

@@ -121,8 +121,9 @@ impl SegmentCopier {
             paging: Paging::Read,
         };
         let mut walk = Walk::new(&*open.file, byte_range);
+        let known = log.damage_in(source.id);
         loop {
-            let next = walk.peek().and_then(|header| {
+            let next = walk.peek_with_known(&known).and_then(|header| {
                 let Some(header) = header else { return Ok(None) };
                 walk.batch(&header, epochs.epoch_of(&header)).map(Some)
             });

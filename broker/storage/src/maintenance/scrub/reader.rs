@@ -124,7 +124,7 @@ impl ScrubReader {
             is_done,
         };
         let log = Log::new(Arc::clone(engine), Arc::clone(&self.core));
-        match self.check(budget_bytes) {
+        match self.check(budget_bytes, &log.damage_in(self.source.id)) {
             Ok(is_done) => {
                 if is_done && !self.is_damaged && !self.known.is_empty() {
                     log.clear_damage(&self.source, &self.known);
@@ -153,7 +153,7 @@ impl ScrubReader {
     }
 
     /// Verifies batches. Returns whether the end of the segment or range was reached.
-    fn check(&mut self, budget_bytes: u64) -> Result<bool, WalkError> {
+    fn check(&mut self, budget_bytes: u64, known: &[DamagedRange]) -> Result<bool, WalkError> {
         let Source { bytes, gapless, end, .. } = self.source;
         let file = match &self.file {
             Ok(file) => file,
@@ -180,7 +180,7 @@ impl ScrubReader {
             if walk.position - self.position >= budget_bytes {
                 break Ok(());
             }
-            match walk.peek() {
+            match walk.peek_with_known(known) {
                 Ok(Some(header)) if is_past_end(header.base_offset) => {
                     is_done = true;
                     break Ok(());
