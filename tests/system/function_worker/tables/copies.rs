@@ -276,6 +276,34 @@ async fn leader_change_after_a_rollback_hides_no_record_of_several_reused_epochs
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn second_rollback_before_a_new_row_hides_no_record() -> Result<()> {
+    let mut site = Site::start().await?;
+    let lake = Lake::new()?;
+    site.run("cairn topic create in -p 1 && seq 2 | cairn produce in")?;
+    lake.create_table(&site)?;
+    let older = site.cluster.data(1)?.with_extension("older");
+    fs::rename(copy_disk(&mut site)?, &older)?;
+    site.run("seq 11 13 | cairn produce in")?;
+    let newer = copy_disk(&mut site)?;
+    site.run("seq 1 | cairn produce in")?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 6).await?;
+    worker.terminate()?;
+
+    // Neither copy has a status, so only the table's digests can show a rollback.
+    roll_back(&mut site, &newer)?;
+    let worker = lake.worker(&site)?;
+    wait_for(&site, "/partitions/0/position", 5).await?;
+    worker.terminate()?;
+    roll_back(&mut site, &older)?;
+    site.run("seq 4 | cairn produce in")?;
+    let worker = lake.worker(&site)?;
+    let described = lake.expect_rows(&site, 10).await?;
+    assert_eq!(losses(&described), [r#""source_truncated" 5 6"#, r#""source_truncated" 2 5"#]);
+    worker.terminate()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn replaced_cluster_stops_and_cannot_start_the_table_again() -> Result<()> {
     let site = Site::start().await?;
     let lake = Lake::new()?;

@@ -45,6 +45,9 @@ pub(super) struct Position {
     /// The first row of each of the `epochs` that has one, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     first_rows: Vec<Fingerprint>,
+    /// Before this offset, an epoch can have rows although `first_rows` has none of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_rows_from: Option<i64>,
     /// The first offset that the table has passed without a row, while there is no `last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     passed_from: Option<i64>,
@@ -68,7 +71,7 @@ impl Position {
     pub(super) fn before_first_row(&self, end: i64) -> Range<i64> {
         let row = self.first_row_before(end).map(|(row, _)| row.offset);
         let start = self.epochs.iter().map(|(start, _)| *start).find(|start| row < Some(*start));
-        start.unwrap_or(end)..end
+        start.unwrap_or(end).max(self.first_rows_from.unwrap_or(0))..end
     }
 }
 
@@ -119,7 +122,17 @@ impl Positions {
             format!("the table's property cairn.positions is invalid, so restore its last value: {reason}")
         };
         match serde_json::from_str::<Header>(text).map_err(invalid)?.format {
-            FORMAT => serde_json::from_str(text).map_err(invalid),
+            FORMAT => {
+                let mut positions: Self = serde_json::from_str(text).map_err(invalid)?;
+                // The worker that has stored the positions may not know `first_rows`.
+                for position in
+                    positions.partitions.iter_mut().filter(|position| position.first_rows.is_empty())
+                {
+                    let after_last = position.last.map(|last| last.offset.saturating_add(1));
+                    position.first_rows_from = position.first_rows_from.max(after_last);
+                }
+                Ok(positions)
+            }
             format => Err(format!(
                 "the table's positions have format {format}, which needs a newer version of cairn"
             )),
@@ -183,11 +196,13 @@ impl Positions {
         });
     }
 
-    /// Forgets the last rows before `known` offsets. A clone that has rewound the table and added such a row has displaced no record,
+    /// Forgets the rows before `known` offsets. A clone that has rewound the table and added such a row has displaced no record,
     /// so the row must not count as a sign of a [rollback](super::rollback).
-    pub(super) fn forget_last_before(&mut self, known: &[i64]) {
+    pub(super) fn forget_rows_before(&mut self, known: &[i64]) {
         for (position, offset) in self.partitions.iter_mut().zip(known) {
             position.last = position.last.filter(|last| last.offset >= *offset);
+            position.first_rows.retain(|row| row.offset >= *offset);
+            position.first_rows_from = position.first_rows_from.max(Some(position.offset.min(*offset)));
         }
     }
 
@@ -215,6 +230,7 @@ impl Positions {
                 position.offset = offset;
                 position.last = None;
                 position.first_rows.retain(|row| row.offset < offset);
+                position.first_rows_from = position.first_rows_from.min(Some(offset));
                 position.passed_from = None;
                 position.epochs.retain(|(start, _)| *start < offset);
             });
@@ -325,6 +341,19 @@ mod tests {
         assert_eq!(Positions::decode(&positions().encode()), Ok(positions()));
         assert!(Positions::decode(r#"{"format":2}"#).unwrap_err().contains("newer version"));
         assert!(Positions::decode(r#"{"format":1}"#).unwrap_err().contains("invalid"));
+    }
+
+    #[test]
+    fn epoch_whose_first_row_is_unknown_does_not_count_as_one_without_rows() {
+        let row = |offset| Fingerprint { offset, digest: 0 };
+        let mut positions = positions();
+        positions.change(0, |position| position.last = Some(row(79)));
+        assert!(Positions::decode(&positions.encode()).unwrap().get(0).before_first_row(60).is_empty());
+
+        positions.change(0, |position| position.first_rows = vec![row(0), row(70)]);
+        assert_eq!(positions.get(0).before_first_row(60), 50..60);
+        positions.forget_rows_before(&[55]);
+        assert_eq!(positions.get(0).before_first_row(60), 55..60);
     }
 
     #[test]

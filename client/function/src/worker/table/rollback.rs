@@ -27,8 +27,9 @@ pub(super) enum Finding {
 }
 
 async fn check(task: &Task<'_>, partition: u32, position: &Position) -> Result<Finding, Failure> {
-    if let Some(last) = position.last
-        && differs(task, partition, last).await?
+    // A rewind leaves no last row.
+    if let Some(row) = position.last.or(position.first_row_before(position.offset).map(|(row, _)| row))
+        && differs(task, partition, row).await?
     {
         return Box::pin(shared_end(task, partition, position, true)).await.map(Finding::Replaced);
     }
@@ -72,16 +73,17 @@ pub(super) async fn await_shared_end(task: &Task<'_>, partition: u32, position: 
     }
 }
 
-/// Returns the offset from which the table must read a partition again. It is not before the position if the leader has all that the
-/// table has read. `is_replaced` means that the topic is known to have something else at the offset of the last row.
+/// Returns the offset from which the table must read a partition again. It is the position if the leader has all that the
+/// table has read. `is_replaced` means that the topic is known to have something else at the offset of the newest row with a digest.
 pub(super) async fn shared_end(
     task: &Task<'_>,
     partition: u32,
     position: &Position,
     is_replaced: bool,
 ) -> Result<i64, Failure> {
-    let mut end = Box::pin(shared_end_max(task, partition, position, is_replaced)).await?;
-    if end >= position.offset || position.last.is_some_and(|last| last.offset < end) {
+    let mut end =
+        Box::pin(shared_end_max(task, partition, position, is_replaced)).await?.min(position.offset);
+    if !is_replaced && (end == position.offset || position.last.is_some_and(|last| last.offset < end)) {
         return Ok(end);
     }
     // After a further leader change, a rollback looks like a truncation. Only the earlier epochs and their rows show the difference.

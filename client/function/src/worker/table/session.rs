@@ -134,7 +134,7 @@ impl<'a> Session<'a> {
         }
         let mut positions = Box::pin(start::resolve(task, &input, stored.as_ref())).await?;
         if let Some(known) = known.as_ref().filter(|known| known.counters.losses < counters.losses) {
-            positions.forget_last_before(&known.offsets);
+            positions.forget_rows_before(&known.offsets);
         }
         for (partition, offset) in foreign {
             positions.rewind_to(partition, offset, task.finder());

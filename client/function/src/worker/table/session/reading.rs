@@ -277,7 +277,12 @@ impl Session<'_> {
             ConsumeError::OffsetOutOfRange { partition, .. }
             | ConsumeError::LogTruncated { partition, .. } => {
                 let position = self.positions.get(partition);
-                let divergence = Box::pin(rollback::shared_end(self.task, partition, &position, false)).await;
+                let divergence = tokio::select! {
+                    biased;
+                    () = self.task.ended() => return Err(Interruption::Ended),
+                    end = Box::pin(rollback::shared_end(self.task, partition, &position, false)) => end,
+                };
+                self.probes.mark_unchanged();
                 self.require_same_input().await?;
                 let divergence = match divergence {
                     Ok(divergence) => divergence,
