@@ -1,6 +1,6 @@
 //! Reports what would not work after a move to Cairn, and how much disk the copies need. Changes nothing on either side.
 //!
-//! The readers collect [`facts`], and pure rules turn those into findings. What a reader cannot read is a finding too, so a report
+//! The readers collect facts, and pure rules turn those into findings. What a reader cannot read is a finding too, so a report
 //! is never clean for lack of a permission.
 
 mod access;
