@@ -325,7 +325,12 @@ fn read_entry(
         detail: format!("the entry of log {log} cannot be read though its checksum is right: {error}"),
     })?;
     for hole in state.holes.clone() {
-        state.record_damage(hole.range(files, log));
+        let mut range = hole.range(files, log);
+        // A hole does not store the segment's version, and the scrubber applies a range only to the file that it names.
+        if let Some(segment) = state.segment_of_base(hole.segment) {
+            range.file = files.file(log, LogFile::Segment(segment.id()));
+        }
+        state.record_damage(range);
     }
     let Some(base) = state.snapshot_base else { return Ok(state) };
     let path = files.file(log, LogFile::Producers(base));

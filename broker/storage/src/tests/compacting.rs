@@ -3,6 +3,7 @@
 mod floor;
 mod full_disk;
 mod lost_offsets;
+mod moved_batch;
 mod races;
 
 use super::*;

@@ -33,6 +33,7 @@ impl Job {
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
             None => {
+                self.check_not_quarantined(source)?;
                 let opened = engine.files.open_segment(log, source.id);
                 let open =
                     opened.map_err(|error| self.classify_read_error(source, WalkError::Disk(error)))?;
@@ -56,10 +57,27 @@ impl Job {
             Ok(Some(batch))
         };
         let batch = read_next().map_err(|error| self.classify_read_error(source, error))?;
+        if batch.is_none() {
+            self.check_not_quarantined(source)?;
+        }
         reader.position = walk.position;
         reader.offset = walk.offset;
         self.reader = Some(reader);
         Ok(batch)
+    }
+
+    /// Fails if the source has a known corrupt range. A scan can miss a corrupt base offset that a read has found through the
+    /// index, and a rewritten file would have no trace of it.
+    fn check_not_quarantined(&self, source: &Source) -> Result<(), Interruption> {
+        let base = source.id.base;
+        let state = self.core.state.lock();
+        match state.damaged.iter().find(|range| range.from < source.end && base < range.to) {
+            Some(range) => Err(Interruption::Damaged(format!(
+                "segment {base} at byte {}: {}",
+                range.position, range.detail
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Classifies a read error. It is not corruption if the segment has changed since the round began.
