@@ -3,7 +3,10 @@
 use super::{Log, damage::ReadFailure, read::ReadPlan};
 use crate::{
     ReadError, TimestampedOffset,
-    segment::scan::{Paging, Walk, WalkError},
+    segment::{
+        index::Index,
+        scan::{Paging, Walk, WalkError},
+    },
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::{Batch, DecompressLimit, Record};
@@ -19,6 +22,13 @@ struct Search {
     timestamp_ms: i64,
     start: Offset,
     bound: Offset,
+}
+
+impl Search {
+    /// Returns the base offset and position of the batch at which the scan of a segment begins.
+    fn first_batch(self, index: &Index) -> (Offset, u64) {
+        index.lookup_timestamp(self.timestamp_ms).max(index.lookup(self.start))
+    }
 }
 
 impl Log {
@@ -43,6 +53,34 @@ impl Log {
         timestamp_ms: i64,
         offsets: Range<Offset>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let found = self.first_readable(timestamp_ms, offsets.clone())?;
+        self.check_passed(offsets.start..found.as_ref().map_or(offsets.end, |found| found.offset))?;
+        Ok(found)
+    }
+
+    /// Fails if the offsets that a lookup has passed end with a corrupt range. No index has the timestamps of batches that
+    /// a corrupt journal has lost, so only a record after them that is too old can show that they were too old.
+    fn check_passed(&self, passed: Range<Offset>) -> Result<(), ReadError> {
+        let start = passed.start.max(self.start());
+        let ranges = self.damaged_ranges();
+        let overlapping = ranges.iter().filter(|range| range.from.max(start) < range.to.min(passed.end));
+        match overlapping.max_by_key(|range| range.to) {
+            Some(range)
+                if passed.end <= range.to
+                    || self.first_readable(i64::MIN, range.to..passed.end)?.is_none() =>
+            {
+                Err(range.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the first record at `offsets` whose timestamp is at least `timestamp_ms`, among those that the indexes cover.
+    fn first_readable(
+        &self,
+        timestamp_ms: i64,
+        offsets: Range<Offset>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let start = offsets.start.max(self.start());
         let bound = offsets.end.min(self.end());
         let search = Search { timestamp_ms, start, bound };
@@ -52,7 +90,7 @@ impl Log {
                 Ok(Some(found)) => return Ok(Some(found)),
                 Ok(None) => from = plan.full_range().end,
                 Err(error) => match self.diagnose(&plan, error) {
-                    ReadFailure::Stale => return self.offset_for_timestamp_in(timestamp_ms, start..bound),
+                    ReadFailure::Stale => return self.first_readable(timestamp_ms, start..bound),
                     ReadFailure::Error(error) => return Err(error),
                 },
             }
@@ -71,14 +109,13 @@ impl Log {
                 && segment.base < search.bound
                 && segment.index.max_timestamp_ms() >= search.timestamp_ms
         });
-        let lookup = |index: &crate::segment::index::Index| index.lookup_timestamp(search.timestamp_ms);
+        let lookup = |index: &Index| search.first_batch(index);
         Ok(found.map(|segment| ReadPlan::new(&state, segment, Paging::Read, lookup, segment.base)))
     }
 
     fn first_in(&self, plan: &ReadPlan, search: Search) -> Result<Option<TimestampedOffset>, WalkError> {
         let open = self.open(plan)?;
-        let byte_range =
-            self.resolve_range(plan, &open, |index| index.lookup_timestamp(search.timestamp_ms))?;
+        let byte_range = self.resolve_range(plan, &open, |index| search.first_batch(index))?;
         self.scan_from(plan, search.start, Walk::new(&*open.file, byte_range), |walk| {
             walk.seek(search.start)?;
             while let Some(header) = walk.peek()?.filter(|header| header.base_offset < search.bound.get()) {
@@ -123,7 +160,7 @@ impl Log {
             }
             from = plan.full_range().end;
         }
-        if greatest < 0 { Ok(None) } else { self.offset_for_timestamp_in(greatest, start..bound) }
+        if greatest < 0 { Ok(None) } else { self.first_readable(greatest, start..bound) }
     }
 
     /// The greatest timestamp of a segment's records between two offsets, negative if there is none.

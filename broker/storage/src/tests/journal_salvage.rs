@@ -178,17 +178,25 @@ fn several_corrupt_frames_are_recovered_and_appends_continue() {
     assert_eq!(check_all(&store.log(LOG).expect("there")), 86);
 }
 
-/// Returns the offsets whose reads fail, and checks that all others are correct.
+/// Returns the offsets whose reads and lookups by time fail, and checks that all others are correct.
 fn unreadable(log: &Log) -> Vec<i64> {
     let mut unreadable = Vec::new();
     for offset in 0..log.end().get() {
+        let by_time = log.offset_for_timestamp(1_000 + offset, log.end());
         match log.read(Offset(offset), log.end(), 1, Residency::MayBlock) {
             Ok(run) => {
                 let batch = Batch::parse(run.bytes).expect("one batch");
                 assert!(batch.crc_ok() && batch.header().base_offset == offset);
+                // The lost record before this one may have had the same timestamp.
+                if unreadable.last() != Some(&(offset - 1)) {
+                    assert_eq!(by_time.expect("searched").expect("found").offset, Offset(offset));
+                }
             }
             Err(ReadError::Damaged { from, to, .. }) => {
                 assert!(from.get() <= offset && offset < to.get(), "{from} {to} {offset}");
+                assert!(matches!(by_time, Err(ReadError::Damaged { .. })), "offset {offset}: {by_time:?}");
+                let bounded = log.offset_for_timestamp(1_000 + offset, to);
+                assert!(matches!(bounded, Err(ReadError::Damaged { .. })), "offset {offset}: {bounded:?}");
                 unreadable.push(offset);
             }
             Err(error) => panic!("offset {offset}: {error}"),
