@@ -309,6 +309,11 @@ impl LogState {
     pub(crate) fn damage_at(&self, offset: Offset) -> Option<&DamagedRange> {
         self.damaged.iter().find(|range| range.from <= offset && offset < range.to)
     }
+
+    /// Returns the first corrupt range that overlaps `offsets`.
+    pub(crate) fn damage_within(&self, offsets: std::ops::Range<Offset>) -> Option<&DamagedRange> {
+        self.damaged.iter().find(|range| range.from < offsets.end && offsets.start < range.to)
+    }
 }
 
 /// Loads an atomic offset.

@@ -39,6 +39,10 @@ impl Repair {
         log.checkpoint_repair(&swapped)?;
         let mut state = log.core.state.lock();
         state.damaged.retain(|range| !swapped.ranges.contains(range));
+        // Compaction has skipped this part for as long as the ranges were listed.
+        let compacted_to = state.compacted_to;
+        state.rewind_compaction(compacted_to);
+        log.engine.work.schedule_compaction(log.core.id);
         log.engine.publish(&log.core, &state);
         drop(state);
         let MissingRange { from, to } = self.offsets();
@@ -82,10 +86,6 @@ impl Repair {
             log.core.cleaning.raise_dropped(state.compacted_end());
             self.replace(&mut state, indexes);
         }
-        // Compaction may have skipped the corrupt part.
-        let compacted_to = state.compacted_to;
-        state.rewind_compaction(compacted_to);
-        log.engine.work.schedule_compaction(log.core.id);
         for epoch_start in &self.epochs_found {
             state.epochs.refine(*epoch_start);
         }

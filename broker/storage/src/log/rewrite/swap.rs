@@ -40,7 +40,7 @@ impl Engine {
     }
 }
 
-/// Returns the index range of `group` if its segments are all still present, unchanged, closed and consecutive.
+/// Returns the index range of `group` if its segments are all still present, unchanged, intact, closed and consecutive.
 fn replaceable_indexes(engine: &Engine, state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     // The last segment counts as closed once the next append has to begin a new one.
     let first = group.first()?;
@@ -53,5 +53,6 @@ fn replaceable_indexes(engine: &Engine, state: &LogState, group: &[Source]) -> O
     // A round checks the log's state before every batch, but other threads may change it while a batch is being
     // processed.
     let may_change = !state.closed && state.truncating.is_none() && state.options.compaction.is_some();
-    (same && indexes.end <= closed && may_change).then_some(indexes)
+    let is_intact = group.iter().all(|source| state.damage_within(source.id.base..source.end).is_none());
+    (same && is_intact && indexes.end <= closed && may_change).then_some(indexes)
 }

@@ -4,8 +4,8 @@ use super::*;
 
 const MOVED: Offset = Offset(24);
 
-/// Opens a log whose compacted segment has such a batch, and makes a read quarantine it.
-fn quarantined(path: &Path) -> (Store, Log) {
+/// Stores a log whose compacted segment has such a batch.
+fn store_moved_batch(path: &Path) {
     let (store, log) = start(path);
     // Each batch is long enough to get an index entry.
     let value = "v".repeat(600);
@@ -27,6 +27,11 @@ fn quarantined(path: &Path) -> (Store, Log) {
     let position = bytes.windows(batch.len()).position(|window| window == batch).expect("stored");
     bytes[position + 7] ^= 8;
     std::fs::write(file, bytes).expect("written");
+}
+
+/// Opens such a log, and makes a read quarantine the batch.
+fn quarantined(path: &Path) -> (Store, Log) {
+    store_moved_batch(path);
     let (store, log) = start(path);
     assert_read_fails(&log);
     (store, log)
@@ -71,5 +76,30 @@ fn compaction_does_not_rewrite_the_batch_at_its_wrong_offset() {
     compact(&store, &log);
     assert!(store.status().compaction.rounds > 0);
     assert_eq!(damage::segments(&path)[0], file);
+    assert_corrupt_after_restart(&path, store, log);
+}
+
+#[test]
+fn quarantine_during_a_round_prevents_the_swap() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    store_moved_batch(&path);
+    let reader = Arc::new(Mutex::new(None));
+    let hooked = Arc::clone(&reader);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |operation, path| {
+        let syncs_output = operation == DiskOp::Sync && path.to_string_lossy().ends_with(".2.log");
+        let log = hooked.lock().take_if(|_| syncs_output);
+        log.iter().for_each(assert_read_fails);
+        Ok(())
+    });
+    let (store, _) = Store::open(setup_on(disk, &path, options())).expect("it opens");
+    let log = store.log(LOG).expect("there");
+    log.set_options(compacted());
+    *reader.lock() = Some(log.clone());
+    log.append(&keyed("a", Some("newer")), EPOCH).expect("appended");
+    write(&log, 60);
+    compact(&store, &log);
+    assert!(reader.lock().is_none(), "the read has run");
+    assert_read_fails(&log);
     assert_corrupt_after_restart(&path, store, log);
 }

@@ -57,9 +57,6 @@ impl Job {
             Ok(Some(batch))
         };
         let batch = read_next().map_err(|error| self.classify_read_error(source, error))?;
-        if batch.is_none() {
-            self.check_not_quarantined(source)?;
-        }
         reader.position = walk.position;
         reader.offset = walk.offset;
         self.reader = Some(reader);
@@ -71,7 +68,7 @@ impl Job {
     fn check_not_quarantined(&self, source: &Source) -> Result<(), Interruption> {
         let base = source.id.base;
         let state = self.core.state.lock();
-        match state.damaged.iter().find(|range| range.from < source.end && base < range.to) {
+        match state.damage_within(base..source.end) {
             Some(range) => Err(Interruption::Damaged(format!(
                 "segment {base} at byte {}: {}",
                 range.position, range.detail
