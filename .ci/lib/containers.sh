@@ -14,7 +14,7 @@ isolate() {
   if [ -z "${IS_ISOLATED:-}" ]; then
     [ "$(id -u)" = 0 ] || fail "this check creates namespaces, and must run as root"
     command -v ip >/dev/null || need ip iproute2
-    IS_ISOLATED=1 TOOLS_DIR=$tools CAIRN_BIN=${bin:-} unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
+    IS_ISOLATED=1 OUTER_WORK=$work TOOLS_DIR=$tools CAIRN_BIN=${bin:-} unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
     exit
   fi
   unset CAIRN_BIN

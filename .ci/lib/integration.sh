@@ -8,7 +8,7 @@ command -v curl >/dev/null || need curl curl
 command -v jq >/dev/null || need jq jq
 command -v python3 >/dev/null || need python3 python3-venv
 
-work=$(mktemp -d)
+work=$(mktemp -d -p "${OUTER_WORK:-${TMPDIR:-/tmp}}")
 chmod 755 "$work" # Some servers run as nobody.
 tools=${TOOLS_DIR:-$work/tools}
 started=()
@@ -20,7 +20,8 @@ clean_up() {
   local status=$? index
   [ "$status" -eq 0 ] || tail -n 15 "$work"/*.log >&2 || true
   for ((index = ${#started[@]} - 1; index >= 0; index--)); do stop "${started[index]}"; done
-  rm -rf "$work"
+  # After `isolate`, containers can write until their process namespace ends, so the outer script removes the files.
+  [ -n "${OUTER_WORK:-}" ] || rm -rf "$work"
 }
 trap clean_up EXIT
 
