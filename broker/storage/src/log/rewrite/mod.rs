@@ -4,6 +4,8 @@
 mod output;
 mod source;
 mod swap;
+mod writer;
 
 pub(crate) use output::Output;
 pub(crate) use source::Source;
+pub(crate) use writer::PieceWriter;

@@ -1,5 +1,6 @@
 //! A replacement segment file while it is being written. Nothing refers to it yet, so no failure here changes the log.
 
+use super::writer::PieceWriter;
 use crate::{
     engine::{Engine, LogCore},
     options::StoreBug,
@@ -14,18 +15,12 @@ use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use cairn_record::Batch;
 use std::sync::Arc;
 
-/// Bytes buffered per write.
-const BUFFER_BYTES: u64 = 1 << 20;
-
 /// A segment being written.
 pub(crate) struct Output {
     log: LogId,
     open: Arc<OpenSegment>,
     segment: Segment,
-    /// Buffered bytes, to be written at position `written`.
-    buffer: Vec<u8>,
-    written: u64,
-    allocated: u64,
+    writer: PieceWriter,
     /// The group's last batch without its records, if that batch was dropped.
     emptied: Option<Batch>,
 }
@@ -52,7 +47,8 @@ impl Output {
         engine.files.ensure_directory(log, &mut state.has_directory)?;
         let open = engine.files.create_segment(log, segment.id())?;
         segment.open = Arc::downgrade(&open);
-        Ok(Some(Self { log, open, segment, buffer: Vec::new(), written: 0, allocated: 0, emptied: None }))
+        let writer = PieceWriter::new(Arc::clone(&open.file));
+        Ok(Some(Self { log, open, segment, writer, emptied: None }))
     }
 
     pub(crate) fn id(&self) -> SegmentId {
@@ -79,36 +75,12 @@ impl Output {
         }
         self.emptied = None;
         self.segment.record_batch(batch.header(), batch.total_bytes() as u64, append_ms);
-        self.buffer.extend_from_slice(batch.bytes());
-        let bytes_max = BUFFER_BYTES.min(engine.journal.monitor().piece_bytes());
-        if self.buffer.len() as u64 >= bytes_max { self.flush(engine) } else { Ok(()) }
+        self.writer.append(engine, batch.bytes())
     }
 
     /// Drops a batch. If it turns out to be the group's last, it is written without its records.
     pub(crate) fn skip(&mut self, emptied: Batch) {
         self.emptied = Some(emptied);
-    }
-
-    fn flush(&mut self, engine: &Engine) -> DiskResult<()> {
-        let bytes = self.buffer.len() as u64;
-        if self.written + bytes > self.allocated {
-            engine.check_reserve()?;
-            let missing = self.written + bytes - self.allocated;
-            let step = missing.max(engine.files.allocate_bytes.1);
-            let allocated = match self.open.file.allocate(self.allocated, step) {
-                // Little may remain to be written, and finishing frees more space than it needs.
-                Err(error) if error.kind == DiskErrorKind::NoSpace => {
-                    self.open.file.allocate(self.allocated, missing).map(|()| missing)
-                }
-                other => other.map(|()| step),
-            };
-            self.allocated += allocated?;
-        }
-        self.open.file.write_at(self.written, &[&self.buffer])?;
-        self.open.file.start_writeback(self.written, bytes)?;
-        self.written += bytes;
-        self.buffer.clear();
-        Ok(())
     }
 
     /// Writes the remaining data and syncs the file. The checkpoint that lists the file syncs its directory entry. The
@@ -133,8 +105,8 @@ impl Output {
         if let Some(last) = self.emptied.take() {
             self.push(engine, &last, append_ms)?;
         }
-        self.flush(engine)?;
-        self.open.file.set_len(self.written)?;
+        self.writer.flush(engine)?;
+        self.open.file.set_len(self.writer.position())?;
         if engine.has_bug(StoreBug::CompactedNotSynced) { Ok(()) } else { self.open.file.sync_data() }
     }
 
