@@ -1,21 +1,29 @@
 //! Decides which records of one batch compaction keeps. A record is kept unless it is certainly superseded. Does no
 //! I/O.
 
-use super::offset_map::OffsetMap;
+use super::offset_map::{KeyHasher, OffsetMap};
 use crate::{AbortedTransaction, state::transactions::is_in_transaction};
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchError, DecompressLimit, KeyedRecord, Retained};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A stored batch that decompresses to more than this is corrupt. No broker accepts a larger one from a producer.
 pub(super) const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 /// A rewritten batch may grow up to this size, the largest that a producer may send. Followers cannot receive much more.
 const REWRITTEN_BYTES_MAX: usize = 56 << 20;
 
+/// How a round recognizes a superseded record.
+pub(super) enum Superseded {
+    /// By the newest offset of each key from the uncompacted part.
+    ByKey(OffsetMap),
+    /// By its offset. The job loads each batch's offsets from the spill before it filters the batch.
+    Listed(BTreeSet<i64>),
+}
+
 /// The inputs of one compaction round's decisions.
 pub(super) struct Round {
-    /// The newest offset of each key from the uncompacted part, up to `mapped_to`.
-    pub(super) newest: OffsetMap,
+    pub(super) hasher: KeyHasher,
+    pub(super) superseded: Superseded,
     /// The first offset that the map does not cover.
     pub(super) mapped_to: Offset,
     /// The wall-clock time, if the clock is trusted.
@@ -109,7 +117,10 @@ impl Round {
     fn keeps_record(&self, record: KeyedRecord<'_>, drops_tombstones: bool) -> bool {
         // A record without a key predates compaction of the topic, and nothing supersedes it.
         let Some(key) = record.key else { return true };
-        let is_superseded = self.newest.newest(key).is_some_and(|newest| newest.get() > record.offset);
+        let is_superseded = match &self.superseded {
+            Superseded::ByKey(newest) => newest.supersedes(self.hasher.hash(key), Offset(record.offset)),
+            Superseded::Listed(offsets) => offsets.contains(&record.offset),
+        };
         let is_expired_tombstone =
             record.is_tombstone && drops_tombstones && record.offset < self.floor.get();
         !(is_superseded || is_expired_tombstone)

@@ -1,17 +1,18 @@
 //! One compaction round over one log, run in steps. It first collects the keys of the never-compacted part. It then
-//! rewrites every closed segment, from the oldest to the last one that the key map covers. A round may stop at any
-//! point: the segments swapped in so far remain valid.
+//! reads every closed segment, from the oldest to the last one that the keys cover, and rewrites those that change or can be
+//! merged. A round may stop at any point: the segments swapped in so far remain valid.
 
 mod bounds;
+mod collect;
 mod reader;
 mod survey;
 
 use super::{
     Counters,
     choose::can_merge,
-    filter::{DECOMPRESS_LIMIT, Round},
-    offset_map::InsertResult,
+    filter::{DECOMPRESS_LIMIT, Round, Superseded},
     recent::RecentBatches,
+    spill::Spill,
 };
 use crate::{
     StoreFailure,
@@ -23,6 +24,7 @@ use crate::{
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskError, DiskErrorKind};
 use cairn_record::{Batch, Retained};
+use collect::Collection;
 use reader::SourceReader;
 use std::{
     collections::BTreeSet,
@@ -60,9 +62,8 @@ struct RewriteGroup {
     from: usize,
     /// Index of the source being read.
     at: usize,
+    /// `None` while the group is one segment in which nothing has changed.
     output: Option<Output>,
-    /// Whether compaction changed anything in the current group.
-    is_changed: bool,
 }
 
 /// One compaction round or survey.
@@ -72,6 +73,11 @@ pub(super) struct Job {
     sources: Vec<Source>,
     /// Where the keys are collected from: the beginning of the uncompacted part, unless `is_resumed`.
     keys_from: Offset,
+    /// An upper bound of the number of keys from there on.
+    keys_max: u64,
+    /// The job's part of the compactor's memory.
+    pub(super) memory_bytes: usize,
+    spill: Option<Spill>,
     /// It continues a round that skipped a segment and filled its key map, so it does not know all uncompacted keys.
     is_resumed: bool,
     is_survey: bool,
@@ -87,8 +93,8 @@ pub(super) struct Job {
     skipped_sources: BTreeSet<usize>,
     /// Whether the key map filled up. The round then ends before the first key that did not fit.
     is_map_full: bool,
-    /// Index of the current source, while keys are being collected.
-    collecting: Option<usize>,
+    is_collecting: bool,
+    collection: Collection,
     rewriting: RewriteGroup,
 }
 
@@ -118,11 +124,12 @@ impl Job {
                 Err(Interruption::Stale)
             } else if self.is_survey {
                 self.survey(engine, &mut used_bytes)
-            } else if self.collecting.is_some() {
+            } else if self.is_collecting {
                 self.collect(engine, &mut used_bytes).map(|()| Progress::Working)
             } else {
                 self.rewrite(engine, &mut used_bytes)
             };
+            used_bytes += self.spill.as_mut().map_or(0, Spill::take_used_bytes);
             progress = match result {
                 Ok(progress) => progress,
                 Err(interruption) => self.handle_interruption(engine, interruption)?,
@@ -143,19 +150,17 @@ impl Job {
         let log = self.core.id;
         match interruption {
             Interruption::Damaged(detail) => {
-                tracing::error!(%log, detail, "compaction is skipping a damaged segment");
-                self.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
-                match &mut self.collecting {
-                    // The keys of a skipped segment supersede nothing.
-                    Some(at) => {
-                        self.skipped_sources.insert(*at);
-                        *at += 1;
-                    }
+                let at = if self.is_collecting { self.collection.at } else { self.rewriting.at };
+                if self.skipped_sources.insert(at) {
+                    tracing::error!(%log, detail, "compaction is skipping a damaged segment");
+                    self.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
+                }
+                if self.is_collecting {
+                    // The remaining keys of a skipped segment supersede nothing.
+                    self.collection.at += 1;
+                } else {
                     // Redo the earlier segments of the group without the corrupt one.
-                    None => {
-                        self.skipped_sources.insert(self.rewriting.at);
-                        self.next_group(self.rewriting.from);
-                    }
+                    self.next_group(self.rewriting.from);
                 }
                 Ok(Progress::Working)
             }
@@ -180,52 +185,6 @@ impl Job {
     fn next_group(&mut self, from: usize) {
         self.rewriting.from = from;
         self.rewriting.at = from;
-        self.rewriting.is_changed = false;
-    }
-
-    /// Collects the keys of one batch, or advances to the next segment or to the rewrite phase.
-    fn collect(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<(), Interruption> {
-        let Some(at) = self.collecting else { return Ok(()) };
-        let Some(source) = self.sources.get(at).copied() else {
-            self.begin_rewriting();
-            return Ok(());
-        };
-        let from = self.keys_from;
-        let next = if source.end <= from { None } else { self.next_batch(engine, &source, from)? };
-        let Some(batch) = next else {
-            self.reader = None;
-            self.collecting = Some(at + 1);
-            return Ok(());
-        };
-        *used_bytes += batch.total_bytes() as u64;
-        self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
-        if self.has_known_producer(&batch) {
-            self.recent.record(batch.header());
-        }
-        let is_aborted = self.round.is_aborted(&batch) && !engine.has_bug(StoreBug::AbortedSupersedes);
-        if batch.header().is_control() || is_aborted {
-            return Ok(());
-        }
-        let newest = &mut self.round.newest;
-        let mut full_at = None;
-        let collected = batch.visit_records(DECOMPRESS_LIMIT, |record| {
-            let offset = Offset(record.offset);
-            if let Some(key) = record.key.filter(|_| full_at.is_none() && offset >= from)
-                && newest.insert(key, offset) == InsertResult::Full
-            {
-                full_at = Some(offset);
-            }
-        });
-        collected.map_err(|error| {
-            Interruption::Damaged(format!("{} at {}: {error}", source.id.base, batch.header().base_offset))
-        })?;
-        if let Some(full_at) = full_at {
-            // Leave the remaining keys for another round.
-            self.round.mapped_to = full_at;
-            self.is_map_full = true;
-            self.begin_rewriting();
-        }
-        Ok(())
     }
 
     /// Returns whether the log knows the producer of this data batch.
@@ -242,13 +201,6 @@ impl Job {
         self.core.state.lock().epochs.begins_with(batch.header())
     }
 
-    fn begin_rewriting(&mut self) {
-        self.collecting = None;
-        self.reader = None;
-        let known_to = self.round.mapped_to;
-        self.sources.retain(|source| source.id.base < known_to);
-    }
-
     /// Rewrites one batch, or ends a segment, a group or the round.
     fn rewrite(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Interruption> {
         let at = self.rewriting.at;
@@ -257,7 +209,7 @@ impl Job {
             self.finish(engine);
             return Ok(Progress::Finished);
         };
-        if !self.belongs_to_group(at, &source) {
+        if self.reader.is_none() && !self.continues_output(at) {
             self.end_group(engine)?;
             // Lost offsets may be restored from a replica, including records that a later tombstone deletes.
             self.round.keeps_tombstones |= self.follows_lost_offsets(at, &source);
@@ -266,31 +218,53 @@ impl Job {
                 self.next_group(at + 1);
                 return Ok(Progress::Working);
             }
+            self.next_group(at);
+            if self.can_join(at + 1, source.id.base, source.bytes) {
+                self.begin_output(engine, &source)?;
+            }
         }
-        if self.rewriting.output.is_none() {
-            let created = Output::create(engine, &self.core, source.id, source.first_append_ms);
-            self.rewriting.output = Some(created.map_err(classify_error)?.ok_or(Interruption::Stale)?);
-        }
-        let Some(batch) = self.next_batch(engine, &source, Offset(i64::MIN))? else {
+        let Some(batch) = self.next_batch(engine, &source, used_bytes)? else {
             self.reader = None;
             self.rewriting.at = at + 1;
             return Ok(Progress::Working);
         };
-        *used_bytes += batch.total_bytes() as u64;
-        self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
-        *used_bytes += self.rewrite_batch(engine, &source, &batch)?;
+        if self.load_superseded(&batch)? {
+            *used_bytes += self.rewrite_batch(engine, &source, &batch)?;
+        } else if let Some(reader) = &mut self.reader {
+            reader.put_back(batch);
+        }
         Ok(Progress::Working)
     }
 
-    /// Returns whether a source belongs to the current group or can join it.
-    fn belongs_to_group(&self, at: usize, source: &Source) -> bool {
-        let Some(output) = &self.rewriting.output else { return !self.skipped_sources.contains(&at) };
-        let is_begun = self.reader.is_some();
-        let (base, output_bytes) = output.base_and_size();
-        let fits = can_merge(base, output_bytes, source.end, source.bytes, self.segment_bytes_max);
-        let may_join =
-            || fits && !self.skipped_sources.contains(&at) && !self.follows_lost_offsets(at, source);
-        is_begun || at == self.rewriting.from || may_join()
+    /// Reads at most one block of the spill. Returns whether the round knows all superseded records of the batch.
+    fn load_superseded(&mut self, batch: &Batch) -> Result<bool, Interruption> {
+        let Some(spill) = &mut self.spill else { return Ok(true) };
+        let Superseded::Listed(window) = &mut self.round.superseded else { return Ok(true) };
+        let offsets = batch.header().base_offset..batch.header().next_offset();
+        spill.load_superseded(offsets, window).map_err(Interruption::Postponed)
+    }
+
+    /// Creates the group's output, and returns to the beginning of its first source.
+    fn begin_output(&mut self, engine: &Engine, source: &Source) -> Result<(), Interruption> {
+        let created = Output::create(engine, &self.core, source.id, source.first_append_ms);
+        self.rewriting.output = Some(created.map_err(classify_error)?.ok_or(Interruption::Stale)?);
+        self.reader = None;
+        Ok(())
+    }
+
+    /// Returns whether a source goes into the output that is being written.
+    fn continues_output(&self, at: usize) -> bool {
+        let output = self.rewriting.output.as_ref().map(Output::base_and_size);
+        output.is_some_and(|(base, bytes)| at == self.rewriting.from || self.can_join(at, base, bytes))
+    }
+
+    /// Returns whether a source can join a group that has this base offset and size.
+    fn can_join(&self, at: usize, base: Offset, bytes: u64) -> bool {
+        self.sources.get(at).is_some_and(|source| {
+            can_merge(base, bytes, source.end, source.bytes, self.segment_bytes_max)
+                && !self.skipped_sources.contains(&at)
+                && !self.follows_lost_offsets(at, source)
+        })
     }
 
     /// Returns whether offsets are lost between a source and the previous one. A merged file would read without error,
@@ -304,7 +278,7 @@ impl Job {
         before.is_some_and(|before| is_between(before.end))
     }
 
-    /// Writes what compaction keeps of a batch. Returns the number of bytes written.
+    /// Writes what compaction keeps of a batch, or begins the output at a segment's first change. Returns the bytes written.
     fn rewrite_batch(
         &mut self,
         engine: &Engine,
@@ -338,8 +312,15 @@ impl Job {
             let added = self.tombstones.add_batch(kept, DECOMPRESS_LIMIT);
             added.map_err(|error| Interruption::Damaged(format!("segment {}: {error}", source.id.base)))?;
         }
-        let RewriteGroup { output: Some(output), is_changed, .. } = &mut self.rewriting else { return Ok(0) };
-        *is_changed |= kept.as_ref().is_none_or(|kept| kept.bytes() != batch.bytes());
+        let Some(output) = &mut self.rewriting.output else {
+            // An output would end with this batch's header in any case.
+            let is_last = self.reader.as_ref().is_some_and(|reader| reader.is_at_end(source));
+            let kept = kept.or_else(|| is_last.then(|| emptied(batch)));
+            if kept.is_none_or(|kept| kept.bytes() != batch.bytes()) {
+                self.begin_output(engine, source)?;
+            }
+            return Ok(0);
+        };
         match kept {
             Some(kept) => {
                 output.push(engine, &kept, source.last_append_ms).map_err(classify_error)?;
@@ -352,17 +333,12 @@ impl Job {
         }
     }
 
-    /// Replaces the current group with its output file, if there is one and it differs from the group.
+    /// Replaces the current group with its output file, if there is one.
     fn end_group(&mut self, engine: &Engine) -> Result<(), Interruption> {
         let from = self.rewriting.from;
         let at = self.rewriting.at;
         let Some(output) = self.rewriting.output.take() else { return Ok(()) };
         let members = self.sources.get(from..at).unwrap_or_default();
-        if !self.rewriting.is_changed && members.len() < 2 {
-            output.discard(engine).map_err(Interruption::Failed)?;
-            self.next_group(at);
-            return Ok(());
-        }
         let append_ms = members.last().map_or(0, |last| last.last_append_ms);
         let before: u64 = members.iter().map(|source| source.bytes).sum();
         let id = output.id();
@@ -381,7 +357,6 @@ impl Job {
         let counters = &self.counters;
         counters.bytes_written.fetch_add(after, Ordering::Relaxed);
         counters.bytes_freed.fetch_add(before.saturating_sub(after), Ordering::Relaxed);
-        self.next_group(at);
         Ok(())
     }
 }

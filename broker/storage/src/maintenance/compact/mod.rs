@@ -2,8 +2,8 @@
 //!
 //! A round works on the closed segments below the high watermark:
 //!
-//! 1. Collect the keys of the uncompacted part in a bounded offset map.
-//! 2. Rewrite each group of segments into a new file without the superseded records, and sync it.
+//! 1. Collect the keys of the uncompacted part in a bounded offset map, or in a scratch file if they exceed it.
+//! 2. Rewrite each group of segments that changes into a new file without the superseded records, and sync it.
 //! 3. Swap the new file into the log. The next checkpoint records it, and then the old files are removed.
 //!
 //! Invariants:
@@ -20,16 +20,18 @@
 //!   in or before a batch of its segment.
 //! * Segments with lost offsets between them are not merged, so the file that covers an offset shows whether it is
 //!   readable.
-//! * One log is compacted at a time, one step per maintenance round, at a limited rate.
+//! * One log of each size class is compacted at a time. The classes alternate steps, at a limited rate.
 //! * Without free space nothing is read. A round that ran out of space is not repeated until there is more, or an hour
 //!   has passed.
 
 mod backoff;
 mod choose;
+mod classes;
 mod filter;
 mod job;
 mod offset_map;
 mod recent;
+mod spill;
 
 use super::rate_limiter::RateLimiter;
 use crate::{
@@ -39,6 +41,7 @@ use crate::{
 use backoff::Backoff;
 use cairn_base::{clock::Monotonic, ids::LogId};
 use choose::{Candidate, Decision, decide, floor_wanted};
+use classes::{CLASSES, SizeClass, available_memory, class_of};
 use job::{Job, Progress};
 use parking_lot::Mutex;
 use std::{
@@ -50,6 +53,9 @@ use std::{
     time::Duration,
 };
 
+/// A step ends once it has read and written this much.
+const STEP_BYTES: u64 = 256 << 10;
+
 /// The compaction state of one store.
 pub(crate) struct Compactor {
     /// Logs whose last round found no space.
@@ -59,10 +65,22 @@ pub(crate) struct Compactor {
 }
 
 struct CompactorState {
-    job: Option<Job>,
+    classes: [SizeClass; CLASSES],
+    /// The class that ran the last step.
+    current: usize,
     limiter: RateLimiter,
     /// When to check the waiting logs next.
     next_check_at: Monotonic,
+}
+
+impl CompactorState {
+    fn jobs(&self) -> impl Iterator<Item = &Job> {
+        self.classes.iter().filter_map(|class| class.job.as_ref())
+    }
+
+    fn has_work(&self) -> bool {
+        self.classes.iter().any(|class| class.job.is_some() || !class.queue.is_empty())
+    }
 }
 
 /// Counters since the store was opened.
@@ -78,7 +96,12 @@ struct Counters {
 impl Compactor {
     pub(crate) fn new(options: &CompactorOptions, now: Monotonic) -> Self {
         let limiter = RateLimiter::new(options.bytes_per_second, now);
-        let state = Mutex::new(CompactorState { job: None, limiter, next_check_at: now });
+        let state = Mutex::new(CompactorState {
+            classes: Default::default(),
+            current: 0,
+            limiter,
+            next_check_at: now,
+        });
         Self { backoffs: Mutex::default(), state, counters: Arc::default() }
     }
 
@@ -103,68 +126,115 @@ impl Compactor {
             return Ok(None);
         }
         let now = engine.clock.now();
-        if state.job.is_none() && now >= state.next_check_at {
-            state.job = self.start_next_job(engine);
+        if now >= state.next_check_at {
+            self.fill_queues(engine, &mut state);
             state.next_check_at = Monotonic(now.0.saturating_add(engine.options.compaction.interval));
         }
-        let CompactorState { job: running, limiter, next_check_at } = &mut *state;
-        let Some(job) = running else {
-            return Ok((!engine.work.compaction_candidates().is_empty()).then(|| next_check_at.since(now)));
-        };
-        let budget_bytes = limiter.begin_step(engine, now);
-        if budget_bytes > 0 {
-            let (used_bytes, progress) = job.step(engine, budget_bytes)?;
-            limiter.end_step(engine, used_bytes);
-            if progress == Progress::OutOfSpace {
-                self.start_backoff(engine, job.log());
-            }
-            if progress != Progress::Working {
-                *running = None;
-            }
-            if progress == Progress::Surveyed {
-                *next_check_at = now;
-            }
-            if progress == Progress::Finished {
-                self.counters.rounds.fetch_add(1, Ordering::Relaxed);
-                // Another log may be due, or the rest of this one.
-                *next_check_at = now;
-                // The next checkpoint removes the replaced files.
-                engine.work.request_checkpoint();
-            }
+        if !state.has_work() {
+            return Ok(
+                (!engine.work.compaction_candidates().is_empty()).then(|| state.next_check_at.since(now))
+            );
         }
-        Ok(Some(limiter.delay()))
+        let budget_bytes = state.limiter.begin_step(engine, now);
+        if budget_bytes > 0 {
+            let used_bytes = self.step_next_job(engine, &mut state, budget_bytes.min(STEP_BYTES))?;
+            state.limiter.end_step(engine, used_bytes);
+        }
+        Ok(Some(state.limiter.delay()))
     }
 
-    /// Starts a job for the log that has exceeded its maximum lag, or else for the one with the highest dirty ratio.
-    fn start_next_job(&self, engine: &Engine) -> Option<Job> {
-        let waiting: Vec<LogId> = engine.work.compaction_candidates().iter().copied().collect();
-        if waiting.is_empty() {
-            return None;
-        }
-        let now_ms = engine.clock.ages().map(|ages| ages.now_ms);
-        let mut best: Option<(Candidate, Arc<LogCore>)> = None;
-        for log in waiting {
-            let Some(core) = engine.logs.read().get(&log).cloned() else {
-                engine.work.compaction_candidates().remove(&log);
-                self.backoffs.lock().remove(&log);
-                continue;
-            };
-            if core.is_compaction_paused() || self.is_backing_off(engine, log) {
-                continue;
+    /// Runs a step of the next class that has work. Returns the bytes read and written.
+    fn step_next_job(
+        &self,
+        engine: &Engine,
+        state: &mut CompactorState,
+        budget_bytes: u64,
+    ) -> Result<u64, StoreFailure> {
+        let next = (0..CLASSES).find_map(|_| {
+            state.current = (state.current + 1) % CLASSES;
+            self.take_job(engine, state)
+        });
+        let Some(mut job) = next else { return Ok(0) };
+        let (used_bytes, progress) = job.step(engine, budget_bytes)?;
+        match progress {
+            Progress::Working => {
+                if let Some(class) = state.classes.get_mut(state.current) {
+                    class.job = Some(job);
+                }
             }
-            if let Decision::Due(due) = Self::examine(engine, &core, now_ms)
-                && best.as_ref().is_none_or(|(best, _)| *best < due)
-            {
-                best = Some((due, core));
+            Progress::Finished => {
+                self.counters.rounds.fetch_add(1, Ordering::Relaxed);
+                // The next checkpoint removes the replaced files.
+                engine.work.request_checkpoint();
+                self.enqueue_if_due(engine, state, job.log());
             }
+            Progress::Surveyed => self.enqueue_if_due(engine, state, job.log()),
+            Progress::OutOfSpace => self.start_backoff(engine, job.log()),
+            Progress::Aborted => {}
         }
-        let (due, core) = best?;
+        Ok(used_bytes)
+    }
+
+    /// Takes the current class's job. Without one, begins a job for the log that has exceeded its maximum lag, or else for the one
+    /// with the highest dirty ratio.
+    fn take_job(&self, engine: &Engine, state: &mut CompactorState) -> Option<Job> {
+        let class = state.classes.get_mut(state.current)?;
+        if class.job.is_some() {
+            return class.job.take();
+        }
+        let (_, log) = class.queue.pop()?;
         if let Err(error) = engine.check_reserve() {
-            tracing::debug!(log = %core.id, %error, "compaction is postponed");
+            tracing::debug!(%log, %error, "compaction is postponed");
+            class.queue.clear();
             return None;
         }
-        self.backoffs.lock().remove(&core.id);
-        Job::begin(engine, &self.counters, core, due, now_ms)
+        // The log may have changed while it was queued.
+        let now_ms = engine.clock.ages().map(|ages| ages.now_ms);
+        let (due, core) = self.find_due(engine, log, now_ms)?;
+        self.backoffs.lock().remove(&log);
+        let taken = state.jobs().map(|job| job.memory_bytes);
+        let memory_bytes = available_memory(engine.options.compaction.memory_bytes, taken);
+        Job::begin(engine, &self.counters, core, due, now_ms, memory_bytes)
+    }
+
+    /// Examines all waiting logs. This happens once in each interval, however many jobs run in it.
+    fn fill_queues(&self, engine: &Engine, state: &mut CompactorState) {
+        state.classes.iter_mut().for_each(|class| class.queue.clear());
+        let waiting: Vec<LogId> = engine.work.compaction_candidates().iter().copied().collect();
+        for log in waiting {
+            if state.jobs().all(|job| job.log() != log) {
+                self.enqueue_if_due(engine, state, log);
+            }
+        }
+    }
+
+    /// Queues a log that is neither queued nor being compacted, if it is due.
+    fn enqueue_if_due(&self, engine: &Engine, state: &mut CompactorState, log: LogId) {
+        let now_ms = engine.clock.ages().map(|ages| ages.now_ms);
+        let Some((due, core)) = self.find_due(engine, log, now_ms) else { return };
+        let log_bytes = core.state.lock().size_bytes();
+        if let Some(class) = state.classes.get_mut(class_of(log_bytes)) {
+            class.queue.push((due, log));
+        }
+    }
+
+    /// Returns the work that may begin on a log now.
+    fn find_due(
+        &self,
+        engine: &Engine,
+        log: LogId,
+        now_ms: Option<i64>,
+    ) -> Option<(Candidate, Arc<LogCore>)> {
+        let Some(core) = engine.logs.read().get(&log).cloned() else {
+            engine.work.compaction_candidates().remove(&log);
+            self.backoffs.lock().remove(&log);
+            return None;
+        };
+        if core.is_compaction_paused() || self.is_backing_off(engine, log) {
+            return None;
+        }
+        let Decision::Due(due) = Self::examine(engine, &core, now_ms) else { return None };
+        Some((due, core))
     }
 
     /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.

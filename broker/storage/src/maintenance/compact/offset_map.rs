@@ -1,23 +1,29 @@
 //! A fixed-size map from each key to its newest offset. A key is identified by 128 bits of keyed hash (two SipHash-1-3
-//! values, with random hash keys for each map), so neither accidental nor deliberate collisions are feasible.
+//! values, with random hash keys for each round), so neither accidental nor deliberate collisions are feasible.
 
 use cairn_base::ids::Offset;
 use std::hash::{BuildHasher, RandomState};
 
 /// The two 64-bit hashes of a key.
-type Hashes = (u64, u64);
+pub(super) type KeyHash = [u64; 2];
 
-/// Marks an empty slot. Real offsets are never negative.
-const FREE: i64 = -1;
+/// The hash function of one round.
+#[derive(Default)]
+pub(super) struct KeyHasher([RandomState; 2]);
+
+impl KeyHasher {
+    pub(super) fn hash(&self, key: &[u8]) -> KeyHash {
+        self.0.each_ref().map(|state| state.hash_one(key))
+    }
+}
+
 /// Maximum load factor, in percent.
 const FILLED_MAX_PERCENT: usize = 80;
 const SLOTS_MIN: usize = 16;
 
-#[derive(Clone, Copy)]
-struct Slot {
-    key: Hashes,
-    offset: i64,
-}
+/// The offset after a key's newest record, and the key's hash. An empty slot is all zeros, so the pages of a large map take
+/// memory only once they hold a key.
+type Slot = [u64; 3];
 
 /// Bytes of one slot.
 const SLOT_BYTES: usize = size_of::<Slot>();
@@ -27,7 +33,6 @@ pub(super) struct OffsetMap {
     slots: Vec<Slot>,
     filled: usize,
     filled_max: usize,
-    hashers: (RandomState, RandomState),
 }
 
 /// The result of inserting a key.
@@ -39,51 +44,52 @@ pub(super) enum InsertResult {
 }
 
 impl OffsetMap {
-    /// Creates an empty map of at most `memory_bytes`, and no larger than `records_max` records need.
-    pub(super) fn new(memory_bytes: usize, records_max: u64) -> Self {
-        let records_max = usize::try_from(records_max).unwrap_or(usize::MAX);
-        let needed = (records_max / FILLED_MAX_PERCENT + 1).saturating_mul(100);
-        let slots = needed.min(memory_bytes / SLOT_BYTES).max(SLOTS_MIN);
-        let filled_max = (slots / 100 * FILLED_MAX_PERCENT).max(SLOTS_MIN / 2);
-        let free = Slot { key: (0, 0), offset: FREE };
-        let hashers = (RandomState::new(), RandomState::new());
-        Self { slots: vec![free; slots], filled: 0, filled_max, hashers }
+    /// Returns the size of a map that holds this many keys.
+    pub(super) fn bytes_for(keys: u64) -> usize {
+        (usize::try_from(keys).unwrap_or(usize::MAX) / FILLED_MAX_PERCENT + 1)
+            .saturating_mul(100 * SLOT_BYTES)
     }
 
-    /// Records that `key` has a record at `offset`. Offsets must be passed in ascending order.
-    pub(super) fn insert(&mut self, key: &[u8], offset: Offset) -> InsertResult {
-        let hashes = self.hashes(key);
-        let is_full = self.filled >= self.filled_max;
-        let Some(slot) = self.find(hashes).and_then(|index| self.slots.get_mut(index)) else {
+    /// Creates an empty map of at most `memory_bytes`, and no larger than `keys_max` keys need.
+    pub(super) fn new(memory_bytes: usize, keys_max: u64) -> Self {
+        let slots = (Self::bytes_for(keys_max).min(memory_bytes) / SLOT_BYTES).max(SLOTS_MIN);
+        let filled_max = (slots / 100 * FILLED_MAX_PERCENT).max(SLOTS_MIN / 2);
+        Self { slots: vec![[0; 3]; slots], filled: 0, filled_max }
+    }
+
+    /// Records that `key` has a record at `offset`.
+    pub(super) fn insert(&mut self, key: KeyHash, offset: Offset) -> InsertResult {
+        let Some([end, stored @ ..]) = self.find(key).and_then(|index| self.slots.get_mut(index)) else {
             return InsertResult::Full;
         };
-        if slot.offset == FREE {
-            if is_full {
+        if *end == 0 {
+            if self.filled >= self.filled_max {
                 return InsertResult::Full;
             }
-            slot.key = hashes;
+            *stored = key;
             self.filled += 1;
         }
-        slot.offset = slot.offset.max(offset.get());
+        *end = (offset.get().cast_unsigned() + 1).max(*end);
         InsertResult::Inserted
     }
 
-    /// Returns the newest offset recorded for `key`.
-    pub(super) fn newest(&self, key: &[u8]) -> Option<Offset> {
-        let slot = self.slots.get(self.find(self.hashes(key))?)?;
-        (slot.offset != FREE).then_some(Offset(slot.offset))
+    /// Returns whether `key` has a record after `offset`.
+    pub(super) fn supersedes(&self, key: KeyHash, offset: Offset) -> bool {
+        self.newest(key).is_some_and(|newest| newest > offset)
     }
 
-    fn hashes(&self, key: &[u8]) -> Hashes {
-        (self.hashers.0.hash_one(key), self.hashers.1.hash_one(key))
+    fn newest(&self, key: KeyHash) -> Option<Offset> {
+        let [end, ..] = self.slots.get(self.find(key)?)?;
+        end.checked_sub(1).map(|offset| Offset(offset.cast_signed()))
     }
 
     /// Returns the key's slot, or the empty slot where it belongs.
-    fn find(&self, key: Hashes) -> Option<usize> {
+    fn find(&self, key: KeyHash) -> Option<usize> {
         let slots = self.slots.len();
-        let first = usize::try_from(key.0 % slots as u64).unwrap_or(0);
-        let is_match =
-            |index: &usize| self.slots.get(*index).is_some_and(|slot| slot.offset == FREE || slot.key == key);
+        let first = usize::try_from(key[0] % slots as u64).unwrap_or(0);
+        let is_match = |index: &usize| {
+            self.slots.get(*index).is_some_and(|[end, stored @ ..]| *end == 0 || *stored == key)
+        };
         (first..slots).chain(0..first).find(is_match)
     }
 }
@@ -94,36 +100,43 @@ mod tests {
 
     #[test]
     fn map_returns_the_newest_offset_of_each_key() {
+        let hasher = KeyHasher::default();
         let mut map = OffsetMap::new(1 << 20, 10_000);
         for offset in 0..9_000_i64 {
             let key = format!("key {}", offset % 3_000);
-            assert_eq!(map.insert(key.as_bytes(), Offset(offset)), InsertResult::Inserted);
+            assert_eq!(map.insert(hasher.hash(key.as_bytes()), Offset(offset)), InsertResult::Inserted);
         }
         for number in 0..3_000_i64 {
             let key = format!("key {number}");
-            assert_eq!(map.newest(key.as_bytes()), Some(Offset(6_000 + number)));
+            assert_eq!(map.newest(hasher.hash(key.as_bytes())), Some(Offset(6_000 + number)));
         }
-        assert_eq!(map.newest(b"key 3000"), None);
-        assert_eq!(map.newest(b""), None);
+        assert_eq!(map.newest(hasher.hash(b"key 3000")), None);
+        assert_eq!(map.newest(hasher.hash(b"")), None);
     }
 
     #[test]
     fn full_map_updates_existing_keys_and_rejects_new_ones() {
+        let hasher = KeyHasher::default();
         let mut map = OffsetMap::new(100 * SLOT_BYTES, u64::MAX);
         let taken = (0..1_000_i64).take_while(|number| {
-            map.insert(&number.to_be_bytes(), Offset(*number)) == InsertResult::Inserted
+            map.insert(hasher.hash(&number.to_be_bytes()), Offset(*number)) == InsertResult::Inserted
         });
         assert_eq!(taken.count(), 80);
-        assert_eq!(map.insert(&7_i64.to_be_bytes(), Offset(500)), InsertResult::Inserted);
-        assert_eq!(map.newest(&7_i64.to_be_bytes()), Some(Offset(500)));
-        assert_eq!(map.newest(&80_i64.to_be_bytes()), None);
+        assert_eq!(map.insert(hasher.hash(&7_i64.to_be_bytes()), Offset(500)), InsertResult::Inserted);
+        assert_eq!(map.newest(hasher.hash(&7_i64.to_be_bytes())), Some(Offset(500)));
+        assert_eq!(map.newest(hasher.hash(&80_i64.to_be_bytes())), None);
         assert!(map.slots.len() * SLOT_BYTES <= 100 * SLOT_BYTES, "the map stays within its memory limit");
     }
 
     #[test]
     fn a_small_log_needs_little_memory() {
         assert!(OffsetMap::new(1 << 30, 50).slots.len() < 300);
+        let hasher = KeyHasher::default();
         let mut map = OffsetMap::new(0, 50);
-        assert_eq!(map.insert(b"k", Offset(3)), InsertResult::Inserted, "there is always room for some keys");
+        assert_eq!(
+            map.insert(hasher.hash(b"k"), Offset(3)),
+            InsertResult::Inserted,
+            "there is always room for some keys"
+        );
     }
 }

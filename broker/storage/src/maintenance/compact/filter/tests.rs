@@ -25,12 +25,14 @@ fn batch(base: i64, pairs: &[Pair], transactional: bool) -> Batch {
 }
 
 fn round(entries: &[(&str, i64)], known_to: i64) -> Round {
+    let hasher = KeyHasher::default();
     let mut newest = OffsetMap::new(1 << 16, 1_000);
     for (key, offset) in entries {
-        newest.insert(key.as_bytes(), Offset(*offset));
+        newest.insert(hasher.hash(key.as_bytes()), Offset(*offset));
     }
     Round {
-        newest,
+        hasher,
+        superseded: Superseded::ByKey(newest),
         mapped_to: Offset(known_to),
         now_ms: Some(50_000),
         delete_retention_ms: 10_000,

@@ -1,14 +1,14 @@
 //! The beginning and the end of a job: which segments it covers, and how far the log counts as compacted afterwards.
 
-use super::{Job, RewriteGroup};
+use super::{Job, RewriteGroup, collect::Collection};
 use crate::{
     engine::{Engine, LogCore},
     log::rewrite::Source,
     maintenance::compact::{
         Counters,
         choose::{Candidate, drop_limit},
-        filter::Round,
-        offset_map::OffsetMap,
+        filter::{Round, Superseded},
+        offset_map::{KeyHasher, OffsetMap},
         recent::RecentBatches,
     },
     segment::Segment,
@@ -25,6 +25,7 @@ impl Job {
         core: Arc<LogCore>,
         due: Candidate,
         now_ms: Option<i64>,
+        memory_bytes_max: usize,
     ) -> Option<Self> {
         let Candidate { end, is_survey, .. } = due;
         // No append is in flight while a round closes the active segment.
@@ -48,12 +49,15 @@ impl Job {
         let log = core.id;
         let segments = sources.len();
         tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, is_survey, "compaction begins");
-        let records_max = u64::try_from(mapped_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
-        let newest = OffsetMap::new(engine.options.compaction.memory_bytes, records_max);
+        let keys_max = u64::try_from(mapped_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
+        let memory_bytes = OffsetMap::bytes_for(keys_max).min(memory_bytes_max);
         Some(Self {
             core,
             sources,
             keys_from,
+            keys_max,
+            memory_bytes,
+            spill: None,
             is_resumed: keys_from > compacted_to,
             is_survey,
             rewinds,
@@ -61,7 +65,8 @@ impl Job {
             counters: Arc::clone(counters),
             segment_bytes_max,
             round: Round {
-                newest,
+                hasher: KeyHasher::default(),
+                superseded: Superseded::ByKey(OffsetMap::new(memory_bytes, keys_max)),
                 mapped_to,
                 now_ms,
                 delete_retention_ms,
@@ -71,10 +76,11 @@ impl Job {
             },
             recent: RecentBatches::default(),
             reader: None,
-            collecting: Some(0),
+            is_collecting: true,
+            collection: Collection::default(),
             skipped_sources: BTreeSet::new(),
             is_map_full: false,
-            rewriting: RewriteGroup { from: 0, at: 0, output: None, is_changed: false },
+            rewriting: RewriteGroup { from: 0, at: 0, output: None },
         })
     }
 

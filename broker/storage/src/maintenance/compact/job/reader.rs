@@ -12,23 +12,46 @@ use crate::{
 use cairn_base::ids::Offset;
 use cairn_disk::DiskErrorKind;
 use cairn_record::Batch;
-use std::sync::Arc;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+};
+
+/// Bytes read at a time, rounded up to the end of a batch.
+const READ_BYTES: u64 = 256 << 10;
 
 /// The read position in a source segment.
 pub(super) struct SourceReader {
     open: Arc<OpenSegment>,
     position: u64,
     offset: Offset,
+    /// The verified batches before `position` that the job has not processed yet.
+    batches: VecDeque<Batch>,
+}
+
+impl SourceReader {
+    /// Returns whether the job has taken the source's last batch.
+    pub(super) fn is_at_end(&self, source: &Source) -> bool {
+        self.batches.is_empty() && self.position >= source.bytes
+    }
+
+    /// Makes `batch` the next one again.
+    pub(super) fn put_back(&mut self, batch: Batch) {
+        self.batches.push_front(batch);
+    }
 }
 
 impl Job {
-    /// Returns the next batch of a source, with its checksum verified. Skips batches that end at or below `from`.
+    /// Returns the next batch of a source, with its checksum verified. Adds the bytes that it reads to `used_bytes`.
     pub(super) fn next_batch(
         &mut self,
         engine: &Engine,
         source: &Source,
-        from: Offset,
+        used_bytes: &mut u64,
     ) -> Result<Option<Batch>, Interruption> {
+        if let Some(batch) = self.reader.as_mut().and_then(|reader| reader.batches.pop_front()) {
+            return Ok(Some(batch));
+        }
         let log = self.core.id;
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
@@ -37,7 +60,7 @@ impl Job {
                 let opened = engine.files.open_segment(log, source.id);
                 let open =
                     opened.map_err(|error| self.classify_read_error(source, WalkError::Disk(error)))?;
-                SourceReader { open, position: 0, offset: source.id.base }
+                SourceReader { open, position: 0, offset: source.id.base, batches: VecDeque::new() }
             }
         };
         let byte_range = ByteRange {
@@ -50,17 +73,19 @@ impl Job {
             paging: Paging::Read,
         };
         let mut walk = Walk::new(&*reader.open.file, byte_range);
-        let mut read_next = || -> Result<Option<Batch>, WalkError> {
-            let Some(header) = walk.seek(from)? else { return Ok(None) };
-            let batch = walk.batch(&header, None)?;
+        let classify = |error| self.classify_read_error(source, error);
+        while walk.position - reader.position < READ_BYTES
+            && let Some(header) = walk.peek().map_err(classify)?
+        {
+            reader.batches.push_back(walk.batch(&header, None).map_err(classify)?);
             walk.advance(&header);
-            Ok(Some(batch))
-        };
-        let batch = read_next().map_err(|error| self.classify_read_error(source, error))?;
+        }
+        let bytes = walk.position - reader.position;
+        *used_bytes += bytes;
+        self.counters.bytes_read.fetch_add(bytes, Ordering::Relaxed);
         reader.position = walk.position;
         reader.offset = walk.offset;
-        self.reader = Some(reader);
-        Ok(batch)
+        Ok(self.reader.insert(reader).batches.pop_front())
     }
 
     /// Fails if the source has a known corrupt range. A scan can miss a corrupt base offset that a read has found through the

@@ -3,14 +3,12 @@
 
 use super::{DECOMPRESS_LIMIT, Interruption, Job, Progress};
 use crate::engine::Engine;
-use cairn_base::ids::Offset;
-use std::sync::atomic::Ordering;
 
 impl Job {
     /// Reads one batch, or ends a segment or the survey.
     pub(super) fn survey(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Interruption> {
         let Some(source) = self.sources.get(self.rewriting.at).copied() else { return Ok(self.end_survey()) };
-        let batch = match self.next_batch(engine, &source, Offset(i64::MIN)) {
+        let batch = match self.next_batch(engine, &source, used_bytes) {
             Ok(Some(batch)) => batch,
             Ok(None) => {
                 self.reader = None;
@@ -21,8 +19,6 @@ impl Job {
             Err(Interruption::Damaged(_)) => return Ok(self.end_survey()),
             Err(stop) => return Err(stop),
         };
-        *used_bytes += batch.total_bytes() as u64;
-        self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         let is_compacted = batch.header().base_offset < self.keys_from.get();
         if is_compacted && self.tombstones.add_batch(&batch, DECOMPRESS_LIMIT).is_ok() {
             return Ok(Progress::Working);
