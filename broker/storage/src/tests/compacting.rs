@@ -5,6 +5,7 @@ mod full_disk;
 mod lost_offsets;
 mod moved_batch;
 mod races;
+mod scale;
 
 use super::*;
 use cairn_disk::testing::{DiskOp, HookedDisk};

@@ -5,7 +5,7 @@ use super::*;
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-fn no_space<T>(path: &Path) -> DiskResult<T> {
+pub(super) fn no_space<T>(path: &Path) -> DiskResult<T> {
     let path = path.to_path_buf();
     let detail = "injected by the test".to_string();
     Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
@@ -30,7 +30,7 @@ fn store_due_for_compaction(
 }
 
 /// Whether this is a compaction output, whose file name has a version.
-fn is_compaction_output(path: &Path) -> bool {
+pub(super) fn is_compaction_output(path: &Path) -> bool {
     let has_version = path.file_stem().is_some_and(|stem| stem.to_string_lossy().contains('.'));
     has_version && path.extension().is_some_and(|extension| extension == "log")
 }
