@@ -1,6 +1,7 @@
-//! Identifiers, feature levels, the clock and a latency histogram, which every layer of the broker uses.
+//! Identifiers, feature levels, the clock, memory budgets and a latency histogram, which every layer of the broker uses.
 
 pub mod ages;
+pub mod budget;
 pub mod clock;
 pub mod histogram;
 pub mod ids;

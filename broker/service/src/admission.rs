@@ -7,7 +7,7 @@ use super::security::{Access, Context, Denial, Security};
 use crate::response_memory::ResponseMemory;
 use bytes::Bytes;
 use cairn_access::Operation;
-use cairn_base::clock::SharedClock;
+use cairn_base::{budget::Budgets, clock::SharedClock};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ const SHORT_READS_MAX: usize = 2;
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct Limits {
+    pub state_memory_bytes_max: usize,
     pub connection_memory_bytes_max: usize,
     pub request_memory_bytes_max: usize,
     pub kafka_request_bytes_max: usize,
@@ -116,6 +117,7 @@ pub enum MemoryPool {
 #[derive(Clone)]
 pub struct Admission {
     limits: Arc<Limits>,
+    budgets: Budgets,
     clock: SharedClock,
     security: Security,
     request_memory: Arc<Semaphore>,
@@ -152,12 +154,18 @@ impl Admission {
             memory_waiters: Arc::new(()),
             cold_reads: Arc::new(Semaphore::new(limits.cold_reads_max)),
             short_reads: Arc::new(Semaphore::new(SHORT_READS_MAX)),
+            budgets: Budgets::new(limits.state_memory_bytes_max),
             limits: Arc::new(limits),
             clock,
             security,
             draining: CancellationToken::new(),
             consumers: watch::Sender::new(()),
         }
+    }
+
+    /// The budgets for the state that clients create.
+    pub fn budgets(&self) -> &Budgets {
+        &self.budgets
     }
 
     /// The configured limits.

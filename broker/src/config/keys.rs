@@ -143,6 +143,7 @@ settings! {
     group_members_max: usize = "group-members-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of members in one group";
 
     connections_max: usize = "connections-max", Kind::Number(1, 1_000_000), "10000", "Maximum connections on each client listener, fewer under a low limit of open files; further ones are closed immediately";
+    state_memory_bytes_max: usize = "state-memory-bytes-max", Kind::Number(MIB, 64 * GIB), "268435456", "Memory for the producers, groups, queues, transactional ids and sessions that clients create; near it, the broker rejects new ones from the clients that hold the most. The default is a quarter of the memory";
     connection_memory_bytes_max: usize = "connection-memory-bytes-max", Kind::Number(16 * MIB, 64 * GIB), "536870912", "Memory for client connections, their gRPC calls and flow-control windows, and gRPC requests that are arriving; the broker slows clients down to stay within it. The default is half of the memory";
     kafka_idle_timeout_ms: u64 = "kafka-idle-timeout-ms", Kind::Number(100, 86_400_000), "600000", "A Kafka connection that is idle for this long is closed";
     streams_per_connection_max: u32 = "streams-per-connection-max", Kind::Number(1, 100_000), "256", "Maximum concurrent gRPC calls on one connection; further calls wait in the client";

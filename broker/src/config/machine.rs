@@ -53,6 +53,7 @@ impl Machine {
             "cold-reads-max" => (cores / 2).clamp(COLD_READS_MIN as u64, 32),
             "request-memory-bytes-max" | "journal-queue-bytes-max" => buffer(16, 32),
             "connection-memory-bytes-max" => (self.memory_bytes / 2 / MIB).clamp(16, 65_536) * MIB,
+            "state-memory-bytes-max" => (self.memory_bytes / 4 / MIB).clamp(16, 65_536) * MIB,
             "compaction-memory-bytes" => buffer(8, 64),
             "remote-cache-bytes" => (self.memory_bytes / 8 / MIB).clamp(8, 128) * MIB,
             // Each may have a memory map, and Linux allows 65,530 by default.
@@ -124,6 +125,7 @@ mod tests {
         ];
         assert_eq!([(1, 256), (2, 4096), (8, 16_384), (32, 65_536)].map(row), expected);
         assert_eq!(config(1, 256, &[]).connection_memory_bytes_max, 128 << 20);
+        assert_eq!(config(1, 256, &[]).state_memory_bytes_max, 64 << 20);
         assert_eq!(row((1024, 1)), ((64, 32, 128, 32), 4, 4));
     }
 

@@ -80,6 +80,7 @@ pub(super) fn broker(
 ) -> Result<(Broker, MaintenanceThread, CoordinatorTasks), StartError> {
     let meta = setup.directory.meta();
     let maintenance = Maintenance::default();
+    let admission = Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone());
     let parts = coordinator_parts(&setup, &maintenance);
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
     let schemas = SchemaRegistry::new(&parts, proposer(setup.metadata.clone()));
@@ -107,7 +108,7 @@ pub(super) fn broker(
     let queries = GrpcTransport::routed(setup.security.certificates().clone(), router.clone());
     let broker = Broker::new(BrokerParts {
         id: meta.broker,
-        admission: Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone()),
+        admission,
         clock: setup.clock,
         metadata: setup.metadata,
         images: setup.images,
@@ -174,6 +175,7 @@ fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> Coor
 
 fn limits(config: &Config) -> Limits {
     Limits {
+        state_memory_bytes_max: config.state_memory_bytes_max,
         connection_memory_bytes_max: config.connection_memory_bytes_max,
         request_memory_bytes_max: config.request_memory_bytes_max,
         kafka_request_bytes_max: config.kafka_request_bytes_max,

@@ -1,7 +1,7 @@
 //! Identifies the caller of a request, and the listener that received it.
 
 use super::{ANONYMOUS, ListenerKind, Security, Session, SessionEnd};
-use cairn_base::clock::Monotonic;
+use cairn_base::{budget::Client, clock::Monotonic};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 /// The caller's identity.
@@ -52,12 +52,23 @@ impl Principal {
 pub struct Context {
     /// The caller's identity.
     pub principal: Principal,
-    /// The client's self-reported name, for display only.
+    /// The client's self-reported name. It grants no permission.
     pub client_id: Arc<str>,
     /// The listener that received the call.
     pub listener: ListenerKind,
     /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
     pub deadline: Option<Monotonic>,
+}
+
+impl Context {
+    /// The client that pays for the state that this call creates.
+    pub fn client(&self) -> Client {
+        Client::new(
+            self.principal.name(),
+            &self.client_id,
+            self.principal.address().map(|address| address.ip()),
+        )
+    }
 }
 
 impl Security {

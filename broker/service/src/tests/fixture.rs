@@ -247,6 +247,7 @@ fn proposer(metadata: Handle) -> Propose {
 
 fn limits() -> Limits {
     Limits {
+        state_memory_bytes_max: 256 << 20,
         connection_memory_bytes_max: 64 << 20,
         request_memory_bytes_max: 16 << 20,
         kafka_request_bytes_max: 1 << 20,

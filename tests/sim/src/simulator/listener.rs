@@ -24,6 +24,7 @@ use std::{
 };
 
 const LIMITS: Limits = Limits {
+    state_memory_bytes_max: 256 << 20,
     connection_memory_bytes_max: 64 << 20,
     request_memory_bytes_max: 8 << 20,
     kafka_request_bytes_max: 8 << 20,
