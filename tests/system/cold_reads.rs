@@ -33,7 +33,7 @@ use std::{
 
 const VALUE_BYTES: usize = 64 << 10;
 const RECORDS: usize = 640;
-/// Larger than what the kernel reads ahead.
+/// Larger than what a read loads.
 const SEGMENT_BYTES: u64 = 16 << 20;
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
@@ -156,7 +156,7 @@ fn non_blocking_read_touches_no_cold_page() -> Result<()> {
     // The file is open and mapped and its index is loaded. Only the page is missing.
     let far = 150;
     let position = far as u64 * VALUE_BYTES as u64;
-    ensure!(!is_resident(first, position, VALUE_BYTES)?, "the kernel reads too far ahead for this test");
+    ensure!(!is_resident(first, position, VALUE_BYTES)?, "the first read loaded too much");
     for _ in 0..3 {
         let result = read(&log, far, Residency::Required);
         ensure!(matches!(result, Err(ReadError::WouldBlock)), "{result:?}");
@@ -167,6 +167,46 @@ fn non_blocking_read_touches_no_cold_page() -> Result<()> {
     for (offset, value) in values.iter().enumerate() {
         ensure!(read(&log, offset, Residency::MayBlock)?.first() == Some(value), "record {offset}");
     }
+    Ok(store.close()?)
+}
+
+/// Returns the number of this thread's page faults that started a read from disk.
+fn major_faults() -> Result<u64> {
+    let status = std::fs::read_to_string("/proc/thread-self/stat")?;
+    let field = status.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(9));
+    Ok(field.context("no count of major faults")?.parse()?)
+}
+
+#[test]
+fn prefault_reads_exactly_its_range_without_major_faults() -> Result<()> {
+    const MIB: u64 = 1 << 20;
+    let directory = directory()?;
+    let path = directory.path().join("segment.log");
+    std::fs::write(&path, vec![7; 8 << 20])?;
+    evict(directory.path())?;
+    let file = OsDisk::shared().open(&path, OpenMode::Read, Caching::Buffered)?;
+    let before = major_faults()?;
+    file.prefault(MIB + 100, (6 << 20) - 100)?;
+    let faults = major_faults()? - before;
+    // The program's own code may cause a few.
+    ensure!(faults < 16, "{faults} pages were read one at a time");
+    ensure!(file.is_resident(MIB, 6 << 20)?, "the range is incomplete");
+    ensure!(!file.is_resident(MIB - 1, 1)? && !file.is_resident(7 * MIB, 1)?, "the kernel read ahead");
+    Ok(())
+}
+
+#[test]
+fn recent_records_that_were_evicted_need_a_blocking_read() -> Result<()> {
+    let directory = directory()?;
+    let path = directory.path().join("store");
+    let values = vec![Bytes::from(vec![7; VALUE_BYTES]); 8];
+    let store = open(&path)?;
+    let log = store.create_log(LogId(1), Offset(0), LogOptions::default())?;
+    fill(&store, &log, &values)?;
+    let segments = evict(&path)?;
+    ensure!(matches!(read(&log, 0, Residency::Required), Err(ReadError::WouldBlock)), "it read the disk");
+    ensure!(read(&log, 0, Residency::MayBlock)? == values[..1], "the first record");
+    ensure!(!is_resident(&segments[0], 6 * VALUE_BYTES as u64, 1)?, "a short read loaded the whole log");
     Ok(store.close()?)
 }
 

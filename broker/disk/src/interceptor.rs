@@ -159,6 +159,9 @@ impl DiskFile for InterceptedFile {
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
         self.inner.is_resident(position, length)
     }
+    fn start_read(&self, position: u64, length: usize) {
+        self.inner.start_read(position, length);
+    }
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         self.inner.prefault(position, length)
     }

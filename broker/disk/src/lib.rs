@@ -185,11 +185,13 @@ pub trait DiskFile: Send + Sync + 'static {
     fn block_bytes(&self) -> usize;
     /// Returns bytes of the file, without copying on a real disk. The range must already be written or allocated. While
     /// the slice lives, the range must not be overwritten and the file must not be truncated below its end. Accessing
-    /// the slice may read the disk: see [`DiskFile::is_resident`].
+    /// the slice reads missing pages one at a time, so call [`DiskFile::is_resident`] or [`DiskFile::prefault`] first.
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes>;
     /// Whether every page of the range is in memory, so that touching a slice of it does not read the disk.
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool>;
-    /// Reads the range into the page cache (blocking), so that a disk error becomes an error and not a signal.
+    /// Starts reading exactly this range into the page cache, in large requests. Gives no guarantee.
+    fn start_read(&self, _position: u64, _length: usize) {}
+    /// Reads exactly this range into the page cache (blocking), so that a disk error becomes an error and not a signal.
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()>;
     /// Advises that this range can leave the page cache, so that data read only once frees its memory. Gives no
     /// guarantee, and mapped pages stay.
@@ -267,6 +269,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path, bytes_max: usize) -> DiskResult<V
         return Err(DiskError::too_large(path, length, bytes_max));
     }
     let mut content = vec![0; length];
+    file.start_read(0, length);
     let read = file.read_at(0, &mut content)?;
     content.truncate(read);
     Ok(content)

@@ -32,6 +32,8 @@ impl FileMap {
     pub(crate) fn new(file: &File, path: &Path, length: usize) -> DiskResult<Arc<Self>> {
         let map = MmapOptions::new().len(length).map_raw_read_only(file);
         let map = map.map_err(|error| DiskError::from_io("map", path, &error))?;
+        // Turns off read-ahead, which can add megabytes to one page fault. The map also works without the advice.
+        let _ = map.advise(Advice::Random);
         Ok(Arc::new(Self { map }))
     }
 

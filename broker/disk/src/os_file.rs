@@ -34,6 +34,9 @@ const INLINE_PARTS_MAX: usize = 16;
 /// A map of a file that may still grow covers at least this much address space (no memory); it doubles from there, so that
 /// a segment of 256 MiB needs at most three maps in its life.
 const MAP_BYTES_MIN: u64 = 64 << 20;
+/// Linux silently shortens `POSIX_FADV_WILLNEED` to the device's largest request or its read-ahead, whichever is greater. So each
+/// request of one of these sizes is repeated in smaller ones, in which the kernel skips the pages that it already has or is reading.
+const READ_REQUEST_BYTES: [usize; 3] = [1 << 20, 256 << 10, 64 << 10];
 
 /// A file, its current map, and its known length.
 pub(crate) struct OsFile {
@@ -271,17 +274,34 @@ impl DiskFile for OsFile {
             rustix::fs::fadvise(&self.file, position, NonZeroU64::new(length), rustix::fs::Advice::DontNeed);
     }
 
+    fn start_read(&self, position: u64, length: usize) {
+        // An unaligned request would span one page more, which would need a request of its own.
+        let skipped = usize::try_from(position % BLOCK_BYTES_MIN as u64).unwrap_or(0);
+        let position = position - skipped as u64;
+        let length = if length == 0 { 0 } else { length.saturating_add(skipped) };
+        let [.., smallest] = READ_REQUEST_BYTES;
+        for start in (0..length).step_by(smallest) {
+            let bytes = READ_REQUEST_BYTES.into_iter().find(|bytes| start.is_multiple_of(*bytes));
+            let bytes = NonZeroU64::new(bytes.unwrap_or(smallest).min(length - start) as u64);
+            // After a failure, the read itself fetches the pages.
+            let _ =
+                rustix::fs::fadvise(&self.file, position + start as u64, bytes, rustix::fs::Advice::WillNeed);
+        }
+    }
+
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         if length == 0 {
             return Ok(());
         }
         let (map, range) = self.map_covering(position, length)?;
+        self.start_read(position, length);
         if map.populate(range, &self.path)? {
             return Ok(());
         }
         let mut read = 0;
         let mut buffer = vec![0; length.min(64 << 10)];
         while read < length {
+            buffer.truncate(length - read);
             match self.read_at(position + read as u64, &mut buffer)? {
                 0 => break,
                 count => read += count,

@@ -130,6 +130,7 @@ impl Log {
         let (position, header) = last.filter(|_| walk.offset == batch_end)?;
         // A corrupt length can span further batches.
         let mut bytes = vec![0; header.total_bytes()];
+        open.file.start_read(position, bytes.len());
         open.file.read_at(position, &mut bytes).ok().filter(|read| *read == bytes.len())?;
         let mut inner = bytes.windows(HEADER_BYTES).filter_map(|bytes| BatchHeader::parse(bytes).ok());
         inner.all(|inner| !(batch_end..to).contains(&Offset(inner.base_offset))).then_some(to)
@@ -233,7 +234,7 @@ impl Log {
     fn index_from_batches(&self, plan: &ReadPlan, open: &OpenSegment) -> Result<Index, WalkError> {
         let byte_range = ByteRange { paging: Paging::Read, ..plan.full_range() };
         let mut index = Index::new(plan.base, self.engine.options.index_interval_bytes);
-        let mut walk = Walk::new(&*open.file, byte_range);
+        let mut walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), u64::MAX);
         loop {
             match walk.peek_verified() {
                 Ok(Some(header)) => {

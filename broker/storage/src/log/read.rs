@@ -9,7 +9,7 @@ use crate::{
         files::OpenSegment,
         index::Index,
         layout::SegmentId,
-        scan::{ByteRange, Paging, Walk, WalkError},
+        scan::{ByteRange, Pacing, Paging, Walk, WalkError},
     },
     state::{LogState, load},
 };
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use std::sync::Arc;
 
-/// Bytes at the end of a log that are assumed to be in the page cache, if this process wrote them.
+/// Bytes at the end of a log whose checksums a read does not verify, if this process wrote them.
 const RECENT_BYTES: u64 = 16 << 20;
 /// A read that starts at most this far from the log end belongs to live traffic, and does not yield to commits.
 const TAIL_BYTES: u64 = 128 << 10;
@@ -157,9 +157,14 @@ impl Log {
     fn execute(&self, plan: &ReadPlan, request: ReadRequest) -> Result<ReadRun, WalkError> {
         let open = self.open(plan)?;
         let byte_range = self.resolve_range(plan, &open, |index| index.lookup(request.offset))?;
-        let monitor = (!plan.is_urgent).then(|| self.engine.journal.monitor());
-        let walk = Walk::new(&*open.file, byte_range).yielding_to(monitor);
+        let walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), request.bytes_max as u64);
         self.scan_from(plan, request.offset, walk, |walk| self.collect_run(plan, request, &open, walk))
+    }
+
+    /// Returns how a read of `plan` shares the disk with commits.
+    pub(super) fn pacing(&self, plan: &ReadPlan) -> Pacing<'_> {
+        let monitor = self.engine.journal.monitor();
+        if plan.is_urgent { Pacing::Immediate(monitor) } else { Pacing::Yielding(monitor) }
     }
 
     fn collect_run(

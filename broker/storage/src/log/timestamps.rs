@@ -107,7 +107,7 @@ impl Log {
         }
         let byte_range = ByteRange { offset: hole.from, position: hole.position, ..plan.full_range() };
         let within = Search { timestamp_ms, start: hole.from, bound: hole.to };
-        Ok(first_of(&mut Walk::new(&*open.file, byte_range), within)?.is_none())
+        Ok(first_of(&mut Walk::new(&*open.file, byte_range).paced(self.pacing(plan), 0), within)?.is_none())
     }
 
     /// Returns the first record at `offsets` whose timestamp is at least `timestamp_ms`, among those that the indexes cover.
@@ -154,7 +154,8 @@ impl Log {
         if byte_range.offset >= search.bound {
             return Ok(None);
         }
-        self.scan_from(plan, search.start, Walk::new(&*open.file, byte_range), |walk| first_of(walk, search))
+        let walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), 0);
+        self.scan_from(plan, search.start, walk, |walk| first_of(walk, search))
     }
 
     /// Returns the record below `bound` with the greatest timestamp, or the first such record on a tie. May block.
@@ -193,7 +194,7 @@ impl Log {
     fn greatest_in(&self, plan: &ReadPlan, start: Offset, bound: Offset) -> Result<i64, WalkError> {
         let open = self.open(plan)?;
         let scan = |verifies: bool| {
-            let walk = Walk::new(&*open.file, plan.full_range());
+            let walk = Walk::new(&*open.file, plan.full_range()).paced(self.pacing(plan), u64::MAX);
             self.scan_from(plan, start, walk, |walk| greatest_of(walk, start, bound, verifies))
         };
         // Verifying a whole segment is slow, so do it only if the index contradicts the headers.

@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod hole;
 pub(crate) mod index;
 pub(crate) mod layout;
+mod pages;
 mod recent;
 pub(crate) mod resync;
 pub(crate) mod scan;

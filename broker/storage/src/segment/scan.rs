@@ -2,14 +2,17 @@
 //! ends the scan with a [`BadBatch`], and the bytes after it are not interpreted. A mapped page is accessed only if it
 //! is known to be in memory, or was loaded by a call that returns disk errors as errors.
 
-use crate::{DamagedRange, load::DiskMonitor};
+pub(crate) use super::pages::{Pacing, Pages};
+
+use super::pages::{WINDOW_BYTES_MAX, length_of, window_bytes};
+use crate::DamagedRange;
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_disk::{DiskError, DiskFile, DiskResult};
 use cairn_record::{Batch, BatchHeader, HEADER_BYTES};
 
-/// Bytes checked for residency, or loaded, at a time.
-const PREFAULT_BYTES: u64 = 1 << 20;
+/// Recently written bytes at the end of a log that are assumed to be in memory, which saves live readers a system call.
+const RESIDENT_TAIL_BYTES: u64 = 16 << 10;
 /// Recently written bytes whose headers are read through one slice of the file.
 const HEADERS_WINDOW_BYTES: usize = 16 << 10;
 
@@ -51,40 +54,13 @@ pub(crate) struct ByteRange {
     pub(crate) offset: Offset,
     /// The published length.
     pub(crate) limit: u64,
-    /// Bytes from this position on were written recently, and are assumed to be in memory and correct.
+    /// Bytes from this position on were written recently, and are assumed to be correct.
     pub(crate) trusted_from: u64,
     /// Whether each batch begins exactly at the offset where the previous one ends.
     pub(crate) gapless: bool,
     /// The end offset of the segment's last batch.
     pub(crate) end: Offset,
     pub(crate) paging: Paging,
-}
-
-/// The source of the bytes that are scanned.
-pub(crate) trait Pages {
-    /// Returns the current length of the file.
-    fn len(&self) -> DiskResult<u64>;
-    /// Returns a range that [`Pages::prefault`] has loaded.
-    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes>;
-    /// Returns whether a range is in memory.
-    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool>;
-    /// Loads a range into memory.
-    fn prefault(&self, position: u64, length: usize) -> DiskResult<()>;
-}
-
-impl Pages for dyn DiskFile {
-    fn len(&self) -> DiskResult<u64> {
-        DiskFile::len(self)
-    }
-    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
-        DiskFile::slice(self, position, length)
-    }
-    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
-        DiskFile::is_resident(self, position, length)
-    }
-    fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        DiskFile::prefault(self, position, length)
-    }
 }
 
 /// Returns the batch at `position`, if it is intact and has this header.
@@ -111,30 +87,37 @@ pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     ready: u64,
     /// The slice that held the last header, and its position.
     window: (u64, Bytes),
-    /// Set if reads from disk yield to commits.
-    monitor: Option<&'a DiskMonitor>,
+    pacing: Pacing<'a>,
+    /// How much the caller expects to scan. The window grows if the scan gets longer.
+    expected_bytes: u64,
+    /// The length of the next residency check. It shrinks when the scan nears a missing page.
+    probe_bytes: u64,
 }
 
 impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     pub(crate) fn new(file: &'a P, byte_range: ByteRange) -> Self {
         let ByteRange { position, offset, .. } = byte_range;
-        Self { file, byte_range, position, offset, ready: position, window: (0, Bytes::new()), monitor: None }
-    }
-
-    /// Makes reads from disk yield to commits. The caller must hold no lock that an append needs.
-    pub(crate) fn yielding_to(self, monitor: Option<&'a DiskMonitor>) -> Self {
-        Self { monitor, ..self }
-    }
-
-    /// Loads `length` bytes at the cursor into memory.
-    fn load(&self, length: usize) -> DiskResult<()> {
-        let load = || self.file.prefault(self.position, length);
-        match self.monitor {
-            Some(monitor) if matches!(self.file.is_resident(self.position, length), Ok(false)) => {
-                monitor.run_yielding(length as u64, load)
-            }
-            _ => load(),
+        Self {
+            file,
+            byte_range,
+            position,
+            offset,
+            ready: position,
+            window: (0, Bytes::new()),
+            pacing: Pacing::Unpaced,
+            expected_bytes: 0,
+            probe_bytes: WINDOW_BYTES_MAX,
         }
+    }
+
+    /// Sets how the scan shares the disk, and about how many bytes it will cover: 0 for a lookup.
+    pub(crate) fn paced(self, pacing: Pacing<'a>, expected_bytes: u64) -> Self {
+        Self { pacing, expected_bytes, probe_bytes: window_bytes(expected_bytes), ..self }
+    }
+
+    /// Starts another scan of the same file, with the same pacing.
+    fn fork(&self, byte_range: ByteRange) -> Self {
+        Self::new(self.file, byte_range).paced(self.pacing, 0)
     }
 
     fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
@@ -164,34 +147,44 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
 
     /// Ensures that the next `length` bytes are safe to access.
     fn make_ready(&mut self, length: u64) -> Result<(), WalkError> {
-        let end = self.position + length;
-        if end <= self.ready || self.position >= self.byte_range.trusted_from {
+        if self.position + length <= self.ready {
             return Ok(());
         }
-        let yielding = self.monitor.filter(|_| self.byte_range.paging == Paging::Read);
-        let step = yielding.map_or(PREFAULT_BYTES, |monitor| monitor.piece_bytes().min(PREFAULT_BYTES));
-        let window = length.max(step).min(self.byte_range.limit - self.position);
-        for bytes in [window, length] {
-            let Ok(count) = usize::try_from(bytes) else { break };
-            match self.byte_range.paging {
-                Paging::Resident => match self.file.is_resident(self.position, count) {
-                    Ok(true) => {}
-                    Ok(false) if bytes > length => continue,
-                    Ok(false) => return Err(WalkError::WouldBlock),
-                    // The file may be shorter than its published length.
-                    Err(_) if bytes > length => continue,
-                    Err(error) => return Err(self.classify_error(error, length)),
-                },
-                Paging::Read => match self.load(count) {
-                    Ok(()) => {}
-                    Err(_) if bytes > length => continue,
-                    Err(error) => return Err(self.bad(None, error.to_string())),
-                },
-            }
-            self.ready = self.position + bytes;
-            return Ok(());
-        }
+        let ByteRange { limit, trusted_from, paging, .. } = self.byte_range;
+        self.ready = match paging {
+            _ if self.position >= trusted_from.max(limit.saturating_sub(RESIDENT_TAIL_BYTES)) => limit,
+            Paging::Resident => self.probe(length)?,
+            Paging::Read => self.load(length)?,
+        };
         Ok(())
+    }
+
+    /// Checks that at least `length` bytes at the cursor are in memory, and returns their end.
+    fn probe(&mut self, length: u64) -> Result<u64, WalkError> {
+        loop {
+            let end = self.byte_range.limit.min(self.position + length.max(self.probe_bytes));
+            match self.file.is_resident(self.position, length_of(self.position..end)) {
+                Ok(true) => return Ok(end),
+                // After an error too, because the file may be shorter than its published length.
+                _ if end > self.position + length => self.probe_bytes = (end - self.position) / 4,
+                Ok(false) => return Err(WalkError::WouldBlock),
+                Err(error) => return Err(self.classify_error(error, length)),
+            }
+        }
+    }
+
+    /// Loads at least `length` bytes at the cursor, and returns their end.
+    fn load(&self, length: u64) -> Result<u64, WalkError> {
+        let end = self.position + length;
+        let scanned = self.position.saturating_sub(self.byte_range.position);
+        let window = window_bytes(self.expected_bytes.max(scanned));
+        let load = |limit| self.pacing.load(self.file, self.position..end, window, limit);
+        let loaded = match load(self.byte_range.limit) {
+            // The unreadable bytes may follow those that are needed.
+            Err(_) if end < self.byte_range.limit => load(end),
+            loaded => loaded,
+        };
+        loaded.map_err(|error| self.bad(None, error.to_string()))
     }
 
     /// Returns the bytes of the next header, if the window has them.
@@ -200,10 +193,10 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         self.window.1.get(skipped..)?.get(..HEADER_BYTES)
     }
 
-    /// Moves the window to the next header. `left` bytes of the range remain.
-    fn move_window(&mut self, left: u64) -> Result<(), WalkError> {
+    /// Moves the window to the next header.
+    fn move_window(&mut self) -> Result<(), WalkError> {
         self.make_ready(HEADER_BYTES as u64)?;
-        let length = usize::try_from(left).unwrap_or(usize::MAX).min(HEADERS_WINDOW_BYTES);
+        let length = length_of(self.position..self.ready).min(HEADERS_WINDOW_BYTES);
         let is_trusted = self.position >= self.byte_range.trusted_from;
         let bytes = match is_trusted.then(|| self.file.slice(self.position, length)) {
             Some(Ok(bytes)) => bytes,
@@ -224,7 +217,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             return Err(self.bad(None, format!("the remaining {left} bytes are too short for a batch")));
         }
         if self.header_bytes().is_none() {
-            self.move_window(left)?;
+            self.move_window()?;
         }
         let bytes = self.header_bytes().unwrap_or_default();
         let header = BatchHeader::parse(bytes).map_err(|error| self.bad(None, error.to_string()))?;
@@ -314,7 +307,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         let is_in_gap = offset < found.map_or(self.byte_range.end, |header| Offset(header.base_offset));
         if is_in_gap && let Some((offset, position, header)) = skipped {
             let byte_range = ByteRange { offset, position, ..self.byte_range };
-            Walk::new(self.file, byte_range).yielding_to(self.monitor).check(&header, None)?;
+            self.fork(byte_range).check(&header, None)?;
         }
         Ok(found)
     }
@@ -330,7 +323,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     /// Rescans with checksums to find the first corrupt batch. A scan of headers alone may have been misled by a wrong
     /// field before it failed at `detected`.
     pub(crate) fn first_damage(&self, detected: Box<BadBatch>) -> Box<BadBatch> {
-        let mut walk = Walk::new(self.file, self.byte_range);
+        let mut walk = self.fork(self.byte_range);
         while walk.position < detected.position {
             match walk.peek_verified() {
                 Ok(Some(header)) => walk.advance(&header),
@@ -349,7 +342,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         epoch: Option<LeaderEpoch>,
     ) -> Result<(), WalkError> {
         if self.position >= self.byte_range.trusted_from {
-            return Ok(());
+            return self.make_ready(header.total_bytes() as u64);
         }
         self.batch(header, epoch).map(|_| ())
     }
@@ -359,7 +352,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     pub(crate) fn unverified_batch(&mut self, header: &BatchHeader) -> Option<Batch> {
         let offset = Offset(header.next_offset());
         let position = self.position + header.total_bytes() as u64;
-        let next = Walk::new(self.file, ByteRange { offset, position, ..self.byte_range }).peek().ok()?;
+        let next = self.fork(ByteRange { offset, position, ..self.byte_range }).peek().ok()?;
         if next.map_or(self.byte_range.end, |next| Offset(next.base_offset)) != offset {
             return None;
         }

@@ -120,7 +120,7 @@ impl SegmentCopier {
             end: source.end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(&*open.file, byte_range);
+        let mut walk = Walk::new(&*open.file, byte_range).paced(log.pacing(&self.plan), u64::MAX);
         let known = log.damage_in(source.id);
         loop {
             let next = walk.peek_with_known(&known).and_then(|header| {

@@ -8,7 +8,7 @@ use crate::{
     log::{Log, ReadPlan, rewrite::Source},
     segment::{
         Segment,
-        scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
+        scan::{BadBatch, ByteRange, Pacing, Paging, Walk, WalkError},
     },
     state::{LogState, epochs::EpochCache},
 };
@@ -173,7 +173,8 @@ impl ScrubReader {
             end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(file, byte_range);
+        // The scrubber paces whole steps.
+        let mut walk = Walk::new(file, byte_range).paced(Pacing::Unpaced, budget_bytes);
         let is_past_end = |offset: i64| self.range_end.is_some_and(|end| offset >= end.get());
         let mut is_done = false;
         let checked = loop {

@@ -18,8 +18,17 @@ impl UncachedFile {
         Self { file, chunk: Mutex::default() }
     }
 
+    /// Returns the part of the chunk that starts at `position`, which may be empty.
+    fn chunk_from(&self, position: u64) -> Bytes {
+        let (from, chunk) = &*self.chunk.lock();
+        let at = position.checked_sub(*from).and_then(|at| usize::try_from(at).ok());
+        at.filter(|at| *at < chunk.len()).map(|at| chunk.slice(at..)).unwrap_or_default()
+    }
+
     fn read(&self, position: u64, length: usize) -> DiskResult<Bytes> {
         let mut buffer = vec![0; length];
+        // A read that misses the page cache would start the kernel's read-ahead.
+        self.file.start_read(position, length);
         let read = self.file.read_at(position, &mut buffer)?;
         if read < length {
             // The map returns a descriptive error for a range past the end of the file.
@@ -35,13 +44,8 @@ impl Pages for UncachedFile {
     }
 
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
-        let (from, chunk) = &*self.chunk.lock();
-        let at = position.checked_sub(*from).and_then(|at| usize::try_from(at).ok());
-        let range = at.and_then(|at| Some(at..at.checked_add(length)?));
-        match range.filter(|range| range.end <= chunk.len()) {
-            Some(range) => Ok(chunk.slice(range)),
-            None => self.read(position, length),
-        }
+        let chunk = self.chunk_from(position);
+        if length <= chunk.len() { Ok(chunk.slice(..length)) } else { self.read(position, length) }
     }
 
     fn is_resident(&self, _position: u64, _length: usize) -> DiskResult<bool> {
@@ -49,12 +53,19 @@ impl Pages for UncachedFile {
     }
 
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        let was_resident = self.file.is_resident(position, length).unwrap_or(true);
-        let chunk = self.read(position, length)?;
-        if !was_resident {
-            self.file.release(position, length as u64);
+        // The chunk's pages may have been released, so reading them again would need the disk.
+        let kept = self.chunk_from(position);
+        if length <= kept.len() {
+            return Ok(());
         }
-        *self.chunk.lock() = (position, chunk);
+        let from = position + kept.len() as u64;
+        let missing = length - kept.len();
+        let was_resident = self.file.is_resident(from, missing).unwrap_or(true);
+        let added = self.read(from, missing)?;
+        if !was_resident {
+            self.file.release(from, missing as u64);
+        }
+        *self.chunk.lock() = (position, [kept, added].concat().into());
         Ok(())
     }
 }

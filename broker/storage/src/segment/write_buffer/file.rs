@@ -252,6 +252,10 @@ impl DiskFile for DirectWriteFile {
         Ok(self.bytes_before_buffer(position, length) == length && self.file.is_resident(position, length)?)
     }
 
+    fn start_read(&self, position: u64, length: usize) {
+        self.file.start_read(position, self.bytes_before_buffer(position, length));
+    }
+
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         self.file.prefault(position, self.make_readable(position, length))
     }
