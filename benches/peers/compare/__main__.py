@@ -18,6 +18,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import background
 import on_volumes
 import report
 import volume
@@ -64,7 +65,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--seconds", type=float, help="of each run with the generator or franz-go, in place of the workload's own")
     parser.add_argument("--records", type=int, default=250_000, help="of 1 KiB in each bulk run")
-    parser.add_argument("--warm-up", type=float, default=600, help="most seconds for Kafka's warm-up, and for repeating one of its turns; 0 skips both")
+    parser.add_argument("--warm-up", type=float, default=600, help="most seconds for each warm-up, and for repeating one of Kafka's turns; 0 skips both")
+    parser.add_argument("--read-ahead", type=int, metavar="KIB", help="of each volume, in place of the kernel's default")
     parser.add_argument("--bin", type=Path, help="a directory with cairn and cairn-broker, to skip their build")
     parser.add_argument("--broker", type=Path, help="cairn-broker, if it is not in that directory")
     parser.add_argument("--cli", type=Path, help="cairn, likewise; only own-1, bulk-partitions-1 and catch-up-3 measure with it")
@@ -79,8 +81,8 @@ def parse() -> argparse.Namespace:
     systems = options.systems.split(",")
     if unknown := [system for system in systems if system not in SYSTEMS]:
         parser.error(f"unknown system {unknown[0]}: choose from {', '.join(SYSTEMS)}")
-    if options.write and (options.also or not options.warm_up or "cairn" not in systems):
-        parser.error("--write needs the system cairn, a warm-up and no --also")
+    if options.write and (options.also or options.read_ahead is not None or not options.warm_up or "cairn" not in systems):
+        parser.error("--write needs the system cairn, a warm-up, and neither --also nor --read-ahead")
     if options.rounds < 1 or not all("=" in also for also in options.also):
         parser.error("--rounds must be at least 1, and --also must be NAME=COMMAND")
     if (options.broker or options.cli) and set(options.workloads) & set(SCRIPTS):
@@ -114,6 +116,7 @@ class Comparison:
         self.before_next_turn: list[Callable[[], None]] = []
         # None before the warm-up.
         self.kafka_is_warm: bool | None = None
+        self.warm_for_keyed: set[str] = set()
 
     def new_cluster(self, name: str) -> Cluster:
         directory = Path(tempfile.mkdtemp(dir=self.scratch)) / "cluster"
@@ -121,7 +124,8 @@ class Comparison:
             return Cairn(self.size, directory, shlex.split(self.builds[name]), list(self.builds).index(name))
         if name == KAFKA:
             # In production, Kafka's controllers do not share a broker's volume.
-            return Kafka(self.size, directory, (f"metadata.log.dir={directory}/run/{{broker}}/metadata",) * self.has_volumes)
+            metadata = f"metadata.log.dir={directory}/run/{{broker}}/metadata"
+            return Kafka(self.size, directory, (metadata, "log.retention.check.interval.ms=5000") * self.has_volumes)
         return Floor(self.size, directory) if name == FLOOR else Nats(self.size, directory, syncs=name == SYNCED_NATS)
 
     def start(self, name: str) -> System:
@@ -129,7 +133,8 @@ class Comparison:
         cluster = self.new_cluster(name)
         with contextlib.ExitStack() as stack:
             brokers = range(1, self.size + 1) if self.has_volumes else ()
-            volumes = [stack.enter_context(volume.mounted(cluster.data_directory(broker), volume.Limits())) for broker in brokers]
+            limits = volume.Limits(read_ahead_kib=self.options.read_ahead)
+            volumes = [stack.enter_context(volume.mounted(cluster.data_directory(broker), limits)) for broker in brokers]
             stack.callback(cluster.close)
             for each in volumes:
                 (each.directory / "lost+found").rmdir()
@@ -180,6 +185,9 @@ class Comparison:
         for system in systems:
             if workload.needs_warm_up and self.options.warm_up and isinstance(system.cluster, Kafka):
                 self.require_warm(system.cluster)
+            if workload.is_keyed and self.options.warm_up and system.name not in self.warm_for_keyed:
+                background.warm_up(self.bench(system), self.options.warm_up)
+                self.warm_for_keyed.add(system.name)
         rounds: report.Rounds = {system.name: [] for system in systems}
         for first in range(self.options.rounds):
             for system in (systems[(first + turn) % len(systems)] for turn in range(len(systems))):

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
+import background
 import flood
 import on_volumes
 import workloads
@@ -34,6 +35,8 @@ class Workload:
     seconds: float = 2
     # Whether each broker has a volume, in place of the local disk.
     has_volumes: bool = False
+    # Whether each cluster first takes an unmeasured turn of keyed records.
+    is_keyed: bool = False
 
     @property
     def title(self) -> str:
@@ -54,6 +57,10 @@ def on_volume(brokers: int, load: str, measure: Callable[[Run], Figures], peers:
     return Workload(brokers, load, measure, peers, needs_warm_up=False, seconds=seconds, has_volumes=True)
 
 
+def keyed(brokers: int, load: str, measure: Callable[[Run], Figures]) -> Workload:
+    return replace(on_volume(brokers, f"keyed, {load}", measure, (KAFKA,) if brokers == 1 else (), seconds=60), is_keyed=True)
+
+
 def volume_rows(brokers: int) -> dict[str, Workload]:
     """The row with the most partitions comes last, because its topic takes the longest to delete."""
     loads = {count: ("16 KiB batches", flood.BATCHES) for count in (4, 12, 200)} | {2000: ("1 KiB records", flood.Shape(1, record_bytes=1024))}
@@ -68,7 +75,8 @@ def volume_rows(brokers: int) -> dict[str, Workload]:
     }
 
 
-# Neighbours share their clusters where they can. Failover is the last on its clusters, because a restarted JVM is cold.
+# Neighbours share their clusters where they can. Failover is the last on its clusters, because a restarted JVM is cold. So is the
+# backlog, which stays on its volume.
 WORKLOADS = {
     "flood-small-1": Workload(1, SMALL, flood.SMALL, SINGLE),
     "flood-pipeline-1": Workload(1, "one connection, five 16 KiB batches", flood.PIPELINE, SINGLE),
@@ -84,6 +92,9 @@ WORKLOADS = {
     "consume-1": Workload(1, "`consumer-perf`", workloads.java_consumer, (KAFKA,)),
     "partitions-1": Workload(1, "eight franz-go clients, many partitions", workloads.many_partitions),
     "bulk-partitions-1": Workload(1, "the Rust producer, many partitions", workloads.bulk_partitions),
+    "pause-1": Workload(1, "50 MB/s to 5,000 partitions", background.longest_pause, seconds=60),
+    "cold-idle-1": Workload(1, "a cold read on an idle disk", background.idle_cold_read),
+    "restart-1": Workload(1, "startup with 1,000 active partitions", background.restart),
     "flood-small-3": Workload(3, SMALL, flood.SMALL, REPLICATED),
     "flood-crowd-3": Workload(3, "512 connections, one 200-byte record each", flood.CROWD, REPLICATED),
     "flood-batches-3": Workload(3, BATCHES, flood.BATCHES, REPLICATED),
@@ -98,4 +109,11 @@ WORKLOADS = {
     **volume_rows(1),
     "fairness-3": on_volume(3, "a light producer on saturated volumes", on_volumes.fairness),
     **volume_rows(3),
+    "keyed-1": keyed(1, "10 MB/s to 100 partitions", background.KEYED),
+    "keyed-half-1": keyed(1, "22 MB/s to 100 partitions", background.HALF),
+    "keyed-many-producers-1": keyed(1, "8 MB/s from 100 producers", background.MANY_PRODUCERS),
+    "keyed-retention-1": keyed(1, "10 MB/s while retention deletes segments", background.RETENTION),
+    "keyed-many-partitions-1": keyed(1, "8 MB/s to 1,000 partitions", background.MANY_PARTITIONS),
+    "keyed-backlog-1": keyed(1, "12 MB/s while a consumer reads a backlog", background.backlog),
+    "keyed-catch-up-3": keyed(3, "10 MB/s while a broker catches up", background.catch_up),
 }

@@ -67,12 +67,12 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def wait_until(condition: Callable[[], object], event: str, seconds: float = 60) -> None:
+def wait_until(condition: Callable[[], object], event: str, seconds: float = 60, interval: float = 0.05) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting for {event}")
-        time.sleep(0.05)
+        time.sleep(interval)
 
 
 class Cluster(ABC):
@@ -234,6 +234,13 @@ class Cairn(KafkaProtocolCluster):
         before = set(self.directory.glob("*/data/logs/*"))
         super().create(topic, partitions, settings)
         self.logs[topic] = set(self.directory.glob("*/data/logs/*")) - before
+
+    def stop(self, broker: int, number: signal.Signals) -> None:
+        """Signals a broker, and waits until it has exited."""
+        pid = self.pids.pop(broker)
+        process = next(process for process in reversed(self.processes) if process.pid == pid)
+        process.send_signal(number)
+        process.wait()
 
     def has_files(self, topic: str) -> bool:
         return any(log.exists() for log in self.logs[topic])

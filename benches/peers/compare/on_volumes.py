@@ -1,7 +1,6 @@
 """The workloads in which each broker has a volume of its own, from volume.py."""
 
 import contextlib
-import os
 import signal
 import time
 from collections.abc import Iterator
@@ -9,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 import flood
+import page_cache
 from clusters import Cairn, Kafka, progress, run, wait_until
 from volume import DIRTY_BYTES, Traffic, trim, unlimited
 from warm_up import compilers_first, is_warm, with_compiler_cores
@@ -39,11 +39,11 @@ def delete(system: System, topic: str, partitions: int) -> None:
     trim(system.volumes)
 
 
-def create(bench: Run, partitions: int) -> str:
+def create(bench: Run, partitions: int, settings: tuple[str, ...] = ()) -> str:
     """Returns a new topic, which lasts until the next turn begins."""
     topic, system = f"bench-{next(TOPIC_NUMBERS)}", bench.system
     with administration(system):
-        system.cluster.create(topic, partitions, system.settings)
+        system.cluster.create(topic, partitions, (*system.settings, *settings))
         bench.before_next_turn.append(partial(delete, system, topic, partitions))
         run("sync", "-f", *(volume.directory for volume in system.volumes))
     return topic
@@ -118,16 +118,17 @@ def fairness(bench: Run) -> Figures:
     }
 
 
-def fill_cold_topic(bench: Run, topic: str) -> None:
-    """Restarts the broker, because the page cache keeps the segments that it has mapped."""
+def fill_cold_topic(bench: Run, topic: str, shape: flood.Shape, batches: int) -> None:
+    """Writes without the volume's limits. Restarts Cairn, so that it keeps no measurements of that faster disk."""
     cluster, (volume,) = bench.system.cluster, bench.system.volumes
-    assert isinstance(cluster, Cairn)
     progress("filling the cold topic")
     with unlimited([volume]):
-        COLD.generate(cluster, "produce", topic, requests=COLD_BATCHES, ramp_up=0, seconds=600)
-        os.kill(cluster.pids[1], signal.SIGTERM)
-        cluster.processes[-1].wait()
-        volume.evict()
+        shape.generate(cluster, "produce", topic, requests=batches, ramp_up=0, seconds=600)
+        if isinstance(cluster, Cairn):
+            cluster.stop(1, signal.SIGTERM)
+        page_cache.evict_files(volume.directory)
+    if not isinstance(cluster, Cairn):
+        return
     progress("restarting the broker")
     cluster.resume(1)
     run(bench.cairn, "--broker", cluster.grpc_address, "cluster", "health", "--wait", "1m")
@@ -142,7 +143,7 @@ def fill_cold_topic(bench: Run, topic: str) -> None:
 
 def cold_read(bench: Run) -> Figures:
     cold, tail, (volume,) = create(bench, COLD.partitions), create(bench, 1), bench.system.volumes
-    fill_cold_topic(bench, cold)
+    fill_cold_topic(bench, cold, COLD, COLD_BATCHES)
     with bench.load(tail, {**TAIL, "duration": f"{bench.seconds}s"}) as usual:
         pass
     readers: dict[str, object] = {"clients": COLD_READERS, "partitions": COLD.partitions, "duration": f"{bench.seconds}s"}

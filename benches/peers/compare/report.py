@@ -47,6 +47,10 @@ def number(value: float) -> str:
     return f"{value:,.{max(0, 2 - math.floor(math.log10(value)))}f}" if value > 0 else "0"
 
 
+def ratio(ours: float, theirs: float) -> float:
+    return ours / theirs if theirs else math.inf
+
+
 def markdown(rows: list[list[str]]) -> str:
     lines = ["| " + " | ".join(row) + " |" for row in rows]
     return "\n".join([lines[0], "|---" * len(rows[0]) + "|", *lines[1:]])
@@ -61,7 +65,7 @@ def table(title: str, rounds: Rounds) -> str:
         return [label, *(number(median(figures[label] for figures in runs)) for runs in rounds.values())]
 
     def ratios(label: str) -> list[str]:
-        columns = ([ours[label] / theirs[label] for ours, theirs in zip(rounds[first], rounds[name], strict=True)] for name in others)
+        columns = ([ratio(ours[label], theirs[label]) for ours, theirs in zip(rounds[first], rounds[name], strict=True)] for name in others)
         return [f"{median(each):.2f}" + (f" ({min(each):.2f} to {max(each):.2f})" if len(each) > 1 else "") for each in columns]
 
     if len(rounds) <= 3:

@@ -28,6 +28,8 @@ class Limits:
     bytes_per_second: float = 50e6
     operations_per_second: float = 3000
     delay_seconds: float = 0.0007
+    # The device's read_ahead_kb. None keeps the kernel's default.
+    read_ahead_kib: int | None = None
 
 
 @dataclass(frozen=True)
@@ -70,13 +72,6 @@ class Volume:
         # A server that has died shows in the I/O errors of its volume.
         with contextlib.suppress(BrokenPipeError):
             self.server.stdin.write(f"{line}\n".encode())
-
-    def evict(self) -> None:
-        """Drops the files from the page cache, except for pages that a process has mapped."""
-        run("sync", "-f", self.directory)
-        for path in self.directory.rglob("*"):
-            with contextlib.suppress(FileNotFoundError, IsADirectoryError), open(path, "rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @contextlib.contextmanager
@@ -142,10 +137,12 @@ def attach(directory: Path, limits: Limits, cleanup: contextlib.ExitStack) -> Vo
     if (volume.device / "loop/dio").read_text() != "1\n":
         raise RuntimeError(f"{node} does not use direct I/O, so the page cache would hide the volume's limits")
     # These settings outlast the attachment. `max_bytes` is another view of `max_ratio`.
-    for name in ("queue/max_sectors_kb", "bdi/strict_limit", "bdi/max_ratio"):
+    for name in ("queue/read_ahead_kb", "queue/max_sectors_kb", "bdi/strict_limit", "bdi/max_ratio"):
         cleanup.callback((volume.device / name).write_text, (volume.device / name).read_text())
     for name, value in {"queue/max_sectors_kb": 256, "bdi/strict_limit": 1, "bdi/max_bytes": DIRTY_BYTES}.items():
         (volume.device / name).write_text(str(value))
+    if limits.read_ahead_kib is not None:
+        (volume.device / "queue/read_ahead_kb").write_text(str(limits.read_ahead_kib))
     volume.set_limited(True)
     cleanup.callback(volume.set_limited, False)
     return volume

@@ -37,6 +37,8 @@ var (
 	warmUp     = flag.Duration("warm-up", time.Second, "time before the measurement")
 	duration   = flag.Duration("duration", 5*time.Second, "time of the measurement; SIGTERM ends it early")
 	endToEnd   = flag.Bool("end-to-end", false, "time each record until a consumer at the tail has it, not until it is acknowledged")
+	keyed      = flag.Bool("keyed", false, "give each record a random key, which selects its partition")
+	linger     = flag.Duration("linger", 0, "time that a producer waits for more records of a batch")
 )
 
 func check(err error) {
@@ -46,12 +48,17 @@ func check(err error) {
 }
 
 func connect(more ...kgo.Opt) *kgo.Client {
+	partitioner := kgo.ManualPartitioner()
+	if *keyed {
+		partitioner = kgo.StickyKeyPartitioner(nil)
+	}
 	client, err := kgo.NewClient(append(more,
 		kgo.SeedBrokers(strings.Split(*brokers, ",")...),
 		kgo.DefaultProduceTopic(*topic),
 		kgo.RequiredAcks(kgo.AllISRAcks()),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0),
+		kgo.RecordPartitioner(partitioner),
+		kgo.ProducerLinger(*linger),
+		kgo.MaxBufferedRecords(100_000),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.UnknownTopicRetries(-1),
@@ -76,11 +83,12 @@ func create(settings []string) {
 	check(client.ProduceSync(context.Background(), records...).FirstErr())
 }
 
-// send runs one client, and returns the latencies of the records that were due after from. At a fixed rate, a
-// latency counts from the time at which the record was due, so that a stall counts for every record that it delays.
+// send runs one client. It returns the latencies of the records that were due after from, and the longest time between
+// two of their acknowledgements. At a fixed rate, a latency counts from the time at which the record was due, so that
+// a stall counts for every record that it delays.
 // For the consumer, a value begins with that time, in nanoseconds after from.
-func send(running context.Context, client *kgo.Client, number int, from time.Time) []time.Duration {
-	var latencies []time.Duration
+func send(running context.Context, client *kgo.Client, number int, from time.Time) (latencies []time.Duration, gap time.Duration) {
+	lastAcknowledged := from
 	var lock sync.Mutex
 	value := make([]byte, *size)
 	due := time.Now()
@@ -96,11 +104,17 @@ func send(running context.Context, client *kgo.Client, number int, from time.Tim
 			binary.BigEndian.PutUint64(value, uint64(sent.Sub(from)))
 		}
 		record := &kgo.Record{Partition: rand.Int32N(int32(*partitions)), Value: value}
+		if *keyed {
+			record.Key = binary.BigEndian.AppendUint64(nil, rand.Uint64())
+		}
 		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
 			check(err)
 			if sent.After(from) {
 				lock.Lock()
-				latencies = append(latencies, time.Since(sent))
+				now := time.Now()
+				latencies = append(latencies, now.Sub(sent))
+				gap = max(gap, now.Sub(lastAcknowledged))
+				lastAcknowledged = now
 				lock.Unlock()
 			}
 			if *rate == 0 {
@@ -117,7 +131,7 @@ func send(running context.Context, client *kgo.Client, number int, from time.Tim
 	check(client.Flush(context.Background()))
 	lock.Lock()
 	defer lock.Unlock()
-	return latencies
+	return latencies, gap
 }
 
 func produce() {
@@ -146,8 +160,9 @@ func produce() {
 	running, stop := signal.NotifyContext(timed, syscall.SIGTERM)
 	defer stop()
 	results := make([][]time.Duration, *clients)
+	gaps := make([]time.Duration, *clients)
 	for number, client := range connected {
-		group.Go(func() { results[number] = send(running, client, number, from) })
+		group.Go(func() { results[number], gaps[number] = send(running, client, number, from) })
 	}
 	time.Sleep(time.Until(from))
 	fmt.Println("started")
@@ -163,7 +178,7 @@ func produce() {
 	percentile := func(share float64) float64 { return latencies[int(share*float64(len(latencies)-1))].Seconds() * 1000 }
 	check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
 		"records": float64(len(latencies)), "p50": percentile(0.5), "p99": percentile(0.99), "p99.9": percentile(0.999),
-		"maximum": percentile(1),
+		"maximum": percentile(1), "longest gap": slices.Max(gaps).Seconds() * 1000,
 	}))
 }
 
