@@ -192,7 +192,7 @@ settings! {
     checkpoint_after_bytes: u64 = "checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Bytes written to the journal before a checkpoint starts";
     index_interval_bytes: u64 = "index-interval-bytes", Kind::Number(4 * KIB, 16 * MIB), "16384", "Bytes of a segment between two index entries";
     reserve_bytes: u64 = "reserve-bytes", Kind::Number(0, GIB), "4194304", "Disk space reserved so that the broker can start and delete data on a full disk";
-    compaction_memory_bytes: usize = "compaction-memory-bytes", Kind::Number(64 * KIB, 16 * GIB), "16777216", "Memory for the keys of the one partition that is being compacted; each key takes 30 bytes. The default follows the cores and the memory";
+    compaction_memory_bytes: usize = "compaction-memory-bytes", Kind::Number(64 * KIB, 16 * GIB), "16777216", "The most memory for the keys that one data directory is compacting; each key takes 30 bytes, and more keys spill to disk. By default, the directories share a 64th of the memory";
     compaction_bytes_per_second: u64 = "compaction-bytes-per-second", Kind::Number(64 * KIB, i64::MAX as u64), "67108864", "Rate limit on the reads and writes of compaction";
     compaction_interval_ms: u64 = "compaction-interval-ms", Kind::Number(10, 86_400_000), "15000", "How often the broker checks whether partitions need compaction";
     scrub_bytes_per_second: u64 = "scrub-bytes-per-second", Kind::Number(0, i64::MAX as u64), "16777216", "Rate limit of the scrubber, which rereads records to find corruption early; 0: no scrubbing";

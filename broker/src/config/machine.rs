@@ -42,19 +42,17 @@ impl Machine {
     pub(crate) fn default_of(&self, key: &Key) -> String {
         let cores = self.cores.max(2);
         // More cores keep more bytes in flight. A buffer never takes more than its share of the memory.
-        let buffer = |per_core: u64, share: u64| {
-            (per_core * cores.min(16)).min(self.memory_bytes / share / MIB).max(4) * MIB
-        };
+        let buffer = (16 * cores.min(16)).min(self.memory_bytes / 32 / MIB).max(4) * MIB;
         let number = match key.name {
             // The other threads need cores too, and are about a quarter of the work.
             "async-threads" => (cores * 3 / 4).clamp(2, 64),
             "append-lanes" => (cores / 2).clamp(2, 32),
             "blocking-threads-max" => (2 * cores).clamp(16, 128),
             "cold-reads-max" => (cores / 2).clamp(COLD_READS_MIN as u64, 32),
-            "request-memory-bytes-max" | "journal-queue-bytes-max" => buffer(16, 32),
+            "request-memory-bytes-max" | "journal-queue-bytes-max" => buffer,
             "connection-memory-bytes-max" => (self.memory_bytes / 2 / MIB).clamp(16, 65_536) * MIB,
             "state-memory-bytes-max" => (self.memory_bytes / 4 / MIB).clamp(16, 65_536) * MIB,
-            "compaction-memory-bytes" => buffer(8, 64),
+            "compaction-memory-bytes" => (self.memory_bytes / 64 / MIB).clamp(4, 1024) * MIB,
             "remote-cache-bytes" => (self.memory_bytes / 8 / MIB).clamp(8, 128) * MIB,
             // Each may have a memory map, and Linux allows 65,530 by default.
             "segment-open-max" => self.open_files.saturating_sub(OTHER_OPEN_FILES).clamp(400, 20_000),
@@ -68,6 +66,11 @@ impl Machine {
 /// Lowers the derived `cold-reads-max` to fit a configured `blocking-threads-max`.
 pub(super) fn cold_reads_within(derived: usize, blocking_threads: usize) -> usize {
     derived.min((blocking_threads / 4).max(COLD_READS_MIN))
+}
+
+/// Divides the derived `compaction-memory-bytes` among the data directories, in whole MiB.
+pub(super) fn compaction_memory_per_directory(derived: usize, directories: usize) -> usize {
+    ((derived / directories) >> 20).max(1) << 20
 }
 
 /// Returns the lowest memory limit of the process's cgroup and its ancestors, in either version of cgroups.
@@ -119,9 +122,9 @@ mod tests {
         };
         let expected = [
             ((2, 2, 16, 4), 8, 4),
-            ((2, 2, 16, 4), 32, 16),
-            ((6, 4, 16, 4), 128, 64),
-            ((24, 16, 64, 16), 256, 128),
+            ((2, 2, 16, 4), 32, 64),
+            ((6, 4, 16, 4), 128, 256),
+            ((24, 16, 64, 16), 256, 1024),
         ];
         assert_eq!([(1, 256), (2, 4096), (8, 16_384), (32, 65_536)].map(row), expected);
         assert_eq!(config(1, 256, &[]).connection_memory_bytes_max, 128 << 20);
@@ -133,6 +136,14 @@ mod tests {
     fn configuration_that_is_valid_on_two_cores_is_valid_on_many() {
         let config = config(64, 65_536, &[("blocking-threads-max", "5"), ("async-threads", "1")]);
         assert_eq!((config.cold_reads_max, config.async_threads), (4, 1));
+    }
+
+    #[test]
+    fn directories_share_only_the_default_compaction_memory() {
+        let disks = ("extra-data-dirs", "/b,/c,/d");
+        assert_eq!(config(2, 4096, &[disks]).compaction_memory_bytes, 16 << 20);
+        let configured = config(2, 4096, &[disks, ("compaction-memory-bytes", "64MiB")]);
+        assert_eq!(configured.compaction_memory_bytes, 64 << 20);
     }
 
     #[test]

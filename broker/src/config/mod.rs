@@ -83,6 +83,11 @@ impl Resolved {
             config.cold_reads_max =
                 machine::cold_reads_within(config.cold_reads_max, config.blocking_threads_max);
         }
+        if origins.get("compaction-memory-bytes") == Some(&Origin::Default) {
+            let directories = 1 + config.extra_directories().len();
+            config.compaction_memory_bytes =
+                machine::compaction_memory_per_directory(config.compaction_memory_bytes, directories);
+        }
         config.check()?;
         Ok(Self { config, origins })
     }
