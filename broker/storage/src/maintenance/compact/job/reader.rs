@@ -6,7 +6,7 @@ use crate::{
     engine::Engine,
     segment::{
         files::OpenSegment,
-        scan::{ByteRange, Paging, Walk, WalkError},
+        scan::{ByteRange, Pacing, Paging, Walk, WalkError},
     },
 };
 use cairn_base::ids::Offset;
@@ -72,7 +72,8 @@ impl Job {
             end: source.end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(&*reader.open.file, byte_range);
+        let pacing = Pacing::Immediate(engine.journal.monitor());
+        let mut walk = Walk::new(&*reader.open.file, byte_range).paced(pacing, READ_BYTES);
         let classify = |error| self.classify_read_error(source, error);
         while walk.position - reader.position < READ_BYTES
             && let Some(header) = walk.peek().map_err(classify)?

@@ -74,6 +74,7 @@ impl SpillFile {
     /// Returns a block's words, after verifying its checksum.
     pub(super) fn read(&mut self, block: &Block) -> DiskResult<Vec<u64>> {
         let mut encoded = vec![0; block.bytes as usize];
+        self.file.start_read(block.position, encoded.len());
         self.file.read_at(block.position, &mut encoded)?;
         self.used_bytes += u64::from(block.bytes);
         self.counters.bytes_read.fetch_add(block.bytes.into(), Ordering::Relaxed);
