@@ -10,6 +10,7 @@ mod error;
 pub mod group;
 pub mod groups;
 mod handle;
+mod memory;
 pub mod native;
 mod native_record;
 mod partitioned;

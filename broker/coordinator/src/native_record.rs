@@ -15,7 +15,10 @@
 //! needs `Feature::ConsumerGroups`. Numbers and strings are encoded as in `record`.
 
 use crate::{
-    native::{ConsumerState, OwnedPartitions, Profile, Protocol, ServerAssignor, StoredGroup, StoredMember},
+    native::{
+        ConsumerState, OwnedPartitions, Profile, Protocol, ServerAssignor, StoredGroup, StoredMember,
+        TopicNames,
+    },
     record::{
         RecordError, as_ms, put_length, put_optional, put_text, take_i16, take_i32, take_ms, take_optional,
         take_text,
@@ -122,14 +125,15 @@ pub(crate) fn decode_native(bytes: &Bytes) -> Result<StoredGroup, RecordError> {
     }
     let count = take_count(&mut bytes, MEMBER_BYTES_MIN)?;
     let mut members = Vec::with_capacity(count);
+    let mut last = LastNames::default();
     for _ in 0..count {
-        members.push(take_member(&mut bytes, is_mixed)?);
+        members.push(take_member(&mut bytes, is_mixed, &mut last)?);
     }
     let group = StoredGroup { epoch, last_member_epoch, names, members };
     if group.is_consistent() { Ok(group) } else { Err(RecordError("duplicate member or partition owner")) }
 }
 
-fn take_member(bytes: &mut Bytes, is_mixed: bool) -> Result<StoredMember, RecordError> {
+fn take_member(bytes: &mut Bytes, is_mixed: bool, last: &mut LastNames) -> Result<StoredMember, RecordError> {
     let id = take_text(bytes)?;
     let instance_id = take_optional(bytes)?;
     let client_id = take_text(bytes)?;
@@ -137,16 +141,19 @@ fn take_member(bytes: &mut Bytes, is_mixed: bool) -> Result<StoredMember, Record
     let rebalance_timeout = take_ms(bytes)?;
     let session_timeout = take_ms(bytes)?;
     let epoch = take_i32(bytes)?;
-    let topics = take_names(bytes)?;
+    let topics = take_names(bytes, last)?;
     let profile = Profile { instance_id, client_id, client_host, session_timeout, rebalance_timeout, topics };
     let assigned = take_owned(bytes)?;
     let releasing = take_owned(bytes)?;
-    let (is_confirmed, protocol) =
-        if is_mixed { (take_u8(bytes)? != 0, take_protocol(bytes)?) } else { (false, Protocol::Native) };
+    let (is_confirmed, protocol) = if is_mixed {
+        (take_u8(bytes)? != 0, take_protocol(bytes, last)?)
+    } else {
+        (false, Protocol::Native)
+    };
     Ok(StoredMember { id, profile, protocol, epoch, is_confirmed, assigned, releasing })
 }
 
-fn take_protocol(bytes: &mut Bytes) -> Result<Protocol, RecordError> {
+fn take_protocol(bytes: &mut Bytes, last: &mut LastNames) -> Result<Protocol, RecordError> {
     match take_u8(bytes)? {
         NATIVE => Ok(Protocol::Native),
         CONSUMER => Ok(Protocol::Consumer(Box::new(ConsumerState {
@@ -155,15 +162,28 @@ fn take_protocol(bytes: &mut Bytes) -> Result<Protocol, RecordError> {
             rack: take_optional(bytes)?,
             assignor: take_optional(bytes)?.as_deref().and_then(ServerAssignor::from_name),
             pattern: take_optional(bytes)?,
-            matched: take_names(bytes)?,
+            matched: take_names(bytes, last)?,
         }))),
         CLASSIC => Ok(Protocol::Classic { assignor: take_text(bytes)? }),
         _ => Err(RecordError("unknown member protocol")),
     }
 }
 
-fn take_names(bytes: &mut Bytes) -> Result<BTreeSet<String>, RecordError> {
-    (0..take_count(bytes, NAME_BYTES_MIN)?).map(|_| take_text(bytes)).collect()
+/// The last list of names that was not empty, encoded and decoded. Most members repeat it.
+type LastNames = Option<(Bytes, TopicNames)>;
+
+fn take_names(bytes: &mut Bytes, last: &mut LastNames) -> Result<TopicNames, RecordError> {
+    if let Some((encoded, names)) = last.as_ref().filter(|(encoded, _)| bytes.starts_with(encoded)) {
+        bytes.advance(encoded.len());
+        return Ok(names.clone());
+    }
+    let start = bytes.clone();
+    let names: TopicNames =
+        (0..take_count(bytes, NAME_BYTES_MIN)?).map(|_| take_text(bytes)).collect::<Result<_, _>>()?;
+    if !names.is_empty() {
+        *last = Some((start.slice(..start.len() - bytes.len()), names.clone()));
+    }
+    Ok(names)
 }
 
 fn take_u8(bytes: &mut Bytes) -> Result<u8, RecordError> {

@@ -4,179 +4,177 @@
 //! Invariants: every partition of a subscribed topic has exactly one owner, which subscribes to it. No move or chain of
 //! moves could balance the members involved any better. A partition moves only if these rules require it.
 
-use super::Catalog;
-use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use super::numbering::{Numbering, Owners, Subscriptions};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, VecDeque},
+};
 
-/// Subscribed topics by member id.
-pub(super) type Subscriptions<'a> = BTreeMap<&'a str, BTreeSet<TopicId>>;
-
-/// Returns the new owner of each partition. `owners` has the current owners, if any.
-pub(super) fn assign<'a>(
-    subscriptions: &Subscriptions<'a>,
-    catalog: &Catalog,
-    owners: &BTreeMap<TopicPartition, &'a str>,
-) -> BTreeMap<TopicPartition, &'a str> {
-    let mut builder = AssignmentBuilder::new(subscriptions);
+/// Returns the new owner of each partition, given the current `owners`.
+pub(super) fn assign(subscriptions: &Subscriptions, numbering: &Numbering, mut owners: Owners) -> Owners {
+    let mut assignments = vec![Vec::new(); subscriptions.member_count()];
     let mut free = Vec::new();
-    for (topic, info) in catalog {
-        for index in 0..info.partitions {
-            let partition = TopicPartition { topic: *topic, partition: PartitionIndex(index) };
-            match owners.get(&partition).filter(|owner| builder.is_subscribed(owner, *topic)) {
-                Some(owner) => builder.assign_to(owner, partition),
-                None => free.push(partition),
-            }
+    for (topic, numbers) in numbering.topics() {
+        for number in numbers {
+            let owner = owners.get_mut(number).and_then(Option::take);
+            let owner = owner.filter(|owner| subscriptions.contains(*owner, topic));
+            owner
+                .and_then(|owner| assignments.get_mut(owner))
+                .unwrap_or(&mut free)
+                .push(Partition { topic, number });
         }
     }
+    let by_load = assignments.iter().map(Vec::len).zip(0..).collect();
+    let mut builder =
+        AssignmentBuilder { subscriptions, topics: numbering.topics().len(), assignments, by_load };
     for partition in free {
         if let Some(owner) = builder.least_loaded(partition.topic) {
             builder.assign_to(owner, partition);
         }
     }
     while builder.improve() {}
-    builder.into_owners()
+    for (member, partitions) in builder.assignments.iter().enumerate() {
+        for partition in partitions {
+            if let Some(owner) = owners.get_mut(partition.number) {
+                *owner = Some(member);
+            }
+        }
+    }
+    owners
+}
+
+#[derive(Clone, Copy)]
+struct Partition {
+    topic: usize,
+    number: usize,
+}
+
+/// One partition of a topic changes its owner.
+#[derive(Clone, Copy)]
+struct Move {
+    from: usize,
+    topic: usize,
+    to: usize,
+}
+
+/// What searches have visited, by number.
+struct Visited {
+    topics: Vec<bool>,
+    classes: Vec<bool>,
+    members: Vec<bool>,
+    /// The move through which a search reached each member.
+    moves: Vec<Option<Move>>,
+}
+
+/// Marks an item as visited. Returns whether this is its first visit.
+fn visit(visited: &mut [bool], item: usize) -> bool {
+    visited.get_mut(item).is_some_and(|is_visited| !std::mem::replace(is_visited, true))
 }
 
 /// The assignment under construction.
 struct AssignmentBuilder<'a> {
-    /// The subscribers of each topic.
-    subscribers: BTreeMap<TopicId, BTreeSet<&'a str>>,
-    /// Assigned partitions by member and topic.
-    assignments: BTreeMap<&'a str, BTreeMap<TopicId, BTreeSet<PartitionIndex>>>,
-    /// Partition count by member.
-    loads: BTreeMap<&'a str, usize>,
-    /// The same, ordered by count and then by member id.
-    by_load: BTreeSet<(usize, &'a str)>,
+    subscriptions: &'a Subscriptions,
+    topics: usize,
+    /// Each member's partitions, in order.
+    assignments: Vec<Vec<Partition>>,
+    /// Each member's partition count and number.
+    by_load: BTreeSet<(usize, usize)>,
 }
 
-impl<'a> AssignmentBuilder<'a> {
-    fn new(subscriptions: &Subscriptions<'a>) -> Self {
-        let mut subscribers: BTreeMap<TopicId, BTreeSet<&'a str>> = BTreeMap::new();
-        for (member, topics) in subscriptions {
-            for topic in topics {
-                subscribers.entry(*topic).or_default().insert(member);
-            }
-        }
-        let loads = subscriptions.keys().map(|member| (*member, 0)).collect();
-        let by_load = subscriptions.keys().map(|member| (0, *member)).collect();
-        Self { subscribers, assignments: BTreeMap::new(), loads, by_load }
+impl AssignmentBuilder<'_> {
+    fn load(&self, member: usize) -> usize {
+        self.assignments.get(member).map_or(0, Vec::len)
     }
 
-    fn is_subscribed(&self, member: &str, topic: TopicId) -> bool {
-        self.subscribers.get(&topic).is_some_and(|subscribers| subscribers.contains(member))
+    /// Returns the topics in which a member has a partition, in order.
+    fn topics_of(&self, member: usize) -> impl Iterator<Item = usize> {
+        let partitions: &[Partition] = self.assignments.get(member).map_or(&[], Vec::as_slice);
+        let next = move |last: &&Partition| {
+            partitions.get(partitions.partition_point(|other| other.topic <= last.topic))
+        };
+        std::iter::successors(partitions.first(), next).map(|partition| partition.topic)
     }
 
-    fn load(&self, member: &str) -> usize {
-        self.loads.get(member).copied().unwrap_or(0)
+    fn assign_to(&mut self, member: usize, partition: Partition) {
+        let Some(partitions) = self.assignments.get_mut(member) else { return };
+        self.by_load.remove(&(partitions.len(), member));
+        partitions.insert(partitions.partition_point(|other| other.number < partition.number), partition);
+        self.by_load.insert((partitions.len(), member));
     }
 
-    fn assign_to(&mut self, member: &'a str, partition: TopicPartition) {
-        let topics = self.assignments.entry(member).or_default();
-        topics.entry(partition.topic).or_default().insert(partition.partition);
-        self.set_load(member, self.load(member) + 1);
-    }
-
-    fn set_load(&mut self, member: &'a str, load: usize) {
-        if let Some(previous) = self.loads.insert(member, load) {
-            self.by_load.remove(&(previous, member));
-        }
-        self.by_load.insert((load, member));
+    /// Moves the owner's last partition of the topic.
+    fn transfer(&mut self, Move { from, topic, to }: Move) {
+        let Some(partitions) = self.assignments.get_mut(from) else { return };
+        let Some(last) = partitions.partition_point(|other| other.topic <= topic).checked_sub(1) else {
+            return;
+        };
+        self.by_load.remove(&(partitions.len(), from));
+        let partition = partitions.remove(last);
+        self.by_load.insert((partitions.len(), from));
+        self.assign_to(to, partition);
     }
 
     /// Returns the topic's subscriber with the fewest partitions. A tie goes to the first by member id.
-    fn least_loaded(&self, topic: TopicId) -> Option<&'a str> {
-        let subscribers = self.subscribers.get(&topic)?;
-        let overall =
-            self.by_load.first().map(|(_, member)| *member).filter(|member| subscribers.contains(member));
-        overall.or_else(|| subscribers.iter().copied().min_by_key(|member| self.load(member)))
-    }
-
-    /// Returns a move from the most loaded member to the least loaded one, if their loads and subscriptions allow it. This
-    /// avoids a search in the usual group, whose members have the same subscription.
-    fn direct_move(&self) -> Option<(&'a str, TopicId, &'a str)> {
-        let (least, to) = *self.by_load.first()?;
-        let (most, _) = *self.by_load.last()?;
-        let (_, from) = *self.by_load.range((most, "")..).next()?;
-        let topic = *self.assignments.get(from)?.keys().next()?;
-        (most >= least + 2 && self.is_subscribed(to, topic)).then_some((from, topic, to))
+    fn least_loaded(&self, topic: usize) -> Option<usize> {
+        let (_, overall) = *self.by_load.first()?;
+        if self.subscriptions.contains(overall, topic) {
+            return Some(overall);
+        }
+        self.subscriptions.subscribers(topic).min_by_key(|member| (self.load(*member), *member))
     }
 
     /// Shifts one partition of load from a member to another that has at least two fewer. Returns `false` if no such
     /// move exists.
     fn improve(&mut self) -> bool {
-        if let Some((from, topic, to)) = self.direct_move() {
-            self.transfer(from, topic, to);
-            return true;
+        let Some(moves) = self.find_moves() else { return false };
+        moves.into_iter().for_each(|step| self.transfer(step));
+        true
+    }
+
+    fn find_moves(&self) -> Option<Vec<Move>> {
+        let (least, to) = *self.by_load.first()?;
+        let (most, _) = *self.by_load.last().filter(|(most, _)| *most >= least + 2)?;
+        let (_, from) = *self.by_load.range((most, 0)..).next()?;
+        let topic = self.topics_of(from).next()?;
+        // The usual group, whose members have the same subscription, needs no search.
+        if self.subscriptions.contains(to, topic) {
+            return Some(vec![Move { from, topic, to }]);
         }
-        let least = self.loads.values().min().copied().unwrap_or(0);
-        let mut loaded: Vec<&'a str> =
-            self.loads.iter().filter(|(_, load)| **load >= least + 2).map(|(member, _)| *member).collect();
-        loaded.sort_by_key(|member| std::cmp::Reverse(self.load(member)));
-        for from in loaded {
-            if let Some(path) = self.path_from(from) {
-                for (from, topic, to) in path {
-                    self.transfer(from, topic, to);
-                }
-                return true;
-            }
-        }
-        false
+        let mut loaded: Vec<_> = self.by_load.range((least + 2, 0)..).copied().collect();
+        loaded.sort_by_key(|(load, _)| Reverse(*load));
+        // The members that a failed search has reached cannot relieve a less loaded member either, so later searches skip them.
+        let members = self.assignments.len();
+        let mut visited = Visited {
+            topics: vec![false; self.topics],
+            classes: vec![false; members],
+            members: vec![false; members],
+            moves: vec![None; members],
+        };
+        loaded.into_iter().find_map(|(_, start)| self.path_from(start, &mut visited))
     }
 
     /// Searches breadth-first for the shortest chain of moves from `start` to the least loaded reachable member.
     /// Returns `None` unless that member has at least two partitions fewer.
-    fn path_from(&self, start: &'a str) -> Option<Vec<(&'a str, TopicId, &'a str)>> {
-        let mut parents: BTreeMap<&'a str, (&'a str, TopicId)> = BTreeMap::new();
-        let mut seen = BTreeSet::new();
-        let mut queue = VecDeque::from([start]);
-        let mut best: Option<&'a str> = None;
-        while let Some(member) = queue.pop_front() {
-            for topic in self.assignments.get(member).into_iter().flat_map(BTreeMap::keys) {
-                if !seen.insert(*topic) {
-                    continue;
-                }
-                for subscriber in self.subscribers.get(topic).into_iter().flatten().copied() {
-                    if subscriber == start || parents.contains_key(subscriber) {
-                        continue;
-                    }
-                    parents.insert(subscriber, (member, *topic));
-                    queue.push_back(subscriber);
-                    if best.is_none_or(|best| self.load(subscriber) < self.load(best)) {
-                        best = Some(subscriber);
-                    }
+    fn path_from(&self, start: usize, visited: &mut Visited) -> Option<Vec<Move>> {
+        let mut queue = VecDeque::from_iter(visit(&mut visited.members, start).then_some(start));
+        let mut best = start;
+        while let Some(from) = queue.pop_front() {
+            if self.load(from) < self.load(best) {
+                best = from;
+            }
+            for topic in self.topics_of(from).filter(|topic| visit(&mut visited.topics, *topic)) {
+                let classes = self.subscriptions.classes(topic).iter();
+                let classes = classes.filter(|class| visit(&mut visited.classes, **class));
+                let members = classes.flat_map(|class| self.subscriptions.members(*class)).copied();
+                for to in members.filter(|member| visit(&mut visited.members, *member)) {
+                    *visited.moves.get_mut(to)? = Some(Move { from, topic, to });
+                    queue.push_back(to);
                 }
             }
         }
-        let mut at = best.filter(|best| self.load(best) + 2 <= self.load(start))?;
-        let mut path = Vec::new();
-        while let Some((from, topic)) = parents.get(at).copied() {
-            path.push((from, topic, at));
-            at = from;
-        }
-        Some(path)
-    }
-
-    fn transfer(&mut self, from: &'a str, topic: TopicId, to: &'a str) {
-        let Some(topics) = self.assignments.get_mut(from) else { return };
-        let Some(partitions) = topics.get_mut(&topic) else { return };
-        let Some(partition) = partitions.pop_last() else { return };
-        if partitions.is_empty() {
-            topics.remove(&topic);
-        }
-        self.set_load(from, self.load(from).saturating_sub(1));
-        self.assign_to(to, TopicPartition { topic, partition });
-    }
-
-    fn into_owners(self) -> BTreeMap<TopicPartition, &'a str> {
-        let mut owners = BTreeMap::new();
-        for (member, topics) in self.assignments {
-            for (topic, partitions) in topics {
-                for partition in partitions {
-                    owners.insert(TopicPartition { topic, partition }, member);
-                }
-            }
-        }
-        owners
+        let move_to = |member: usize| *visited.moves.get(member)?;
+        (self.load(best) + 2 <= self.load(start))
+            .then(|| std::iter::successors(move_to(best), |step| move_to(step.from)).collect())
     }
 }
 

@@ -42,8 +42,7 @@ impl NativeGroup {
         let mut effects = Vec::new();
         let subscription_changed = match self.members.get_mut(id) {
             Some(member) => {
-                let is_changed = member.profile.topics != profile.topics;
-                member.profile = Profile { instance_id: member.profile.instance_id.take(), ..profile };
+                let is_changed = member.update_profile(profile);
                 member.protocol = protocol;
                 member.refresh(now);
                 is_changed

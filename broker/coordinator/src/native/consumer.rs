@@ -6,7 +6,7 @@
 
 use super::{
     Cluster, ConsumerState, NativeEffect, NativeError, NativeGroup, NativeMember, Profile, Protocol,
-    member::Changes,
+    TopicNames, member::Changes,
 };
 use crate::{CoordinatorBug, group::Waiter};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
@@ -14,6 +14,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// The heartbeat interval of a member that has not reached its target assignment.
 const RECONCILING_INTERVAL: Duration = Duration::from_millis(100);
+/// A large group lengthens that interval to this much for each member, which limits it to 1,000 such heartbeats a second.
+const RECONCILING_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(1);
 /// The rebalance timeout of a member that has sent none: the clients' default for `max.poll.interval.ms`.
 const DEFAULT_REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -88,14 +90,14 @@ impl ConsumerHeartbeat {
     /// Returns a member's profile and state with this heartbeat's changes applied.
     fn apply_to(&self, mut profile: Profile, mut state: ConsumerState) -> (Profile, Protocol) {
         profile.rebalance_timeout = self.rebalance_timeout.unwrap_or(profile.rebalance_timeout);
-        profile.topics = self.topics.clone().unwrap_or(profile.topics);
+        profile.topics.update(self.topics.as_ref());
         state.rack = self.rack.clone().or(state.rack);
         state.assignor = self.assignor.or(state.assignor);
         state.pattern = self.pattern.clone().or(state.pattern).filter(|pattern| !pattern.is_empty());
-        state.matched = match state.pattern {
-            Some(_) => self.matched.clone().unwrap_or(state.matched),
-            None => BTreeSet::new(),
-        };
+        match state.pattern {
+            Some(_) => state.matched.update(self.matched.as_ref()),
+            None => state.matched.update(Some(&BTreeSet::new())),
+        }
         (profile, Protocol::Consumer(Box::new(state)))
     }
 }
@@ -153,6 +155,8 @@ impl NativeGroup {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> ConsumerUpdate {
+        let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
+        let reconciling_interval = RECONCILING_INTERVAL.max(RECONCILING_INTERVAL_PER_MEMBER * members);
         let Some(member) = self.members.get_mut(&heartbeat.member_id).filter(|member| !member.is_away())
         else {
             return ConsumerUpdate { epoch: heartbeat.epoch, interval: Duration::ZERO, assigned: None };
@@ -160,7 +164,7 @@ impl NativeGroup {
         member.on_notified(now);
         let interval = match member.is_confirmed && member.has_target {
             true => cluster.heartbeat_interval,
-            false => cluster.heartbeat_interval.min(RECONCILING_INTERVAL),
+            false => cluster.heartbeat_interval.min(reconciling_interval),
         };
         let needs_assignment =
             !member.is_confirmed || heartbeat.epoch != member.epoch || heartbeat.is_complete();
@@ -204,7 +208,7 @@ impl NativeGroup {
             session_timeout: cluster.session_timeout,
             rebalance_timeout: earlier
                 .map_or(DEFAULT_REBALANCE_TIMEOUT, |member| member.profile.rebalance_timeout),
-            topics: BTreeSet::new(),
+            topics: TopicNames::default(),
         };
         let (profile, protocol) = heartbeat.apply_to(blank, settings.unwrap_or_default());
         self.check_size(id, &profile, &protocol)?;

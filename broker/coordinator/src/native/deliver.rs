@@ -1,7 +1,18 @@
 //! Requests writes, and sends each response once the state that it reports is durable.
 
-use super::{AssignmentUpdate, NativeEffect, NativeError, NativeGroup, NativeMember, timeouts::schedule};
+use super::{
+    AssignmentUpdate, NativeEffect, NativeError, NativeGroup, NativeMember, member::after, timeouts::schedule,
+};
 use crate::group::{Effect, GroupError};
+use cairn_base::clock::Monotonic;
+use std::time::Duration;
+
+/// A smaller record causes no pause.
+const PAUSE_FROM_BYTES: usize = 64 << 10;
+/// The pause lasts a millisecond for this many bytes of the record.
+const PAUSE_BYTES_PER_MS: usize = 8 << 10;
+/// A response that waits for the next write blocks the commits on its connection.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 impl NativeGroup {
     /// Records a change to a member that must be durable before the member's next response.
@@ -60,8 +71,20 @@ impl NativeGroup {
         Some(NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch, assigned })))
     }
 
-    fn request_write(&mut self) -> Option<NativeEffect> {
-        if self.writing.is_some() || self.version == self.durable_version {
+    /// Delays the write that follows a large one, so that the changes of many members share it (decision 111).
+    pub(crate) fn pause_writes(&mut self, record_bytes: usize, now: Monotonic) {
+        if record_bytes >= PAUSE_FROM_BYTES {
+            let pause = Duration::from_millis((record_bytes / PAUSE_BYTES_PER_MS) as u64);
+            self.next_write_at = Some(after(now, pause.min(PAUSE_MAX)));
+        }
+    }
+
+    pub(super) fn request_write(&mut self) -> Option<NativeEffect> {
+        // The deletion and the conversion of an empty group expect its changes to follow a write in flight at once.
+        if self.is_empty() {
+            self.next_write_at = None;
+        }
+        if self.writing.is_some() || self.next_write_at.is_some() || self.version == self.durable_version {
             return None;
         }
         self.writing = Some(self.version);

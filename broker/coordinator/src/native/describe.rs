@@ -1,13 +1,13 @@
 //! Describes a group for admin requests, in the terms of the classic protocol or of KIP-848.
 
-use super::{ConsumerHeartbeat, NativeGroup, NativeMember, Profile, ServerAssignor, reconcile::by_member};
+use super::{ConsumerHeartbeat, NativeGroup, NativeMember, Profile, ServerAssignor};
 use crate::{
     group::{Assignor, DescribedMember, Description, GroupKind, Member, MemberIdentity},
     subscription::{CONSUMER_PROTOCOL, encode_assignment, encode_subscription},
 };
 use bytes::Bytes;
 use cairn_base::ids::TopicPartition;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The name under which a group that has only native members reports the uniform assignor.
 const NATIVE_ASSIGNOR: &str = "cairn-balanced";
@@ -52,9 +52,11 @@ impl NativeGroup {
     pub(crate) fn describe(&self) -> Description {
         let is_native = self.members.values().all(NativeMember::is_native);
         let assignor = if is_native { NATIVE_ASSIGNOR } else { self.assignor().name() };
-        let describe = |(id, member): (&String, &NativeMember)| {
+        let mut subscriptions = HashMap::new();
+        let members = self.members.iter().map(|(id, member)| {
             let profile = member.profile.clone();
-            let metadata = encode_subscription(&member.topics().cloned().collect());
+            let encode = || encode_subscription(&member.topics().cloned().collect());
+            let metadata = subscriptions.entry(member.subscription()).or_insert_with(encode).clone();
             let member = Member::restored(
                 MemberIdentity {
                     instance_id: profile.instance_id,
@@ -68,7 +70,7 @@ impl NativeGroup {
                 member.expires,
             );
             DescribedMember { id: id.clone(), member }
-        };
+        });
         Description {
             state: self.state(),
             kind: GroupKind::Native,
@@ -76,13 +78,12 @@ impl NativeGroup {
             protocol_type: Some(CONSUMER_PROTOCOL.to_owned()),
             protocol: Some(assignor.to_owned()).filter(|_| !self.members.is_empty()),
             leader: None,
-            members: self.members.iter().map(describe).collect(),
+            members: members.collect(),
         }
     }
 
     /// Returns a snapshot of the group with each member's epoch and target assignment.
     pub(crate) fn describe_consumers(&self) -> ConsumerGroupDescription {
-        let targets = by_member(&self.target);
         let describe = |(id, member): (&String, &NativeMember)| ConsumerDescription {
             id: id.clone(),
             epoch: if member.is_away() { ConsumerHeartbeat::LEAVE_STATIC } else { member.epoch },
@@ -91,7 +92,7 @@ impl NativeGroup {
             rack: member.consumer().and_then(|state| state.rack.clone()),
             pattern: member.consumer().and_then(|state| state.pattern.clone()),
             owned: self.named(member.owned()),
-            target: self.named(targets.get(id.as_str()).into_iter().flatten().copied()),
+            target: self.named(member.target.iter().copied()),
         };
         let members = self.members.iter().map(describe).collect();
         ConsumerGroupDescription {

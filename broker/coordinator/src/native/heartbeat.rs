@@ -131,9 +131,7 @@ impl NativeGroup {
 
 impl NativeMember {
     fn on_heartbeat(&mut self, heartbeat: &NativeHeartbeat, now: Monotonic) -> Changes {
-        let subscription_changed = self.profile.topics != heartbeat.profile.topics;
-        let instance_id = self.profile.instance_id.take();
-        self.profile = Profile { instance_id, ..heartbeat.profile.clone() };
+        let subscription_changed = self.update_profile(heartbeat.profile.clone());
         self.refresh(now);
         let confirms = heartbeat.epoch == self.epoch && !self.is_confirmed;
         if confirms {

@@ -1,6 +1,6 @@
 //! One member of a group: its subscription, the partitions that it may be reading, and its latest assignment.
 
-use super::ServerAssignor;
+use super::{ServerAssignor, TopicNames};
 use crate::group::Waiter;
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use std::{
@@ -25,17 +25,17 @@ pub struct Profile {
     /// How long the member may take to release revoked partitions.
     pub rebalance_timeout: Duration,
     /// Names of the subscribed topics.
-    pub topics: BTreeSet<String>,
+    pub topics: TopicNames,
 }
 
 impl Profile {
     /// Approximate encoded size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let names: usize = self.topics.iter().map(|name| name.len() + 2).sum();
-        names
-            + self.client_id.len()
-            + self.client_host.len()
-            + self.instance_id.as_ref().map_or(0, String::len)
+        self.topics.encoded_bytes() + self.identity_bytes()
+    }
+
+    pub(super) fn identity_bytes(&self) -> usize {
+        self.client_id.len() + self.client_host.len() + self.instance_id.as_ref().map_or(0, String::len)
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct ConsumerState {
     /// The regular expression of the subscription.
     pub(crate) pattern: Option<String>,
     /// The topics that match `pattern` and that the member may describe, as of its last heartbeat.
-    pub(crate) matched: BTreeSet<String>,
+    pub(crate) matched: TopicNames,
 }
 
 impl Protocol {
@@ -71,7 +71,8 @@ impl Protocol {
         match self {
             Self::Native => 0,
             Self::Consumer(state) => {
-                state.matched.iter().chain(&state.rack).chain(&state.pattern).map(|text| text.len() + 2).sum()
+                let texts = state.rack.iter().chain(&state.pattern);
+                state.matched.encoded_bytes() + texts.map(|text| text.len() + 2).sum::<usize>()
             }
             Self::Classic { assignor } => assignor.len(),
         }
@@ -93,7 +94,9 @@ pub(crate) struct NativeMember {
     pub(crate) releasing: OwnedPartitions,
     /// Whether the member has confirmed its epoch, and so reads only `assigned`.
     pub(super) is_confirmed: bool,
-    /// Whether `assigned` is the member's target assignment.
+    /// The member's part of the target assignment, in order. Not stored.
+    pub(super) target: Vec<TopicPartition>,
+    /// Whether `assigned` equals `target`.
     pub(super) has_target: bool,
     /// The partitions that an unconfirmed KIP-848 member last reported in its current epoch.
     pub(super) reported: Option<BTreeSet<TopicPartition>>,
@@ -131,6 +134,7 @@ impl NativeMember {
             assigned: OwnedPartitions::new(),
             releasing: OwnedPartitions::new(),
             is_confirmed: true,
+            target: Vec::new(),
             has_target: false,
             reported: None,
             version: 0,
@@ -163,7 +167,24 @@ impl NativeMember {
 
     /// Returns the topics that the member subscribes to by name or by pattern, possibly with duplicates.
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.profile.topics.iter().chain(self.consumer().into_iter().flat_map(|state| &state.matched))
+        self.profile.topics.iter().chain(self.consumer().into_iter().flat_map(|state| state.matched.iter()))
+    }
+
+    /// Returns the same topics as a key that is cheap to hash.
+    pub(super) fn subscription(&self) -> (&TopicNames, Option<&TopicNames>) {
+        (&self.profile.topics, self.consumer().map(|state| &state.matched))
+    }
+
+    /// Replaces the profile, except for the instance id. Returns whether the subscription has changed.
+    pub(super) fn update_profile(&mut self, mut profile: Profile) -> bool {
+        profile.instance_id = self.profile.instance_id.take();
+        let earlier = std::mem::replace(&mut self.profile, profile);
+        if earlier.topics != self.profile.topics {
+            return true;
+        }
+        // Other members may share the earlier set.
+        self.profile.topics = earlier.topics;
+        false
     }
 
     pub(super) fn subscribes_to(&self, topic: &str) -> bool {

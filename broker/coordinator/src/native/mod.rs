@@ -30,14 +30,17 @@ mod error;
 mod heartbeat;
 mod member;
 mod membership;
+mod memory;
 mod migrate;
 mod new_matches;
+mod numbering;
 mod range;
 mod reconcile;
 mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timeouts;
+mod topic_names;
 
 pub use consumer::{ConsumerHeartbeat, ConsumerUpdate, ServerAssignor};
 pub use describe::{ConsumerDescription, ConsumerGroupDescription};
@@ -46,6 +49,7 @@ pub use heartbeat::{AssignmentUpdate, NativeHeartbeat};
 pub(crate) use member::{ConsumerState, NativeMember, Protocol};
 pub use member::{OwnedPartitions, Profile};
 pub(crate) use stored::{StoredGroup, StoredMember};
+pub use topic_names::TopicNames;
 
 use crate::group::{Effect, GroupOptions, Waiter};
 use cairn_base::{
@@ -53,7 +57,7 @@ use cairn_base::{
     ids::{MetadataIndex, TopicId, TopicPartition},
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     time::Duration,
 };
 
@@ -127,14 +131,16 @@ pub(crate) struct NativeGroup {
     names: BTreeMap<TopicId, String>,
     /// New topics that stay out of the catalog until all patterns have matched them, each with its deadline. Not stored.
     deferred_topics: BTreeMap<String, Monotonic>,
-    /// The target assignment: the desired owner of each partition.
-    target: BTreeMap<TopicPartition, String>,
+    /// See [`NativeGroup::memory_bytes`].
+    member_bytes: usize,
     /// Increases with each change that must be written.
     version: u64,
     /// The latest durable version.
     durable_version: u64,
     /// The version whose write is in flight.
     writing: Option<u64>,
+    /// The end of the pause after a large write.
+    next_write_at: Option<Monotonic>,
     /// Responses to members of Kafka's protocols, each with the version that must be durable before it is sent.
     held: Vec<(u64, NativeEffect)>,
 }
@@ -153,10 +159,11 @@ impl NativeGroup {
             catalog_index: None,
             names: BTreeMap::new(),
             deferred_topics: BTreeMap::new(),
-            target: BTreeMap::new(),
+            member_bytes: 0,
             version: 0,
             durable_version: 0,
             writing: None,
+            next_write_at: None,
             held: Vec::new(),
         }
     }
@@ -176,9 +183,18 @@ impl NativeGroup {
         self.epoch
     }
 
-    /// Returns the topics that the members subscribe to, with duplicates.
+    /// Returns the topics that the members subscribe to. A topic appears once for each distinct subscription.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.members.values().flat_map(NativeMember::topics)
+        let mut seen = HashSet::new();
+        self.members
+            .values()
+            .filter(move |member| seen.insert(member.subscription()))
+            .flat_map(NativeMember::topics)
+    }
+
+    /// Like [`Self::topics`], with the topics in which a member still owns a partition.
+    pub(crate) fn topics_being_read(&self) -> impl Iterator<Item = &String> {
+        self.topics().chain(self.names.values().filter(|_| !self.is_empty()))
     }
 
     /// Pairs each partition with the name of its topic.

@@ -2,16 +2,17 @@
 //! has released it.
 
 use super::{
-    Catalog, Cluster, NativeGroup, NativeMember, ServerAssignor, TopicInfo,
-    assign::{Subscriptions, assign},
+    Catalog, Cluster, NativeGroup, ServerAssignor, TopicInfo,
+    assign::assign,
     member::Changes,
+    numbering::{Numbering, Owners, Subscriptions},
     range::assign_ranges,
 };
 use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 impl NativeGroup {
     /// Applies the consequences of a request, and of changes to the topics. Returns whether other members may be affected.
@@ -66,99 +67,122 @@ impl NativeGroup {
     pub(super) fn update_target(&mut self) {
         self.version += 1;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.share_subscriptions();
         let Some(mut catalog) = self.catalog.take() else { return };
-        let by_name: BTreeMap<&String, (TopicId, bool)> =
-            catalog.iter().map(|(id, info)| (&info.name, (*id, info.is_internal))).collect();
-        let topics_of = |member: &NativeMember| {
-            let found = member.topics().filter_map(|name| by_name.get(name));
-            found
-                .filter(|(_, is_internal)| !(*is_internal && member.is_native()))
-                .map(|(id, _)| *id)
-                .collect()
-        };
-        let subscriptions: Subscriptions<'_> =
-            self.members.iter().map(|(id, member)| (id.as_str(), topics_of(member))).collect();
-        let target = match self.assignor() {
-            ServerAssignor::Uniform => assign(&subscriptions, &catalog, &self.preferred_owners()),
-            ServerAssignor::Range => {
-                let instance_of = |id: &str| self.members.get(id)?.profile.instance_id.as_deref();
-                assign_ranges(&subscriptions, &catalog, instance_of)
-            }
-        };
-        self.target = target.into_iter().map(|(partition, id)| (partition, id.to_string())).collect();
         // Drop the topics of removed members, or the next lookup would report a change.
         let subscribed: BTreeSet<&String> = self.topics().collect();
         catalog.retain(|_, info| subscribed.contains(&info.name));
+        let numbering = Numbering::new(&catalog);
+        let subscriptions = self.number_subscriptions(&catalog);
+        let owners = match self.assignor() {
+            ServerAssignor::Uniform => assign(&subscriptions, &numbering, self.preferred_owners(&numbering)),
+            ServerAssignor::Range => {
+                let instances = self.members.values().map(|member| member.profile.instance_id.as_deref());
+                assign_ranges(&subscriptions, &numbering, &instances.collect::<Vec<_>>())
+            }
+        };
+        let mut targets = vec![Vec::new(); self.members.len()];
+        for (partition, owner) in numbering.partitions().zip(owners) {
+            if let Some(target) = owner.and_then(|owner| targets.get_mut(owner)) {
+                target.push(partition);
+            }
+        }
+        self.members.values_mut().zip(targets).for_each(|(member, target)| member.target = target);
         self.catalog = Some(catalog);
+        self.estimate_memory();
+    }
+
+    /// Resolves each distinct subscription once.
+    fn number_subscriptions(&self, catalog: &Catalog) -> Subscriptions {
+        let by_name: BTreeMap<&String, (usize, bool)> = catalog
+            .values()
+            .enumerate()
+            .map(|(topic, info)| (&info.name, (topic, info.is_internal)))
+            .collect();
+        let mut subscriptions = Subscriptions::new(catalog.len());
+        let mut classes = HashMap::new();
+        for member in self.members.values() {
+            let class = *classes.entry((member.subscription(), member.is_native())).or_insert_with(|| {
+                let found = member.topics().filter_map(|name| by_name.get(name));
+                let readable = found.filter(|(_, is_internal)| !(*is_internal && member.is_native()));
+                subscriptions.add_class(readable.map(|(topic, _)| *topic))
+            });
+            subscriptions.add_member(class);
+        }
+        subscriptions
     }
 
     /// Returns each partition's current owner, or else its owner in the previous target.
-    fn preferred_owners(&self) -> BTreeMap<TopicPartition, &str> {
-        let present = self.target.iter().filter(|(_, id)| self.members.contains_key(*id));
-        let mut owners: BTreeMap<TopicPartition, &str> =
-            present.map(|(partition, id)| (*partition, id.as_str())).collect();
-        for (id, member) in &self.members {
-            owners.extend(member.assigned.keys().map(|partition| (*partition, id.as_str())));
+    fn preferred_owners(&self, numbering: &Numbering) -> Owners {
+        let mut owners = vec![None; numbering.partition_count()];
+        let mut prefer = |member: usize, partition: &TopicPartition| {
+            if let Some(owner) = numbering.number(*partition).and_then(|number| owners.get_mut(number)) {
+                *owner = Some(member);
+            }
+        };
+        for (number, member) in self.members.values().enumerate() {
+            member.target.iter().for_each(|partition| prefer(number, partition));
+        }
+        for (number, member) in self.members.values().enumerate() {
+            member.assigned.keys().for_each(|partition| prefer(number, partition));
         }
         owners
     }
 
     /// Gives each member that has confirmed its assignment the next step toward the target.
     pub(super) fn reconcile(&mut self, now: Monotonic) {
-        if self.catalog.is_none() {
-            return;
-        }
-        self.revoke_from_absent_members();
-        let mut wanted = by_member(&self.target);
-        let owned: BTreeSet<TopicPartition> = self.members.values().flat_map(NativeMember::owned).collect();
-        for (id, member) in &mut self.members {
-            let target = wanted.remove(id.as_str()).unwrap_or_default();
-            if member.is_confirmed && !member.is_away() && !member.assigned.keys().eq(&target) {
-                let is_available = |partition: &TopicPartition| {
-                    member.owned_since(*partition).is_some() || !owned.contains(partition)
-                };
-                let assignment: BTreeSet<_> = target.iter().copied().filter(is_available).collect();
-                if !member.assigned.keys().eq(&assignment) {
-                    member.assign(&assignment, &mut self.last_member_epoch, now);
-                    self.version += 1;
-                    member.version = self.version;
-                }
+        let Some(catalog) = &self.catalog else { return };
+        let mut owned = Owned::new(catalog);
+        for member in self.members.values_mut() {
+            // A static member that is away reads nothing, so there is no release to wait for.
+            if member.is_away() {
+                let before = member.assigned.len();
+                member.assigned.retain(|partition, _| member.target.binary_search(partition).is_ok());
+                self.version += u64::from(member.assigned.len() < before);
             }
-            member.has_target = member.assigned.keys().eq(&target);
+            for partition in member.owned() {
+                assert!(owned.claim(partition), "{partition:?} is held by two members");
+            }
         }
-        let owned = self.check_exclusive();
-        let catalog = self.catalog.as_ref();
-        self.names
-            .retain(|id, _| owned.contains(id) || catalog.is_some_and(|catalog| catalog.contains_key(id)));
-    }
-
-    /// Frees the partitions that the target takes from static members that are away. They read nothing, so there is no
-    /// release to wait for.
-    fn revoke_from_absent_members(&mut self) {
-        for (id, member) in self.members.iter_mut().filter(|(_, member)| member.is_away()) {
-            let before = member.assigned.len();
-            member.assigned.retain(|partition, _| self.target.get(partition) == Some(id));
-            self.version += u64::from(member.assigned.len() < before);
+        for member in self.members.values_mut() {
+            member.has_target = member.assigned.keys().eq(&member.target);
+            if member.has_target || !member.is_confirmed || member.is_away() {
+                continue;
+            }
+            let mut assignment = member.target.clone();
+            assignment
+                .retain(|partition| owned.claim(*partition) || member.owned_since(*partition).is_some());
+            if !member.assigned.keys().eq(&assignment) {
+                member.has_target = assignment.len() == member.target.len();
+                member.assign(&assignment.into_iter().collect(), &mut self.last_member_epoch, now);
+                self.version += 1;
+                member.version = self.version;
+            }
         }
-    }
-
-    /// Asserts the group's main invariant: no partition has two owners. Returns the topics of the owned partitions.
-    fn check_exclusive(&self) -> BTreeSet<TopicId> {
-        let mut owned: Vec<TopicPartition> = self.members.values().flat_map(NativeMember::owned).collect();
-        owned.sort_unstable();
-        for (partition, next) in owned.iter().zip(owned.iter().skip(1)) {
-            assert!(partition != next, "{partition:?} is held by two members");
-        }
-        owned.dedup_by_key(|partition| partition.topic);
-        owned.iter().map(|partition| partition.topic).collect()
+        let other_topics: BTreeSet<TopicId> = owned.others.iter().map(|partition| partition.topic).collect();
+        self.names.retain(|id, _| catalog.contains_key(id) || other_topics.contains(id));
     }
 }
 
-/// Returns each member's partitions in a target assignment, in order.
-pub(super) fn by_member(target: &BTreeMap<TopicPartition, String>) -> BTreeMap<&str, Vec<TopicPartition>> {
-    let mut partitions: BTreeMap<&str, Vec<TopicPartition>> = BTreeMap::new();
-    for (partition, id) in target {
-        partitions.entry(id).or_default().push(*partition);
+/// The partitions that have an owner.
+struct Owned {
+    numbering: Numbering,
+    by_number: Vec<bool>,
+    /// Those that are not in the catalog.
+    others: BTreeSet<TopicPartition>,
+}
+
+impl Owned {
+    fn new(catalog: &Catalog) -> Self {
+        let numbering = Numbering::new(catalog);
+        Self { by_number: vec![false; numbering.partition_count()], numbering, others: BTreeSet::new() }
     }
-    partitions
+
+    /// Marks a partition as owned. Returns whether it was free.
+    fn claim(&mut self, partition: TopicPartition) -> bool {
+        match self.numbering.number(partition).and_then(|number| self.by_number.get_mut(number)) {
+            Some(is_owned) => !std::mem::replace(is_owned, true),
+            None => self.others.insert(partition),
+        }
+    }
 }

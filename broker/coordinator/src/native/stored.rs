@@ -69,6 +69,8 @@ impl NativeGroup {
             let blank = NativeMember::new(profile, protocol, Monotonic::default());
             group.members.insert(id, NativeMember { epoch, is_confirmed, assigned, releasing, ..blank });
         }
+        group.share_subscriptions();
+        group.estimate_memory();
         group
     }
 

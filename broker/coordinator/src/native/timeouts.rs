@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 impl NativeGroup {
     /// Returns when [`NativeGroup::tick`] must be called next, unless another event comes first.
     pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.first().map(|(deadline, _)| *deadline).into_iter().chain(self.next_write_at).min()
     }
 
-    /// Removes members that have timed out, and responds to heartbeats whose wait time has elapsed.
+    /// Removes members that have timed out, responds to heartbeats whose wait time has elapsed, and ends a pause in writing.
     pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
         let due = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now);
         let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
@@ -27,7 +27,13 @@ impl NativeGroup {
                 schedule(&mut self.deadlines, id, member);
             }
         }
-        if self.members.len() == members { effects } else { self.after_removal(effects, now) }
+        if self.members.len() < members {
+            effects = self.after_removal(effects, now);
+        }
+        if self.next_write_at.take_if(|at| *at <= now).is_some() {
+            effects.extend(self.request_write());
+        }
+        effects
     }
 
     /// Restarts every member's session timer and confirmation deadline.

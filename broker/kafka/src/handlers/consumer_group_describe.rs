@@ -64,7 +64,7 @@ fn encode_member(member: ConsumerDescription) -> DescribedConsumer {
         member_epoch: member.epoch,
         client_id: member.profile.client_id,
         client_host: member.profile.client_host,
-        subscribed_topic_names: member.profile.topics.into_iter().collect(),
+        subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
         subscribed_topic_regex: Some(member.pattern.unwrap_or_default()),
         assignment: encode_assignment(member.owned),
         target_assignment: encode_assignment(member.target),

@@ -6,9 +6,9 @@ use crate::{Access, Context};
 use cairn_access::Operation;
 use cairn_coordinator::{
     groups::MemberRef,
-    native::{ConsumerGroupDescription, ConsumerHeartbeat, ConsumerUpdate},
+    native::{ConsumerGroupDescription, ConsumerHeartbeat, ConsumerUpdate, TopicNames},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 impl Groups {
     /// Handles a heartbeat, and resolves the member's regular expression for it.
@@ -67,8 +67,13 @@ impl Groups {
         self.base.admission.admit_topics(context, Operation::Describe, topics.into_iter())?;
         // A subscription can also name topics that are not assigned.
         let permissions = self.base.security().permissions(&context.principal);
+        let mut visible = HashMap::new();
         for member in description.iter_mut().flat_map(|description| &mut description.members) {
-            member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
+            let filter = |topics: &TopicNames| -> TopicNames {
+                topics.iter().filter(|topic| permissions.may_describe_topic(topic)).cloned().collect()
+            };
+            member.profile.topics =
+                visible.entry(member.profile.topics.clone()).or_insert_with_key(filter).clone();
         }
         Ok(description)
     }

@@ -41,7 +41,7 @@ fn native_join(topics: &[&str]) -> NativeHeartbeat {
         client_host: String::new(),
         session_timeout: TIMEOUT,
         rebalance_timeout: TIMEOUT,
-        topics: names(topics),
+        topics: names(topics).into(),
     };
     NativeHeartbeat {
         waiter: Waiter(0),
@@ -181,7 +181,7 @@ async fn descriptions_and_patterns_omit_hidden_topics() {
     // An assigned topic that is hidden would deny the whole description, so this member names one that does not exist.
     groups.consumer_heartbeat(&broker.root, "kafka", consumer_join(&[OPEN, "absent"])).await.unwrap();
     let description = groups.describe_consumers(&user, "kafka").unwrap().unwrap();
-    assert_eq!(description.members[0].profile.topics, names(&[OPEN]));
+    assert_eq!(*description.members[0].profile.topics, names(&[OPEN]));
 
     let join = ConsumerHeartbeat { pattern: Some(format!("{OPEN}|{SECRET}")), ..consumer_join(&[]) };
     let update = groups.consumer_heartbeat(&user, "pattern", join).await.unwrap();

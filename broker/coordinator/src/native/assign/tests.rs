@@ -1,10 +1,40 @@
 //! Tests that assignments are complete, balanced and sticky, on small fixed cases and on random ones.
 
-use super::*;
-use crate::native::TopicInfo;
+use crate::native::{
+    Catalog, TopicInfo,
+    numbering::{self, Numbering},
+};
+use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
+
+type Subscriptions<'a> = BTreeMap<&'a str, BTreeSet<TopicId>>;
+
+/// Runs the assignor with ids in place of numbers.
+fn assign<'a>(
+    subscriptions: &Subscriptions<'a>,
+    catalog: &Catalog,
+    owners: &BTreeMap<TopicPartition, &'a str>,
+) -> BTreeMap<TopicPartition, &'a str> {
+    let numbering = Numbering::new(catalog);
+    let mut numbered = numbering::Subscriptions::new(catalog.len());
+    let mut classes = BTreeMap::new();
+    for topics in subscriptions.values() {
+        let numbers = topics.iter().filter_map(|topic| catalog.keys().position(|id| id == topic));
+        let class = *classes.entry(topics).or_insert_with(|| numbered.add_class(numbers));
+        numbered.add_member(class);
+    }
+    let ids: Vec<&str> = subscriptions.keys().copied().collect();
+    let before = numbering.partitions().map(|partition| ids.binary_search(owners.get(&partition)?).ok());
+    let after = super::assign(&numbered, &numbering, before.collect());
+    numbering
+        .partitions()
+        .zip(after)
+        .filter_map(|(partition, owner)| Some((partition, ids[owner?])))
+        .collect()
+}
 
 fn topic(number: u128) -> TopicId {
     TopicId(Uuid::from_u128(number))

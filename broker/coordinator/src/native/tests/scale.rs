@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     batch::{Record, build_batch},
-    native_record::encode_native,
+    native_record::{decode_native, encode_native},
 };
 use cairn_record::BatchOptions;
 use std::cell::Cell;
@@ -126,4 +126,41 @@ fn measure_joins_and_steady_heartbeats() {
             "{members} members: the last batch has {last} bytes, and a steady heartbeat takes {steady:?}"
         );
     }
+}
+
+#[test]
+fn members_share_an_equal_subscription_also_after_loading() {
+    let group = Crowd::settle(5, 1, &cluster(&|_| Some((topic(1), 5)))).group;
+    let stored = decode_native(&encode_native(&group.to_stored(), 0)).unwrap();
+    for group in [NativeGroup::restore(GroupOptions::default(), stored), group] {
+        let copies: BTreeSet<_> =
+            group.members.values().map(|member| &raw const *member.profile.topics).collect();
+        assert_eq!((copies.len(), group.topics().count()), (1, 1));
+    }
+}
+
+#[test]
+fn joins_after_a_large_write_share_the_next_one_and_slow_their_heartbeats() {
+    let cluster = cluster(&|_| Some((topic(1), 200)));
+    let mut group = Crowd::settle(1, 1, &cluster).group;
+    group.pause_writes(800 << 10, at(0));
+    for number in 1..200 {
+        assert_eq!(group.consumer_heartbeat(Waiter(number), &join(&number.to_string()), &cluster, at(0)), []);
+    }
+    let end = Monotonic(Duration::from_millis(100));
+    assert_eq!(group.next_deadline(), Some(end));
+    let [NativeEffect::Write(version)] = group.tick(end)[..] else { panic!("expected one write") };
+    let responses = group.on_written(version, Ok(()));
+    let NativeEffect::Consumer(_, Ok(last)) = &responses[198] else { panic!("expected a response") };
+    assert_eq!(last.interval, Duration::from_millis(200));
+}
+
+#[test]
+fn last_member_leaves_without_a_pause() {
+    let cluster = cluster(&|_| Some((topic(1), 1)));
+    let mut crowd = Crowd::settle(1, 1, &cluster);
+    crowd.group.pause_writes(800 << 10, at(0));
+    let leave = ConsumerHeartbeat { epoch: ConsumerHeartbeat::LEAVE, ..crowd.next[0].take().unwrap() };
+    let effects = crowd.group.consumer_heartbeat(Waiter(0), &leave, &cluster, at(0));
+    assert!(matches!(effects[..], [NativeEffect::Write(_)]), "{effects:?}");
 }
