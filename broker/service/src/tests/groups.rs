@@ -8,12 +8,13 @@ use super::{
 use bytes::Bytes;
 use cairn_access::Operation::{Delete, Describe, Read};
 use cairn_coordinator::{
-    DeletedOffsets,
+    DeletedOffsets, OFFSETS_TOPIC,
     group::{Assignor, GroupError, JoinRequest, LeavingMember, SyncRequest, Waiter},
     groups::{MemberRef, NativeCommit},
     native::{ConsumerHeartbeat, NativeHeartbeat, Profile},
     subscription::{encode_subscription, topics_of},
 };
+use cairn_metadata::Command;
 use std::collections::BTreeSet;
 
 fn classic_join(topics: &[&str]) -> JoinRequest {
@@ -218,5 +219,25 @@ async fn commit_and_deletion_report_the_partitions_that_they_skip() {
     let deleted = groups.delete_offsets(root, "g", vec![key(OPEN), key("unused")]).await.unwrap();
     assert_eq!(deleted, DeletedOffsets { deleted: vec![key("unused")], in_use: vec![key(OPEN)] });
     assert_eq!(committed(), [key(OPEN)]);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn offsets_topic_of_an_earlier_release_gets_small_segments() {
+    let broker = Fixture::start().await;
+    broker.groups().find_coordinator(&broker.root, "g").await.unwrap();
+    let topic = broker.partition(OFFSETS_TOPIC, 0).topic;
+    let set = [("segment.bytes".to_string(), "104857600".to_string())].into();
+    broker
+        .commit(Command::AlterTopic {
+            topic,
+            partitions: None,
+            assignment: Vec::new(),
+            set,
+            reset: Vec::new(),
+        })
+        .await;
+    let image = broker.view(&broker.root).unwrap().image;
+    assert_eq!(image.topic(topic).unwrap().config().unwrap().segment_bytes, 4 << 20);
     broker.stop().await;
 }

@@ -24,8 +24,6 @@ use std::time::Duration;
 
 /// How long a call waits for the coordinator to load the id's partition. Clients retry afterwards.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// A new coordinator reads at least the active segment, so this bounds the pause after a failover.
-const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Why a transaction operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -229,8 +227,7 @@ impl Transactions {
             )));
         }
         let partitions = self.base.limits().offsets_topic_partitions.min(ProducerId::SHARDS_MAX);
-        let mut configs = offsets_topic::configs();
-        configs.insert("segment.bytes".into(), SEGMENT_BYTES.to_string());
+        let configs = offsets_topic::configs();
         Ok(self.topics.ensure_internal_topic(TRANSACTION_TOPIC, partitions, configs, timeout).await?)
     }
 
