@@ -2,6 +2,7 @@
 //! members. With many members and many topics it would exceed the batch size limit, but it repeats the same topic
 //! names, so large batches are compressed.
 
+use crate::blocking::run_sized;
 use bytes::Bytes;
 use cairn_record::{BatchBuilder, BatchError, BatchOptions, Compression};
 
@@ -44,7 +45,7 @@ pub(crate) fn build_batch(
     for Record { key, value } in records {
         builder.append(now_ms, Some(key), value.as_deref(), &[])?;
     }
-    builder.finish_smallest()
+    run_sized(bytes, || builder.finish_smallest())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Errors that the group coordinator returns.
 
 use crate::{group::GroupError, groups::DeleteGroupError, native::NativeError, share::ShareError};
+use cairn_base::budget::OverBudget;
 use cairn_record::BatchError;
 use cairn_replication::{ProduceError, TransactionRejection};
 use thiserror::Error;
@@ -39,6 +40,9 @@ pub enum CoordinatorError {
     /// The request's records do not fit in one batch.
     #[error("the request exceeds the batch size limit of the offsets topic: split it into smaller requests")]
     TooLarge,
+    /// The request would add state, and the broker's memory budget has no room for it.
+    #[error(transparent)]
+    OverBudget(#[from] OverBudget),
     /// A classic group rejected the request.
     #[error(transparent)]
     Group(#[from] GroupError),

@@ -7,17 +7,21 @@
 //!   any order, duplicates, and records that compaction removed.
 
 mod administration;
+mod expiry;
 mod kafka_members;
 mod native_groups;
+mod offsets;
 mod pending;
 mod rebalances;
 mod replay;
+mod sizes;
 mod summary;
 mod transactions;
 
 pub use administration::DeleteGroupError;
 pub use native_groups::NativeCommit;
 pub use summary::GroupSummary;
+pub(crate) use summary::IN_USE;
 
 use crate::{
     batch::Record,
@@ -32,12 +36,10 @@ use cairn_base::{
     clock::Monotonic,
     ids::{PartitionIndex, TopicPartition},
 };
+use offsets::Offsets;
 use pending::PendingOffsets;
 use rebalances::Trigger;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A topic name and a partition index.
 pub type PartitionKey = (String, i32);
@@ -70,7 +72,13 @@ struct Entry {
     kind: GroupKind,
     /// Whether `native` has replaced `group`, and the tombstone of the classic record is not durable yet.
     needs_classic_tombstone: bool,
-    offsets: BTreeMap<PartitionKey, CommittedOffset>,
+    offsets: Offsets,
+    /// The estimated memory of the members at the last [`Groups::reindex`].
+    member_bytes: usize,
+    /// The same for the offsets.
+    offset_bytes: usize,
+    /// The time under which this group is stored in `Groups::by_use`.
+    used_ms: Option<i64>,
     /// The deadline under which this group is stored in `Groups::deadlines`.
     deadline: Option<Monotonic>,
     /// Wall-clock time at which the group became empty, in ms.
@@ -79,11 +87,15 @@ struct Entry {
     generations_at_load: u64,
 }
 
-/// The groups of one shard, indexed by name and by next deadline.
+/// The groups of one shard, indexed by name, by next deadline and by last use.
 pub(crate) struct Groups {
     options: GroupOptions,
-    groups: BTreeMap<String, Entry>,
+    /// Boxed, because tree nodes are up to half empty.
+    groups: BTreeMap<String, Box<Entry>>,
     deadlines: BTreeSet<(Monotonic, String)>,
+    by_use: BTreeSet<(i64, String)>,
+    /// See [`Groups::take_resized`].
+    resized: BTreeSet<String>,
     pending: PendingOffsets,
 }
 
@@ -94,6 +106,8 @@ impl Groups {
             options,
             groups: BTreeMap::new(),
             deadlines: BTreeSet::new(),
+            by_use: BTreeSet::new(),
+            resized: BTreeSet::new(),
             pending: PendingOffsets::default(),
         }
     }
@@ -227,17 +241,21 @@ impl Groups {
         if entry.has_no_member() {
             entry.empty_since_ms.get_or_insert(now_ms);
         }
-        entry.offsets.extend(offsets);
+        for ((topic, index), committed) in offsets {
+            entry.offsets.insert(&topic, index, committed);
+        }
+        self.reindex(group);
     }
 
     /// Returns the group's committed offset for one partition.
     pub(crate) fn offset(&self, group: &str, partition: &PartitionKey) -> Option<&CommittedOffset> {
-        self.groups.get(group)?.offsets.get(partition)
+        self.groups.get(group)?.offsets.get(&partition.0, partition.1)
     }
 
     /// Returns all committed offsets of the group.
-    pub(crate) fn offsets(&self, group: &str) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
-        self.groups.get(group).into_iter().flat_map(|entry| &entry.offsets)
+    pub(crate) fn offsets(&self, group: &str) -> impl Iterator<Item = (PartitionKey, &CommittedOffset)> {
+        let offsets = self.groups.get(group).into_iter().flat_map(|entry| entry.offsets.iter());
+        offsets.map(|(topic, index, committed)| ((topic.to_string(), index), committed))
     }
 
     /// Applies a group deletion after its tombstones became durable. Removes the given offsets, and the group too
@@ -256,11 +274,10 @@ impl Groups {
     }
 
     fn remove(&mut self, group: &str) {
-        if let Some(entry) = self.groups.remove(group)
-            && let Some(deadline) = entry.deadline
-        {
-            self.deadlines.remove(&(deadline, group.to_string()));
-        }
+        let Some((name, mut entry)) = self.groups.remove_entry(group) else { return };
+        move_in_index(&mut self.deadlines, group, &mut entry.deadline, None);
+        move_in_index(&mut self.by_use, group, &mut entry.used_ms, None);
+        self.resized.insert(name);
     }
 
     /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::on_offsets_deleted`].
@@ -282,37 +299,10 @@ impl Groups {
         for partition in partitions {
             self.supersede_pending(group, partition);
             if let Some(entry) = self.groups.get_mut(group) {
-                entry.offsets.remove(partition);
+                entry.offsets.remove(&partition.0, partition.1);
             }
         }
-    }
-
-    /// Returns the groups that have had no member and no commit for `retention`. `age_ms` converts a wall-clock
-    /// timestamp to an age. The group `QUEUE.redrive` never expires: weeks may pass between two runs of `cairn queue redrive`,
-    /// and only that group records which dead letters were sent.
-    pub(crate) fn expired(&self, retention: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
-        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-        let is_old = |stamp_ms: i64| age_ms(stamp_ms) >= retention_ms;
-        let is_expired = |entry: &Entry| {
-            let since_ms = entry.empty_since_ms.filter(|_| entry.has_no_member());
-            since_ms.is_some_and(is_old) && entry.offsets.values().all(|offset| is_old(offset.committed_ms))
-        };
-        let expired =
-            self.groups.iter().filter(|(group, entry)| is_expired(entry) && !group.ends_with(".redrive"));
-        expired.map(|(group, _)| group.clone()).collect()
-    }
-
-    /// Returns, per group, the partitions with committed offsets whose topic no longer exists.
-    pub(crate) fn offsets_without_topic(
-        &self,
-        exists: impl Fn(&str) -> bool,
-    ) -> Vec<(String, Vec<PartitionKey>)> {
-        let orphans_of = |(group, entry): (&String, &Entry)| {
-            let partitions = entry.offsets.keys().filter(|(topic, _)| !exists(topic));
-            let partitions: Vec<PartitionKey> = partitions.cloned().collect();
-            (!partitions.is_empty()).then(|| (group.clone(), partitions))
-        };
-        self.groups.iter().filter_map(orphans_of).collect()
+        self.reindex(group);
     }
 
     /// Returns when [`Groups::tick`] must be called next, unless another event comes first.
@@ -339,40 +329,74 @@ impl Groups {
         effects
     }
 
-    /// Runs `update` on a group and updates the deadline index. Removes the group if it has no state left, so that a
+    /// Runs `update` on a group and updates the indexes. Removes the group if it has no state left, so that a
     /// rejected request does not create one.
     fn with_group<T>(&mut self, group: &str, update: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.groups.get_mut(group)?;
         let outcome = update(entry);
-        let next = entry.next_deadline();
-        if next != entry.deadline {
-            if let Some(earlier) = std::mem::replace(&mut entry.deadline, next) {
-                self.deadlines.remove(&(earlier, group.to_string()));
-            }
-            self.deadlines.extend(next.map(|deadline| (deadline, group.to_string())));
-        }
         if entry.is_blank() {
             self.remove(group);
+        } else {
+            self.reindex(group);
         }
         Some(outcome)
+    }
+
+    /// Updates the indexes and the size after a group has changed.
+    fn reindex(&mut self, group: &str) {
+        let Some(entry) = self.groups.get_mut(group) else { return };
+        let member_bytes = entry.estimate_member_bytes();
+        let offset_bytes = entry.offsets.memory_bytes();
+        let is_new = entry.used_ms.is_none();
+        if is_new || member_bytes != entry.member_bytes || offset_bytes != entry.offset_bytes {
+            entry.member_bytes = member_bytes;
+            entry.offset_bytes = offset_bytes;
+            self.resized.insert(group.to_string());
+        }
+        if entry.has_no_member() {
+            entry.group.release_memory();
+            entry.native.release_memory();
+        }
+        let deadline = entry.next_deadline();
+        move_in_index(&mut self.deadlines, group, &mut entry.deadline, deadline);
+        let used_ms = entry.last_use_ms();
+        move_in_index(&mut self.by_use, group, &mut entry.used_ms, Some(used_ms));
+    }
+}
+
+/// Moves a group from its `current` key in an index to the `next` one.
+fn move_in_index<K: Copy + Ord>(
+    index: &mut BTreeSet<(K, String)>,
+    group: &str,
+    current: &mut Option<K>,
+    next: Option<K>,
+) {
+    if *current != next {
+        if let Some(earlier) = std::mem::replace(current, next) {
+            index.remove(&(earlier, group.to_string()));
+        }
+        index.extend(next.map(|key| (key, group.to_string())));
     }
 }
 
 impl Entry {
-    fn new(options: &GroupOptions) -> Self {
+    fn new(options: &GroupOptions) -> Box<Self> {
         let group = Group::new(options.clone());
         let native = NativeGroup::new(options.clone());
         let kind = GroupKind::Classic;
-        Self {
+        Box::new(Self {
             group,
             native,
             kind,
             needs_classic_tombstone: false,
-            offsets: BTreeMap::new(),
+            offsets: Offsets::default(),
+            member_bytes: 0,
+            offset_bytes: 0,
+            used_ms: None,
             deadline: None,
             empty_since_ms: None,
             generations_at_load: 0,
-        }
+        })
     }
 
     fn has_no_member(&self) -> bool {

@@ -14,13 +14,14 @@ pub use transactions::StableOffsets;
 
 use crate::{
     batch::WRITE_BYTES_MAX,
+    blocking::run_sized,
     error::CoordinatorError,
     groups::PartitionKey,
     native::{Cluster, NativeEffect},
     record::CommittedOffset,
     shard::{ResponseReceiver, Shard, ShardContext, ShardState},
 };
-use cairn_base::{clock::Monotonic, ids::PartitionIndex, levels::Feature};
+use cairn_base::{budget::Client, clock::Monotonic, ids::PartitionIndex, levels::Feature};
 use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -61,7 +62,10 @@ impl Coordinator {
     /// Another broker coordinates the group, or may do so. See [`CoordinatorError`].
     pub async fn prove(&self, group: &str) -> Result<(), CoordinatorError> {
         let shard = self.shard(group)?;
-        self.prove_shard(&shard).await
+        self.prove_shard(&shard).await?;
+        // One proof ends the waits of many requests.
+        shard.state.wait_until_free().await;
+        Ok(())
     }
 
     async fn prove_shard(&self, shard: &Shard) -> Result<(), CoordinatorError> {
@@ -98,12 +102,13 @@ impl Coordinator {
         let receivers = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
-            if state.shares.contains(group) {
-                shard.write_shares(&self.context, state.shares.delete(group)?)
-            } else {
+            run_sized(state.memory_bytes(group), || {
+                if state.shares.contains(group) {
+                    return Ok(shard.write_shares(&self.context, state.shares.delete(group)?));
+                }
                 let (records, keys) = state.groups.delete(group)?;
-                shard.delete_group(&self.context, group, records, keys)
-            }
+                Ok::<_, CoordinatorError>(shard.delete_group(&self.context, group, records, keys))
+            })?
         };
         await_all(receivers).await
     }
@@ -136,10 +141,20 @@ impl Coordinator {
         self.shard(group)
     }
 
-    /// Runs `update` under the shard's lock and performs the effects that it returns.
+    /// Runs `read`, which may visit all of a group's state, under the shard's lock.
+    fn read_group<T>(&self, group: &str, read: impl FnOnce(&ShardState) -> T) -> Result<T, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let state = shard.state.lock();
+        state.check_loaded()?;
+        Ok(run_sized(state.memory_bytes(group), || read(&state)))
+    }
+
+    /// Runs `update` under the shard's lock and performs the effects that it returns. `joining` has the client and the member
+    /// id of a request that may add a member.
     fn with_shard<T>(
         &self,
         group: &str,
+        joining: Option<(&Client, &str)>,
         update: impl FnOnce(&mut ShardState, &Cluster<'_>, Monotonic) -> (T, Vec<NativeEffect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.named_shard(group)?;
@@ -147,6 +162,9 @@ impl Coordinator {
         let mut state = shard.state.lock();
         state.check_loaded()?;
         state.check_not_share_group(group)?;
+        if let Some((client, member_id)) = joining {
+            state.admit_member(client, group, member_id)?;
+        }
         let before = state.groups.next_deadline();
         // Read under the lock, so that a group never sees an older image after a newer one.
         let image = Arc::clone(&context.host.images.borrow());
@@ -164,12 +182,17 @@ impl Coordinator {
             heartbeat_interval: configured(&HEARTBEAT_INTERVAL)
                 .unwrap_or(options.consumer_heartbeat_interval),
         };
-        let (outcome, effects) = update(&mut state, &cluster, context.host.clock.now());
-        shard.perform_native(
-            &mut state,
-            context,
-            effects.into_iter().map(|effect| (group.to_string(), effect)),
-        );
+        let outcome = run_sized(state.groups.member_bytes(group), || {
+            let (outcome, effects) = update(&mut state, &cluster, context.host.clock.now());
+            shard.perform_native(
+                &mut state,
+                context,
+                effects.into_iter().map(|effect| (group.to_string(), effect)),
+            );
+            outcome
+        });
+        state.update_charge(group);
+        state.update_charges();
         context.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
     }

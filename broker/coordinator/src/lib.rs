@@ -6,6 +6,7 @@
 //! its lock and waits for the response. [`transaction`] has the same layers, and [`share`] holds the share groups.
 
 mod batch;
+pub mod blocking;
 mod error;
 pub mod group;
 pub mod groups;
@@ -18,6 +19,7 @@ mod parts;
 mod planted;
 pub mod record;
 mod restore;
+mod retention;
 pub mod schemas;
 mod shard;
 pub mod share;

@@ -1,7 +1,7 @@
 //! What the coordinators of groups, transactions and schemas are created from.
 
 use crate::{GroupOptions, partitioned::Host};
-use cairn_base::{clock::SharedClock, ids::BrokerId};
+use cairn_base::{budget::Budgets, clock::SharedClock, ids::BrokerId};
 use cairn_metadata::ClusterState;
 use cairn_replication::Replicas;
 use std::{sync::Arc, time::Duration};
@@ -24,6 +24,8 @@ pub struct CoordinatorParts {
     pub groups: GroupOptions,
     /// How long the offsets of an empty group are kept.
     pub retention: Duration,
+    /// The memory for the state that clients create.
+    pub budgets: Budgets,
 }
 
 impl CoordinatorParts {

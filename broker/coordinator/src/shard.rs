@@ -1,11 +1,14 @@
 //! A shard of the group coordinator: the groups stored in one partition of the offsets topic, and their pending requests.
 
+mod charges;
 mod machine;
 mod share;
+mod sweep;
 
 use crate::{
     CommittedOffsets, GroupOptions,
     batch::Record,
+    blocking::run_sized,
     error::CoordinatorError,
     group::{Effect, Joined, Synced, Waiter},
     groups::{Effects, Groups, PartitionKey},
@@ -13,13 +16,15 @@ use crate::{
     partitioned::{self, Context, Locked},
     share::{ShareGroups, ShareWrite},
 };
-use cairn_base::ids::TopicPartition;
+use cairn_base::{budget::Budgets, ids::TopicPartition};
+use charges::Charges;
 use share::Tokens;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::AtomicU32},
     time::Duration,
 };
+use sweep::Sweep;
 use tokio::sync::{oneshot, watch};
 
 pub(crate) type Shard = partitioned::Shard<ShardState>;
@@ -56,6 +61,7 @@ pub(crate) struct ShardOptions {
     pub(crate) groups: GroupOptions,
     /// How long the offsets of an empty group are kept.
     pub(crate) retention: Duration,
+    pub(crate) budgets: Budgets,
     /// Counts the tokens that this process has issued for share groups.
     pub(crate) tokens_issued: Arc<AtomicU32>,
 }
@@ -67,8 +73,11 @@ pub(crate) struct ShardState {
     pub(crate) tokens: Tokens,
     /// The totals of dead records that share groups had when the shard was loaded, except those of 0.
     pub(crate) dead_at_load: BTreeMap<String, BTreeMap<TopicPartition, u64>>,
-    /// The number of offset commits in flight, for each group that has one.
-    commits_in_flight: BTreeMap<String, usize>,
+    group_charges: Charges,
+    pub(crate) share_charges: Charges,
+    sweep: Option<Sweep>,
+    /// The number of offset commits in flight, for each group and topic that has one.
+    commits_in_flight: BTreeMap<String, BTreeMap<String, usize>>,
     /// Signals that offsets may have become stable, or that the shard was unloaded.
     pub(crate) offsets_changed: watch::Sender<()>,
     joins: BTreeMap<Waiter, Responder<Joined>>,
@@ -132,8 +141,12 @@ impl Shard {
                 }
                 NativeEffect::Classic(effect) => self.perform(state, context, [(group, effect)]),
                 NativeEffect::Write(version) => {
-                    let records = state.groups.native_records(&group, context.host.clock.wall_ms());
-                    self.write(context, &records, AfterWrite::Native { group, version });
+                    let clock = &context.host.clock;
+                    run_sized(state.groups.native_profile_bytes(&group), || {
+                        let records = state.groups.native_records(&group, clock.wall_ms());
+                        state.groups.on_native_submitted(&group, &records, clock.now());
+                        self.write(context, &records, AfterWrite::Native { group, version });
+                    });
                 }
             }
         }
@@ -160,7 +173,10 @@ impl Shard {
         offsets: CommittedOffsets,
     ) -> ResponseReceiver<()> {
         let (responder, receiver) = oneshot::channel();
-        *state.commits_in_flight.entry(group.to_string()).or_default() += 1;
+        let in_flight = state.commits_in_flight.entry(group.to_string()).or_default();
+        for topic in topics_of(&offsets) {
+            *in_flight.entry(topic.clone()).or_default() += 1;
+        }
         self.write(context, records, AfterWrite::Commit { group: group.to_string(), offsets, responder });
         receiver
     }
@@ -215,7 +231,24 @@ impl Shard {
     }
 }
 
+fn topics_of(offsets: &CommittedOffsets) -> BTreeSet<&String> {
+    offsets.keys().map(|(topic, _)| topic).collect()
+}
+
 impl ShardState {
+    /// Records that a commit is no longer in flight.
+    fn end_commit(&mut self, group: &str, offsets: &CommittedOffsets) {
+        let Some(in_flight) = self.commits_in_flight.get_mut(group) else { return };
+        for topic in topics_of(offsets) {
+            if let Some((topic, count @ 2..)) = in_flight.remove_entry(topic) {
+                in_flight.insert(topic, count - 1);
+            }
+        }
+        if in_flight.is_empty() {
+            self.commits_in_flight.remove(group);
+        }
+    }
+
     /// Registers a pending join request. Returns its id and the receiver of its response.
     pub(crate) fn register_join(&mut self) -> (Waiter, ResponseReceiver<Joined>) {
         let (responder, receiver) = oneshot::channel();

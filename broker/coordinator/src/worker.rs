@@ -18,9 +18,11 @@ impl Coordinator {
     /// Creates a coordinator with no shards, and the worker that loads them. The caller must run the worker.
     pub fn new(parts: CoordinatorParts) -> (Self, Worker) {
         let host = parts.host();
-        let CoordinatorParts { groups, retention, .. } = parts;
-        let worker =
-            ShardWorker::new(host, ShardOptions { groups, retention, tokens_issued: Arc::default() });
+        let CoordinatorParts { groups, retention, budgets, .. } = parts;
+        let worker = ShardWorker::new(
+            host,
+            ShardOptions { groups, retention, budgets, tokens_issued: Arc::default() },
+        );
         (Self { context: Arc::clone(&worker.context) }, Worker(worker))
     }
 }

@@ -248,7 +248,7 @@ impl ToErrorCode for CoordinatorError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-            Self::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            Self::Loading | Self::OverBudget(_) => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             Self::NotAvailable(_) | Self::OutcomeUnknown(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
             Self::InvalidName { .. } => ErrorCode::INVALID_GROUP_ID,
             Self::MetadataTooLong { .. } => ErrorCode::OFFSET_METADATA_TOO_LARGE,

@@ -2,6 +2,7 @@
 //! rebalance completes, so each new coordinator would wait another session timeout for them.
 
 use super::{Description, Effect, Group, after};
+use crate::memory::release_if_empty;
 use cairn_base::clock::Monotonic;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -59,6 +60,8 @@ impl Group {
         self.stored.generation = Some(self.describe());
         self.stored.silent.retain(|id, _| self.members.contains_key(id));
         self.stored.absences.retain(|id, _| self.stored.silent.contains_key(id));
+        release_if_empty(&mut self.stored.silent);
+        release_if_empty(&mut self.stored.absences);
         self.stored.check_at.take_if(|_| self.stored.silent.is_empty());
     }
 

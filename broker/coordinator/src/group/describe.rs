@@ -6,7 +6,7 @@ use crate::subscription::{
     topics_of,
 };
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Who assigns a group's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +49,11 @@ pub struct DescribedMember {
 }
 
 impl Description {
+    /// The estimated memory of the members.
+    pub fn member_bytes(&self) -> usize {
+        self.members.iter().map(|described| described.member.memory_bytes()).sum()
+    }
+
     /// Removes the topics that are not visible from the members' subscriptions and assignments. If there is such a topic, all
     /// members also lose their assignors' user data, which may repeat its name.
     pub fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
@@ -108,6 +113,20 @@ impl Group {
             Some(protocol) if member.supports(protocol) => member.metadata(protocol),
             _ => member.assignors.first().map(|assignor| assignor.metadata.clone()).unwrap_or_default(),
         })
+    }
+
+    /// Returns the topics that members subscribe to or are assigned. Returns `None` unless the group has members, and they are
+    /// consumers with valid subscriptions.
+    pub(crate) fn topics_being_read(&self) -> Option<BTreeSet<String>> {
+        if self.members.is_empty() || self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL) {
+            return None;
+        }
+        let assigned = self.members.values().filter_map(|member| assigned_partitions(&member.assignment));
+        let mut topics: BTreeSet<String> = assigned.flatten().map(|(topic, _)| topic).collect();
+        for metadata in self.subscriptions() {
+            topics.extend(topics_of(&metadata)?);
+        }
+        Some(topics)
     }
 
     /// Restores a group from its record. The caller then calls [`Group::begin_sessions`].

@@ -1,7 +1,7 @@
 //! One member of a classic group.
 
 use super::{Assignor, JoinRequest, Waiter};
-use crate::subscription::topics_of;
+use crate::{memory::MEMBER_BYTES, subscription::topics_of};
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
 use std::{collections::BTreeSet, time::Duration};
@@ -122,6 +122,12 @@ impl Member {
     /// Size of the member's assignor names and metadata in bytes.
     pub(super) fn assignor_bytes(&self) -> usize {
         assignor_bytes(&self.assignors)
+    }
+
+    /// The member id repeats the client id, and the stored generation has a copy of both.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let ids = self.client_id.len() + self.instance_id.as_ref().map_or(0, String::len);
+        MEMBER_BYTES + 4 * ids + self.assignor_bytes() + self.assignment.len()
     }
 
     /// Returns the subscribed topics from the metadata for this assignor, or `None` if there is no valid subscription.

@@ -33,6 +33,7 @@ pub use member::Member;
 pub(crate) use member::MemberIdentity;
 pub use sync::{SyncRequest, Synced};
 
+use crate::memory::{MEMBER_BYTES, release_if_empty};
 use absences::Stored;
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
@@ -227,6 +228,18 @@ impl Group {
     /// Returns the number of members.
     pub(crate) fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    /// The estimated memory of the members.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.members.values().map(Member::memory_bytes).sum::<usize>() + self.pending.len() * MEMBER_BYTES
+    }
+
+    /// Frees what former members have left allocated.
+    pub(crate) fn release_memory(&mut self) {
+        release_if_empty(&mut self.members);
+        release_if_empty(&mut self.pending);
+        release_if_empty(&mut self.replaced);
     }
 
     /// Whether a rebalance is waiting for the members to join.

@@ -1,6 +1,6 @@
 //! Admin operations: list and describe groups, reset the offsets of empty groups, and delete empty groups.
 
-use super::{Entry, Groups, PartitionKey, Record, offset_records, tombstones};
+use super::{Groups, PartitionKey, Record, offset_records, tombstones};
 use crate::{
     group::Description,
     record::{CommittedOffset, Key, encode_key},
@@ -27,18 +27,17 @@ impl Groups {
         group: &str,
         wanted: Option<&[PartitionKey]>,
     ) -> BTreeMap<PartitionKey, CommittedOffset> {
-        let owned = |(key, committed): (&PartitionKey, &CommittedOffset)| (key.clone(), committed.clone());
         match wanted {
-            None => self.offsets(group).map(owned).collect(),
+            None => self.offsets(group).map(|(key, committed)| (key, committed.clone())).collect(),
             Some(keys) => {
-                keys.iter().filter_map(|key| Some((key, self.offset(group, key)?))).map(owned).collect()
+                keys.iter().filter_map(|key| Some((key.clone(), self.offset(group, key)?.clone()))).collect()
             }
         }
     }
 
     /// Describes one group. Returns `None` if it does not exist.
     pub(crate) fn describe(&self, group: &str) -> Option<Description> {
-        self.groups.get(group).map(Entry::describe)
+        self.groups.get(group).map(|entry| entry.describe())
     }
 
     /// Describes all groups, in name order.
@@ -79,12 +78,13 @@ impl Groups {
             return Err(DeleteGroupError::NotEmpty);
         }
         entry.native.drop_changes();
-        let mut records = tombstones(group, entry.offsets.keys());
+        let keys: Vec<_> = entry.offsets.iter().map(|(topic, index, _)| (topic.to_string(), index)).collect();
+        let mut records = tombstones(group, keys.iter());
         records.push(Record { key: encode_key(&Key::Group(group.to_string())), value: None });
         if entry.native.epoch() > 0 {
             records.push(Record { key: encode_key(&Key::Native(group.to_string())), value: None });
         }
-        Ok((records, entry.offsets.keys().cloned().collect()))
+        Ok((records, keys))
     }
 
     /// Returns the topics that the group's members subscribe to. Their offsets must not be deleted.

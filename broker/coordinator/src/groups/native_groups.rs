@@ -118,6 +118,17 @@ impl Groups {
         records
     }
 
+    /// See [`NativeGroup::profile_bytes`].
+    pub(crate) fn native_profile_bytes(&self, group: &str) -> usize {
+        self.groups.get(group).map_or(0, |entry| entry.native.profile_bytes())
+    }
+
+    /// Reports that a [`NativeEffect::Write`] has submitted these records.
+    pub(crate) fn on_native_submitted(&mut self, group: &str, records: &[Record], now: Monotonic) {
+        let bytes = records.iter().flat_map(|record| &record.value).map(|value| value.len()).sum();
+        self.with_group(group, |entry| entry.native.pause_writes(bytes, now));
+    }
+
     /// Reports the result of a [`NativeEffect::Write`].
     pub(crate) fn on_native_written(
         &mut self,

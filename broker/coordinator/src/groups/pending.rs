@@ -6,6 +6,11 @@ use crate::record::CommittedOffset;
 use cairn_base::ids::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The first nodes of the maps for one group and one producer.
+const GROUP_BYTES: usize = 2048;
+/// A slot with one record, and its entry in `by_producer`.
+const SLOT_BYTES: usize = 640;
+
 /// The transactional offsets of one shard.
 #[derive(Default)]
 pub(super) struct PendingOffsets {
@@ -34,6 +39,19 @@ pub(super) struct PendingRecord {
 impl PendingOffsets {
     pub(super) fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
+    }
+
+    pub(super) fn contains(&self, group: &str, partition: &PartitionKey) -> bool {
+        self.groups.get(group).is_some_and(|slots| slots.contains_key(partition))
+    }
+
+    pub(super) fn memory_bytes(&self, group: &str) -> usize {
+        self.groups.get(group).map_or(0, |slots| GROUP_BYTES + slots.len() * (SLOT_BYTES + group.len()))
+    }
+
+    /// Returns the groups in which a producer may have a record, with duplicates.
+    pub(super) fn groups_of(&self, producer_id: i64) -> impl Iterator<Item = &String> {
+        self.by_producer.get(&producer_id).into_iter().flatten().map(|(group, _)| group)
     }
 
     /// Returns the partitions whose offsets a transaction may still change, each with whether it has a durable record.

@@ -66,10 +66,10 @@ impl Groups {
                         if entry.has_no_member() {
                             entry.empty_since_ms.get_or_insert(written_ms);
                         }
-                        entry.offsets.insert((topic, partition), committed);
+                        entry.offsets.insert(&topic, partition, committed);
                     }
                     None => {
-                        entry.offsets.remove(&(topic, partition));
+                        entry.offsets.remove(&topic, partition);
                     }
                 }
             }
@@ -79,14 +79,13 @@ impl Groups {
 
     /// Ends the replay: drops groups that have no state and starts the members' session timers.
     pub(crate) fn finish_replay(&mut self, now: Monotonic) {
-        self.groups.retain(|_, entry| !entry.is_blank());
-        self.deadlines.clear();
-        for (group, entry) in &mut self.groups {
-            entry.group.begin_sessions(now);
-            entry.native.begin_sessions(now);
-            entry.generations_at_load = entry.generations();
-            entry.deadline = entry.next_deadline();
-            self.deadlines.extend(entry.deadline.map(|deadline| (deadline, group.clone())));
+        let names: Vec<String> = self.groups.keys().cloned().collect();
+        for group in names {
+            self.with_group(&group, |entry| {
+                entry.group.begin_sessions(now);
+                entry.native.begin_sessions(now);
+                entry.generations_at_load = entry.generations();
+            });
         }
     }
 

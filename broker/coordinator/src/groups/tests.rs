@@ -1,12 +1,14 @@
 //! Tests of `Groups`: offset commits, writes, replay, deletion and expiry.
 
 mod absences;
+mod dropped_topics;
 mod native_groups;
 
 use super::*;
-use crate::group::Assignor;
+use crate::{group::Assignor, retention::Retention};
 use bytes::Bytes;
 use cairn_base::ids::TopicId;
+use std::time::Duration;
 
 const fn at(seconds: u64) -> Monotonic {
     Monotonic(Duration::from_secs(seconds))
@@ -53,9 +55,20 @@ fn aged(now_ms: i64) -> impl Fn(i64) -> i64 {
     move |stamp_ms| now_ms - stamp_ms
 }
 
+impl Groups {
+    fn expired(&self, duration: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
+        let retention = Retention { duration, now_ms: 0, age_ms: &age_ms };
+        self.names_from("").filter(|group| self.has_expired(group, &retention)).cloned().collect()
+    }
+}
+
 /// Creates a group with one member at generation 1. Returns the records that were written.
 fn with_member(groups: &mut Groups) -> Vec<Record> {
-    assert!(groups.join("g", join(1), at(0)).is_empty());
+    with_joined(groups, join(1))
+}
+
+fn with_joined(groups: &mut Groups, request: JoinRequest) -> Vec<Record> {
+    assert!(groups.join("g", request, at(0)).is_empty());
     let effects = groups.tick(at(3)).classic;
     assert!(matches!(&effects[..], [(_, Effect::Joined(Waiter(1), Ok(_)))]), "{effects:?}");
     let assignment = vec![("member-1".to_string(), Bytes::from("topic 0"))];
@@ -259,10 +272,10 @@ fn join_and_commit_during_group_deletion_are_kept() {
     groups.join("g", join(1), at(0));
     groups.on_deleted("g", &partitions);
     assert_eq!(groups.describe("g").map(|group| group.members.len()), Some(1));
-    let left: Vec<_> = groups.offsets("g").map(|(partition, _)| partition.clone()).collect();
+    let left: Vec<_> = groups.offsets("g").map(|(partition, _)| partition).collect();
     assert_eq!(left, [partition]);
     let reloaded = replayed(&records);
-    assert_eq!(reloaded.offsets("g").map(|(partition, _)| partition.clone()).collect::<Vec<_>>(), left);
+    assert_eq!(reloaded.offsets("g").map(|(partition, _)| partition).collect::<Vec<_>>(), left);
     assert!(!groups.tick(at(3)).classic.is_empty(), "the rebalance continues");
 }
 

@@ -54,6 +54,7 @@ impl Groups {
         offsets: CommittedOffsets,
         position: Option<Offset>,
     ) {
+        self.resized.insert(group.to_string());
         for (partition, committed) in offsets {
             if let Some(position) = position {
                 self.pending.add(group, &partition, PendingRecord { producer_id, position, committed });
@@ -78,11 +79,13 @@ impl Groups {
         };
         let record = PendingRecord { producer_id, position, committed: decode_offset(value)? };
         self.pending.add(&group, &(topic, partition), record);
+        self.resized.insert(group);
         Ok(())
     }
 
     /// Makes a transaction's offsets visible, or drops them.
     pub(crate) fn on_marker(&mut self, marker: CommittedMarker, now_ms: i64) {
+        self.resized.extend(self.pending.groups_of(marker.producer_id).cloned());
         let visible = self.pending.end_transaction(marker.producer_id, marker.offset, marker.commits);
         for (group, partition, committed) in visible {
             // The commit's time, or else every load would postpone the expiry of a group without members.

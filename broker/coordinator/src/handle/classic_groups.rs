@@ -7,6 +7,7 @@ use crate::{
     groups::MemberRef,
     share::ShareError,
 };
+use cairn_base::budget::Client;
 
 impl Coordinator {
     /// Submits a join request and sets its `waiter`. The group has received the request when this returns; the returned
@@ -16,10 +17,12 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub fn join(
         &self,
+        client: &Client,
         group: &str,
         mut request: JoinRequest,
     ) -> Result<impl Future<Output = Result<Joined, CoordinatorError>> + use<>, CoordinatorError> {
-        let submitted = self.with_shard(group, |state, cluster, now| {
+        let joining = request.member_id.is_empty().then_some((client, ""));
+        let submitted = self.with_shard(group, joining, |state, cluster, now| {
             let (waiter, receiver) = state.register_join();
             request.waiter = waiter;
             (receiver, state.groups.route_join(group, request, cluster, now))
@@ -42,7 +45,7 @@ impl Coordinator {
         group: &str,
         mut request: SyncRequest,
     ) -> Result<impl Future<Output = Result<Synced, CoordinatorError>> + use<>, CoordinatorError> {
-        let receiver = self.with_shard(group, |state, cluster, now| {
+        let receiver = self.with_shard(group, None, |state, cluster, now| {
             let (waiter, receiver) = state.register_sync();
             request.waiter = waiter;
             (receiver, state.groups.route_sync(group, request, cluster, now))
@@ -55,7 +58,7 @@ impl Coordinator {
     /// # Errors
     /// See [`CoordinatorError`].
     pub fn heartbeat(&self, group: &str, member: &MemberRef) -> Result<(), CoordinatorError> {
-        let result = self.with_shard(group, |state, cluster, now| {
+        let result = self.with_shard(group, None, |state, cluster, now| {
             state.groups.route_heartbeat(group, member, cluster, now)
         })?;
         Ok(result?)
@@ -70,7 +73,7 @@ impl Coordinator {
         group: &str,
         leaving_members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, CoordinatorError> {
-        self.with_shard(group, |state, cluster, now| {
+        self.with_shard(group, None, |state, cluster, now| {
             state.groups.route_leave(group, leaving_members, cluster, now)
         })
     }

@@ -6,6 +6,7 @@ use crate::{
     groups::{Groups, MemberRef},
     native::{ConsumerGroupDescription, ConsumerHeartbeat, ConsumerUpdate},
 };
+use cairn_base::budget::Client;
 
 impl Coordinator {
     /// Handles a heartbeat. Returns once the member's state is durable.
@@ -14,10 +15,15 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn consumer_heartbeat(
         &self,
+        client: &Client,
         group: &str,
         heartbeat: ConsumerHeartbeat,
     ) -> Result<ConsumerUpdate, CoordinatorError> {
-        let receiver = self.with_shard(group, |state, cluster, now| {
+        let joining = match heartbeat.epoch {
+            ConsumerHeartbeat::JOIN => Some((client, heartbeat.member_id.as_str())),
+            _ => None,
+        };
+        let receiver = self.with_shard(group, joining, |state, cluster, now| {
             let (waiter, receiver) = state.register_consumer_heartbeat();
             (receiver, state.groups.consumer_heartbeat(group, waiter, &heartbeat, cluster, now))
         })?;
@@ -42,7 +48,7 @@ impl Coordinator {
         group: &str,
     ) -> Result<Option<ConsumerGroupDescription>, CoordinatorError> {
         self.named_shard(group)?;
-        self.read(group, |groups| groups.describe_consumers(group))
+        self.read_group(group, |state| state.groups.describe_consumers(group))
     }
 
     /// Checks the id and epoch of a member that fetches offsets.

@@ -3,9 +3,12 @@
 use super::{Coordinator, await_response, check_commit};
 use crate::{
     CoordinatorError,
+    blocking::run_sized,
     groups::{NativeCommit, PartitionKey},
+    memory::commit_work,
     native::{AssignmentUpdate, NativeHeartbeat},
 };
+use cairn_base::budget::Client;
 use std::collections::BTreeSet;
 
 impl Coordinator {
@@ -16,10 +19,16 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn native_heartbeat(
         &self,
+        client: &Client,
         group: &str,
         mut heartbeat: NativeHeartbeat,
     ) -> Result<AssignmentUpdate, CoordinatorError> {
-        let receiver = self.with_shard(group, |state, cluster, now| {
+        let member_id = heartbeat.member_id.clone();
+        let joining = match heartbeat.epoch {
+            0 => Some((client, member_id.as_str())),
+            _ => None,
+        };
+        let receiver = self.with_shard(group, joining, |state, cluster, now| {
             let (waiter, receiver) = state.register_heartbeat();
             heartbeat.waiter = waiter;
             (receiver, state.groups.native_heartbeat(group, heartbeat, cluster, now))
@@ -32,11 +41,12 @@ impl Coordinator {
     /// # Errors
     /// See [`CoordinatorError`].
     pub fn native_leave(&self, group: &str, member_id: &str) -> Result<(), CoordinatorError> {
-        let left =
-            self.with_shard(group, |state, _, now| match state.groups.native_leave(group, member_id, now) {
+        let left = self.with_shard(group, None, |state, _, now| {
+            match state.groups.native_leave(group, member_id, now) {
                 Ok(effects) => (Ok(()), effects),
                 Err(error) => (Err(error), Vec::new()),
-            })?;
+            }
+        })?;
         Ok(left?)
     }
 
@@ -55,10 +65,13 @@ impl Coordinator {
         let (rejected, write) = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
-            let checked = state.groups.native_commit(group, commit)?;
-            let write = (!checked.records.is_empty())
-                .then(|| shard.commit(&mut state, &self.context, group, &checked.records, checked.offsets));
-            (checked.rejected, write)
+            run_sized(commit_work(&commit.offsets), || {
+                let checked = state.groups.native_commit(group, commit)?;
+                let write = (!checked.records.is_empty()).then(|| {
+                    shard.commit(&mut state, &self.context, group, &checked.records, checked.offsets)
+                });
+                Ok::<_, CoordinatorError>((checked.rejected, write))
+            })?
         };
         match write {
             Some(receiver) => await_response(receiver).await?,

@@ -4,8 +4,11 @@ use super::{CommittedOffsets, Coordinator, await_all, await_response, check_comm
 use crate::{
     CoordinatorError,
     batch::Record,
+    blocking::run_sized,
     groups::{Groups, MemberRef, PartitionKey},
+    memory::commit_work,
 };
+use cairn_base::budget::Client;
 use std::sync::Arc;
 
 /// The result of an offset deletion. Omits partitions that had no committed offset and are not in use.
@@ -24,42 +27,54 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn commit(
         &self,
+        client: &Client,
         group: &str,
         member: &MemberRef,
         offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
         let now = self.context.host.clock.now();
-        self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, member, offsets, now)?)).await
+        self.store(client, group, offsets, |groups, offsets| Ok(groups.commit(group, member, offsets, now)?))
+            .await
     }
 
     /// Resets the offsets of an empty group. They are durable when this returns.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub async fn set_offsets(&self, group: &str, offsets: CommittedOffsets) -> Result<(), CoordinatorError> {
+    pub async fn set_offsets(
+        &self,
+        client: &Client,
+        group: &str,
+        offsets: CommittedOffsets,
+    ) -> Result<(), CoordinatorError> {
         self.named_shard(group)?;
-        self.store(group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)).await
+        self.store(client, group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)).await
     }
 
     async fn store(
         &self,
+        client: &Client,
         group: &str,
         offsets: CommittedOffsets,
         check: impl FnOnce(&mut Groups, &CommittedOffsets) -> Result<Vec<Record>, CoordinatorError>,
     ) -> Result<(), CoordinatorError> {
         check_commit(group, &offsets)?;
         let shard = self.shard(group)?;
-        let receiver = {
+        let receiver = run_sized(commit_work(&offsets), || {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             state.check_not_share_group(group)?;
             let records = check(&mut state.groups, &offsets)?;
             if records.is_empty() {
-                return Ok(());
+                return Ok(None);
             }
-            shard.commit(&mut state, &self.context, group, &records, offsets)
-        };
-        await_response(receiver).await
+            state.admit_commit(client, group, &offsets)?;
+            Ok::<_, CoordinatorError>(Some(shard.commit(&mut state, &self.context, group, &records, offsets)))
+        })?;
+        match receiver {
+            Some(receiver) => await_response(receiver).await,
+            None => Ok(()),
+        }
     }
 
     /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.
@@ -71,10 +86,7 @@ impl Coordinator {
         group: &str,
         wanted: Option<&[PartitionKey]>,
     ) -> Result<CommittedOffsets, CoordinatorError> {
-        let shard = self.shard(group)?;
-        let state = shard.state.lock();
-        state.check_loaded()?;
-        Ok(state.groups.copy_offsets(group, wanted))
+        self.read_group(group, |state| state.groups.copy_offsets(group, wanted))
     }
 
     /// Deletes a group's committed offsets for these partitions, except in topics that its members subscribe to. A
@@ -93,13 +105,15 @@ impl Coordinator {
             let state = shard.state.lock();
             state.check_loaded()?;
             let image = Arc::clone(&context.host.images.borrow());
-            let subscribed = state.groups.topics_in_use(group)?;
+            let subscribed = run_sized(state.memory_bytes(group), || state.groups.topics_in_use(group))?;
             let is_subscribed =
                 |topic: &String| subscribed.contains(topic) && image.topic_by_name(topic).is_some();
             let (in_use, mut deleted): (Vec<PartitionKey>, Vec<PartitionKey>) =
                 keys.into_iter().partition(|(topic, _)| is_subscribed(topic));
             deleted.retain(|key| state.groups.offset(group, key).is_some());
-            let receivers = shard.delete_offsets(&state, context, group, &deleted);
+            let receivers = run_sized(state.memory_bytes(group), || {
+                shard.delete_offsets(&state, context, group, &deleted)
+            });
             (DeletedOffsets { deleted, in_use }, receivers)
         };
         await_all(receivers).await?;

@@ -4,6 +4,7 @@ use super::{Coordinator, await_all, await_response};
 use crate::{
     CoordinatorError,
     batch::WRITE_BYTES_MAX,
+    blocking::run_sized,
     groups::GroupSummary,
     shard::{ResponseReceiver, Shard, ShardState},
     share::{
@@ -12,6 +13,7 @@ use crate::{
     },
 };
 use cairn_base::{
+    budget::Client,
     ids::{Offset, PartitionIndex, TopicId, TopicPartition},
     levels::Feature,
 };
@@ -42,6 +44,7 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn share_heartbeat(
         &self,
+        client: &Client,
         group: &str,
         heartbeat: ShareHeartbeat,
     ) -> Result<ShareUpdate, CoordinatorError> {
@@ -53,6 +56,10 @@ impl Coordinator {
             let stores_starts = image.feature_level.allows(Feature::QueueStarts);
             if stores_starts && !state.shares.topics_to_start(group, &heartbeat, &catalog)?.is_empty() {
                 return Err(not_started());
+            }
+            if heartbeat.epoch == ShareHeartbeat::JOIN {
+                let growth = state.shares.join_growth(group, &heartbeat.member_id);
+                state.share_charges.reserve(client, group, growth)?;
             }
             let (update, write) = state.shares.heartbeat(group, &heartbeat, &catalog, now)?;
             // The subscribed topics change only with the group's epoch, which is written.
@@ -110,6 +117,7 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn start_share_topic(
         &self,
+        client: &Client,
         group: &str,
         topic: TopicId,
         starts: &BTreeMap<PartitionIndex, Start>,
@@ -128,6 +136,8 @@ impl Coordinator {
                 found.partition(*partition).ok_or_else(unknown)?;
                 check_start(found, &settings, start.offset)?;
             }
+            let partitions = starts.keys().map(|&partition| TopicPartition { topic, partition });
+            state.share_charges.reserve(client, group, state.shares.start_growth(group, partitions))?;
             let is_complete = is_complete && image.feature_level.allows(Feature::QueueStarts);
             Ok(((), Vec::from_iter(state.shares.start(group, topic, &found.name, starts, is_complete)?)))
         });
@@ -186,6 +196,7 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn reset_share_offsets(
         &self,
+        client: &Client,
         group: &str,
         offsets: BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), CoordinatorError> {
@@ -198,6 +209,11 @@ impl Coordinator {
                 let missing = || ShareError::Invalid(format!("there is no partition {partition}"));
                 check_start(topic_of(image, *partition).ok_or_else(missing)?, &settings, *start)?;
             }
+            state.share_charges.reserve(
+                client,
+                group,
+                state.shares.start_growth(group, offsets.keys().copied()),
+            )?;
             let started = topics_started_by_reset(image, &offsets);
             let write = (!offsets.is_empty()).then(|| state.shares.reset(group, &offsets, &started));
             Ok(((), Vec::from_iter(write.transpose()?)))
@@ -227,7 +243,8 @@ impl Coordinator {
     ) -> Result<Option<ShareGroupDescription>, CoordinatorError> {
         self.read_share(group, |state, image| {
             let settings = image.share_settings(group);
-            state.shares.describe(group, &|name| readable_topic(image, &settings, name))
+            let lookup = |name: &str| readable_topic(image, &settings, name);
+            run_sized(state.memory_bytes(group), || state.shares.describe(group, &lookup))
         })
     }
 
@@ -278,7 +295,9 @@ impl Coordinator {
             return Err(CoordinatorError::from(ShareError::IsConsumerGroup).into());
         }
         let before = state.shares.next_deadline();
-        let (response, writes) = update(&mut state, &image)?;
+        let updated = update(&mut state, &image);
+        state.update_charge(group);
+        let (response, writes) = updated?;
         let writes = shard.write_shares(context, writes);
         context.wake_if_earlier(before, state.shares.next_deadline());
         drop(state);

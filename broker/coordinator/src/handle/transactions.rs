@@ -3,10 +3,13 @@
 use super::{CommittedOffsets, Coordinator, await_response, check_commit};
 use crate::{
     CoordinatorError,
+    blocking::run_sized,
     groups::{MemberRef, PartitionKey},
+    memory::commit_work,
     shard::AfterWrite,
     transaction::Identity,
 };
+use cairn_base::budget::Client;
 use cairn_record::BatchOptions;
 use cairn_replication::TransactionalWriter;
 use std::collections::BTreeSet;
@@ -23,17 +26,16 @@ pub struct StableOffsets {
 
 impl Coordinator {
     /// Adds offsets to a producer's transaction. They are durable when this returns, and take effect if it commits.
-    /// `registers` is [`TransactionalWriter::registers`].
     ///
     /// # Errors
     /// See [`CoordinatorError`].
     pub async fn commit_in_transaction(
         &self,
+        client: &Client,
         group: &str,
         member: &MemberRef,
-        transactional_id: &str,
+        writer: TransactionalWriter,
         producer: Identity,
-        registers: bool,
         offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
         check_commit(group, &offsets)?;
@@ -43,7 +45,12 @@ impl Coordinator {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             state.check_not_share_group(group)?;
-            let records = state.groups.commit_in_transaction(group, member, &offsets)?;
+            state.admit_commit(client, group, &offsets)?;
+            let checked = run_sized(commit_work(&offsets), || {
+                state.groups.commit_in_transaction(group, member, &offsets)
+            });
+            state.update_charge(group);
+            let records = checked?;
             if records.is_empty() {
                 return Ok(());
             }
@@ -51,11 +58,6 @@ impl Coordinator {
             let producer_epoch = producer.epoch;
             let options =
                 BatchOptions { producer_id, producer_epoch, transactional: true, ..BatchOptions::default() };
-            let writer = TransactionalWriter {
-                transactional_id: transactional_id.into(),
-                registers,
-                is_internal: true,
-            };
             let action = AfterWrite::Pending { group: group.to_string(), producer_id, offsets, responder };
             shard.write_as(&self.context, options, Some(writer), &records, action);
         }
@@ -71,16 +73,15 @@ impl Coordinator {
         group: &str,
         wanted: Option<&[PartitionKey]>,
     ) -> Result<StableOffsets, CoordinatorError> {
-        let shard = self.shard(group)?;
-        let state = shard.state.lock();
-        state.check_loaded()?;
-        let mut unstable = state.groups.unstable(group);
-        if let Some(wanted) = wanted {
-            unstable = wanted.iter().filter(|key| unstable.contains(key)).cloned().collect();
-        }
-        let mut offsets = state.groups.copy_offsets(group, wanted);
-        offsets.retain(|key, _| !unstable.contains(key));
-        Ok(StableOffsets { offsets, unstable })
+        self.read_group(group, |state| {
+            let mut unstable = state.groups.unstable(group);
+            if let Some(wanted) = wanted {
+                unstable = wanted.iter().filter(|key| unstable.contains(key)).cloned().collect();
+            }
+            let mut offsets = state.groups.copy_offsets(group, wanted);
+            offsets.retain(|key, _| !unstable.contains(key));
+            StableOffsets { offsets, unstable }
+        })
     }
 
     /// Waits until none of the `wanted` offsets is unstable, or until a request for them would fail.

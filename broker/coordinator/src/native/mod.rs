@@ -194,7 +194,7 @@ impl NativeGroup {
 
     /// Like [`Self::topics`], with the topics in which a member still owns a partition.
     pub(crate) fn topics_being_read(&self) -> impl Iterator<Item = &String> {
-        self.topics().chain(self.names.values().filter(|_| !self.is_empty()))
+        self.topics().chain(self.names.values())
     }
 
     /// Pairs each partition with the name of its topic.

@@ -109,8 +109,9 @@ impl<M: Machine> Load<M> {
     }
 
     fn replay(&self, mut batches: Bytes, clock: &SharedClock) {
-        let mut state = self.shard.state.lock();
         while let Some(batch) = Batch::split_first(&mut batches).transpose() {
+            // The worker takes this lock too, and serves no other shard while it waits.
+            let mut state = self.shard.state.lock();
             let is_split = batch.is_ok();
             if let Err(error) = batch.and_then(|batch| self.replay_batch(&mut state, &batch, clock)) {
                 tracing::error!(topic = M::TOPIC, partition = %self.shard.partition, "skipping invalid records: {error}");

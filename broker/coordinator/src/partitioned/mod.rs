@@ -12,7 +12,10 @@ mod worker;
 
 pub(crate) use worker::ShardWorker;
 
-use crate::batch::{Record, build_batch};
+use crate::{
+    batch::{Record, build_batch},
+    blocking::LongLock,
+};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicPartition},
@@ -22,7 +25,7 @@ use cairn_record::{BatchHeader, BatchOptions};
 use cairn_replication::{
     Acks, CommittedMarker, OnProduced, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use std::{
     collections::BTreeMap,
     ops::{Deref, DerefMut},
@@ -30,8 +33,12 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::{Notify, mpsc::UnboundedSender, watch};
+
+/// The usual interval between calls of [`Machine::expire`].
+pub(crate) const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
 /// The state of one shard. All methods run under the shard's lock.
 pub(crate) trait Machine: Send + Sized + 'static {
@@ -76,7 +83,17 @@ pub(crate) trait Machine: Send + Sized + 'static {
     /// Processes the deadlines that are due.
     fn tick(&mut self, shard: &Arc<Shard<Self>>, context: &Context<Self>);
 
-    /// Deletes unused state. Called every few minutes.
+    /// Returns about how many bytes of state [`Machine::tick`] would visit now.
+    fn tick_bytes(&self, _now: Monotonic) -> usize {
+        0
+    }
+
+    /// Returns the interval between calls of [`Machine::expire`].
+    fn expire_every(_options: &Self::Options) -> Duration {
+        EXPIRE_EVERY
+    }
+
+    /// Deletes unused state.
     fn expire(&mut self, shard: &Arc<Shard<Self>>, context: &Context<Self>);
 
     /// Fails all pending requests, because the shard is unloaded.
@@ -87,7 +104,7 @@ pub(crate) trait Machine: Send + Sized + 'static {
 pub(crate) struct Shard<M> {
     pub(crate) partition: TopicPartition,
     pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) state: Mutex<Locked<M>>,
+    pub(crate) state: LongLock<Locked<M>>,
     /// Writes whose results the machine has not received yet.
     writes: AtomicUsize,
 }
@@ -183,9 +200,14 @@ impl<M: Machine> Context<M> {
             // This precedes the check, so that no event after the check is missed.
             let event = self.shard_events.notified();
             match self.partition_of(name).map(|partition| self.serving_shard(partition)) {
-                Some(Some(shard)) if shard.state.lock().is_loaded => return true,
+                Some(Some(shard)) => {
+                    shard.state.wait_until_free().await;
+                    if shard.state.lock().is_loaded {
+                        return true;
+                    }
+                }
                 Some(None) => return false,
-                _ => {}
+                None => {}
             }
             event.await;
         }
@@ -207,7 +229,7 @@ impl<M: Machine> Context<M> {
 
 impl<M: Machine> Shard<M> {
     fn new(partition: TopicPartition, leader_epoch: LeaderEpoch, machine: M) -> Arc<Self> {
-        let state = Mutex::new(Locked { is_loaded: false, early_markers: Vec::new(), machine });
+        let state = LongLock::new(Locked { is_loaded: false, early_markers: Vec::new(), machine });
         Arc::new(Self { partition, leader_epoch, state, writes: AtomicUsize::new(0) })
     }
 

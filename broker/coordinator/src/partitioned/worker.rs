@@ -5,6 +5,7 @@ use super::{
     Context, Event, Host, Machine, Shard, Shards,
     load::{Load, Progress},
 };
+use crate::blocking::{run_long, run_sized};
 use cairn_base::{
     clock::Monotonic,
     ids::{PartitionIndex, TopicPartition},
@@ -25,8 +26,6 @@ use tokio_util::sync::CancellationToken;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Retry delay after loading failed, if this broker still leads the partition.
 const RELOAD_AFTER: Duration = Duration::from_secs(5);
-/// Interval between calls of [`Machine::expire`].
-const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
 /// The background work of one coordinator.
 pub(crate) struct ShardWorker<M: Machine> {
@@ -44,7 +43,7 @@ impl<M: Machine> ShardWorker<M> {
     pub(crate) fn new(host: Host, options: M::Options) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let mut images = host.images.clone();
-        let expire_at = Monotonic(host.clock.now().0 + EXPIRE_EVERY);
+        let expire_at = Monotonic(host.clock.now().0 + M::expire_every(&options));
         images.mark_changed();
         let shards = RwLock::new(Shards { partitions: 0, led: BTreeMap::new() });
         let wake_worker = Notify::new();
@@ -152,7 +151,7 @@ impl<M: Machine> ShardWorker<M> {
             for marker in std::mem::take(&mut state.early_markers) {
                 state.on_marker(marker, self.context.host.clock.wall_ms());
             }
-            state.finish_loading(shard, &self.context);
+            run_long(|| state.finish_loading(shard, &self.context));
             state.is_loaded = true;
         }
         self.context.shard_events.notify_waiters();
@@ -185,13 +184,10 @@ impl<M: Machine> ShardWorker<M> {
         let led: BTreeMap<_, _> = led_here.map(|(index, record)| (index, record.leader_epoch)).collect();
         let mut shards = self.context.shards.write();
         shards.partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        shards.led.retain(|index, shard| {
-            let stays = shard.partition.topic == topic.id && led.get(index) == Some(&shard.leader_epoch);
-            if !stays {
-                shard.resign();
-            }
-            stays
+        let lost = shards.led.extract_if(.., |index, shard| {
+            shard.partition.topic != topic.id || led.get(index) != Some(&shard.leader_epoch)
         });
+        let lost: Vec<_> = lost.collect();
         for (index, leader_epoch) in led {
             shards.led.entry(index).or_insert_with(|| {
                 let machine = M::new(&self.context.options, index, leader_epoch);
@@ -202,6 +198,10 @@ impl<M: Machine> ShardWorker<M> {
             });
         }
         drop(shards);
+        if !lost.is_empty() {
+            // This also frees their state.
+            run_long(|| lost.into_iter().for_each(|(_, shard)| shard.resign()));
+        }
         self.context.shard_events.notify_waiters();
     }
 
@@ -209,18 +209,27 @@ impl<M: Machine> ShardWorker<M> {
         let now = self.context.host.clock.now();
         let is_expiry_due = now >= self.expire_at;
         if is_expiry_due {
-            self.expire_at = Monotonic(now.0 + EXPIRE_EVERY);
+            self.expire_at = Monotonic(now.0 + M::expire_every(&self.context.options));
         }
-        for shard in self.context.shards() {
-            let mut state = shard.state.lock();
-            // A partly loaded state can look expired although its later records are recent.
-            if state.is_loaded {
-                state.tick(&shard, &self.context);
-                if is_expiry_due {
-                    state.expire(&shard, &self.context);
+        let shards = self.context.shards();
+        let bytes = match is_expiry_due {
+            true => usize::MAX,
+            false => {
+                shards.iter().map(|shard| shard.state.lock().tick_bytes(now)).fold(0, usize::saturating_add)
+            }
+        };
+        run_sized(bytes, || {
+            for shard in shards {
+                let mut state = shard.state.lock();
+                // A partly loaded state can look expired although its later records are recent.
+                if state.is_loaded {
+                    state.tick(&shard, &self.context);
+                    if is_expiry_due {
+                        state.expire(&shard, &self.context);
+                    }
                 }
             }
-        }
+        });
         let is_due = |_: &_, (shard, reload_at): &mut (Arc<Shard<M>>, Monotonic)| {
             *reload_at <= now && shard.writes.load(Ordering::Acquire) == 0
         };

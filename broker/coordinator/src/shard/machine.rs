@@ -1,10 +1,12 @@
 //! Connects the groups of a shard to their partition: loading, write results, deadlines and expiry.
 
-use super::{AfterWrite, Responder, Shard, ShardContext, ShardOptions, ShardState, Tokens};
+use super::{AfterWrite, Charges, Responder, Shard, ShardContext, ShardOptions, ShardState, Sweep, Tokens};
 use crate::{
     CoordinatorError, OFFSETS_TOPIC,
+    blocking::run_sized,
     groups::Groups,
-    partitioned::Machine,
+    memory::commit_work,
+    partitioned::{EXPIRE_EVERY, Machine},
     share::{ShareGroups, ShareRecord},
 };
 use cairn_base::{
@@ -13,8 +15,11 @@ use cairn_base::{
 };
 use cairn_record::{BatchHeader, Record};
 use cairn_replication::{CommittedMarker, ProduceError, Produced};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// A short retention gets this many sweeps.
+const SWEEPS_PER_RETENTION: u32 = 10;
 
 impl Machine for ShardState {
     const TOPIC: &'static str = OFFSETS_TOPIC;
@@ -28,6 +33,9 @@ impl Machine for ShardState {
             shares: ShareGroups::new(options.groups.clone()),
             tokens: Tokens { leader_epoch, issued: Arc::clone(&options.tokens_issued) },
             dead_at_load: BTreeMap::new(),
+            group_charges: Charges::new(&options.budgets.groups),
+            share_charges: Charges::new(&options.budgets.queues),
+            sweep: None,
             commits_in_flight: BTreeMap::new(),
             offsets_changed: watch::Sender::new(()),
             joins: BTreeMap::new(),
@@ -54,6 +62,7 @@ impl Machine for ShardState {
 
     fn on_marker(&mut self, marker: CommittedMarker, now_ms: i64) {
         self.groups.on_marker(marker, now_ms);
+        self.update_charges();
         self.offsets_changed.send_replace(());
     }
 
@@ -63,7 +72,10 @@ impl Machine for ShardState {
         let image = Arc::clone(&context.host.images.borrow());
         self.groups.finish_replay(now);
         self.shares.finish_replay(now, |group| image.share_settings(group).session_timeout);
-        for summary in self.shares.summaries() {
+        self.update_charges();
+        let queues: Vec<_> = self.shares.summaries().collect();
+        for summary in queues {
+            self.update_charge(&summary.group);
             for (partition, state) in summary.queue.iter().flatten().filter(|(_, state)| state.dead > 0) {
                 self.dead_at_load.entry(summary.group.clone()).or_default().insert(*partition, state.dead);
             }
@@ -103,12 +115,11 @@ impl Machine for ShardState {
                 );
             }
             AfterWrite::Commit { group, offsets, responder } => {
+                self.end_commit(&group, &offsets);
                 if result.is_ok() {
-                    self.groups.on_committed(&group, offsets, now_ms);
+                    run_sized(commit_work(&offsets), || self.groups.on_committed(&group, offsets, now_ms));
                 }
-                if let Some(count @ 2..) = self.commits_in_flight.remove(&group) {
-                    self.commits_in_flight.insert(group, count - 1);
-                }
+                self.update_charge(&group);
                 respond(responder);
             }
             AfterWrite::Pending { group, producer_id, offsets, responder } => {
@@ -132,17 +143,21 @@ impl Machine for ShardState {
                 respond(responder);
             }
             AfterWrite::Share { write, responder } => {
+                let group = write.group().to_string();
                 self.shares.on_written(write, result.is_ok());
+                self.update_charge(&group);
                 respond(responder);
             }
         }
+        self.update_charges();
         self.offsets_changed.send_replace(());
         // Only loading shows whether such a record is in the log.
         result.is_err_and(|error| !error.nothing_appended())
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.groups.next_deadline().into_iter().chain(self.shares.next_deadline()).min()
+        let sweep = self.sweep.as_ref().map(|step| step.at);
+        [self.groups.next_deadline(), self.shares.next_deadline(), sweep].into_iter().flatten().min()
     }
 
     fn tick(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
@@ -150,31 +165,26 @@ impl Machine for ShardState {
         let effects = self.groups.tick(now);
         shard.perform_all(self, context, effects);
         let _ = shard.write_shares(context, self.shares.tick(now));
+        if let Some(step) = self.sweep.take_if(|step| step.at <= now) {
+            self.sweep(shard, context, &step);
+        }
+        self.update_charges();
     }
 
-    /// Deletes the offsets and delivery states of deleted topics, and unused consumer groups. No request waits for the results.
-    fn expire(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
-        // A topic that is missing from this image must have been deleted: a coordinator accepts commits only for topics in
-        // its image, every later coordinator has a later image, and this one is read under the shard's lock.
-        let image = Arc::clone(&context.host.images.borrow());
-        for (group, keys) in self.groups.offsets_without_topic(|topic| image.topic_by_name(topic).is_some()) {
-            tracing::debug!(group, count = keys.len(), "removing committed offsets of deleted topics");
-            let _ = shard.delete_offsets(self, context, &group, &keys);
+    fn tick_bytes(&self, now: Monotonic) -> usize {
+        match &self.sweep {
+            Some(step) if step.at <= now => usize::MAX,
+            _ => self.groups.due_bytes(now) + self.shares.due_bytes(now),
         }
-        let _ = shard.write_shares(context, self.shares.delete_orphans(|topic| image.topic(topic).is_some()));
-        let Some(age_ms) = context.ages() else { return };
-        for group in self.groups.expired(context.options.retention, age_ms) {
-            // The tombstones would follow a commit in flight, and delete it after its acknowledgement (I30).
-            // `Groups::delete` rejects a group with transactional offsets, including those in flight.
-            if !self.commits_in_flight.contains_key(&group)
-                && let Ok((records, keys)) = self.groups.delete(&group)
-            {
-                tracing::info!(
-                    group,
-                    "deleting the group and its offsets: unused for longer than offsets-retention-ms"
-                );
-                let _ = shard.delete_group(context, &group, records, keys);
-            }
+    }
+
+    fn expire_every(options: &ShardOptions) -> Duration {
+        EXPIRE_EVERY.min(options.retention / SWEEPS_PER_RETENTION)
+    }
+
+    fn expire(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
+        if self.sweep.is_none() {
+            self.sweep(shard, context, &Sweep::default());
         }
     }
 

@@ -3,11 +3,12 @@
 //! Invariants:
 //! * The caller submits each [`ShareWrite`] before it releases the shard's lock, responds only once that write is durable,
 //!   and reports the result to [`ShareGroups::on_written`].
-//! * A group exists while it has a record or a write in flight. It never expires, because a new group of the same name
-//!   would skip the waiting records.
+//! * A group exists while it has a record or a write in flight. It does not expire while it has state in a topic, because a
+//!   new group of the same name would skip the waiting records.
 
 mod members;
 mod partitions;
+mod sizes;
 mod starts;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use cairn_base::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
     time::Duration,
 };
@@ -43,6 +45,10 @@ pub(crate) struct ShareWrite {
 }
 
 impl ShareWrite {
+    pub(crate) fn group(&self) -> &str {
+        &self.group
+    }
+
     pub(crate) fn encode(&self) -> Vec<Record> {
         self.records.iter().map(|record| record.encode(&self.group)).collect()
     }
@@ -61,6 +67,10 @@ struct ShareGroup {
     is_deleting: bool,
     writes_in_flight: usize,
     epoch_at_load: i32,
+    /// The number of ranges in the durable states.
+    ranges: usize,
+    /// Wall-clock time since which this coordinator has seen the group without members and topics, in ms.
+    unused_since_ms: Option<i64>,
 }
 
 /// The share groups of one shard.
@@ -78,6 +88,11 @@ impl ShareGroups {
 
     pub(crate) fn contains(&self, group: &str) -> bool {
         self.groups.contains_key(group)
+    }
+
+    /// Returns the names of the groups from `first` on, in order.
+    pub(crate) fn names_from(&self, first: &str) -> impl Iterator<Item = &String> {
+        self.groups.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(name, _)| name)
     }
 
     /// Applies a record that this or an earlier coordinator wrote.
@@ -129,6 +144,7 @@ impl ShareGroups {
                 ShareRecord::Group(_) | ShareRecord::Member(..) => {}
             }
         }
+        group.unused_since_ms = None;
         group.writes_in_flight += 1;
         ShareWrite { group: name.to_owned(), records }
     }
@@ -219,6 +235,8 @@ impl ShareGroups {
             group: name.to_owned(),
             members: group.membership.members.len(),
             rebalances: u64::try_from(group.membership.epoch - group.epoch_at_load).unwrap_or(0),
+            generation: group.membership.epoch,
+            last_commit_ms: None,
             offsets: snapshots.iter().map(|(partition, snapshot)| (*partition, snapshot.start())).collect(),
             queue: Some(snapshots),
         })
@@ -244,7 +262,11 @@ impl ShareGroup {
 
     fn end_state_write(&mut self, partition: TopicPartition, state: Option<DurableState>, is_durable: bool) {
         let slot = self.partitions.entry(partition).or_default();
+        let ranges =
+            |slot: &Slot<DurableState>| slot.durable.as_ref().map_or(0, |state| state.snapshot.ranges.len());
+        self.ranges -= ranges(slot);
         slot.end_write(state, is_durable);
+        self.ranges += ranges(slot);
         if slot.is_blank() {
             self.partitions.remove(&partition);
         }

@@ -7,7 +7,10 @@ mod division;
 mod tests;
 
 use super::ShareError;
-use crate::native::{Lookup, TOPICS_MAX};
+use crate::{
+    memory::MEMBER_BYTES,
+    native::{Lookup, TOPICS_MAX},
+};
 use cairn_base::{
     clock::Monotonic,
     ids::{MetadataIndex, PartitionIndex, TopicId, TopicPartition},
@@ -217,6 +220,11 @@ impl Membership {
         Ok(Some(profile))
     }
 
+    /// The estimated memory of the members. The lists of subscribers take about as much as the profiles.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.members.len() * MEMBER_BYTES + 2 * self.bytes
+    }
+
     /// Whether a member subscribes to this topic name.
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
         self.subscriptions.contains_key(topic)
@@ -289,8 +297,10 @@ impl Membership {
         self.bytes -= member.profile.bytes(id);
         self.division.remove(id);
         for topic in &member.profile.topics {
-            if let Some(subscription) = self.subscriptions.get_mut(topic) {
-                subscription.members.retain(|other| **other != *id);
+            if let Some(Subscription { members, .. }) = self.subscriptions.get_mut(topic)
+                && let Ok(index) = members.binary_search_by(|other| (**other).cmp(id))
+            {
+                members.remove(index);
             }
         }
         Some(member)

@@ -1,15 +1,20 @@
 //! Expiry of the offsets of unused groups and deleted topics. The tests have no partition to write to, so they detect
 //! an attempted write by its rejection.
 
+mod many_groups;
+
 use super::*;
 use crate::{
     GroupOptions,
+    group::Waiter,
     groups::{Groups, PartitionKey},
+    native::{ConsumerHeartbeat, tests::cluster},
     partitioned::{Event, Machine as _},
     record::CommittedOffset,
     shard::{AfterWrite, Shard},
 };
 use cairn_base::{
+    budget::Budgets,
     clock::{Clock, SharedClock},
     ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
     testing::ManualClock,
@@ -68,6 +73,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
         on_written: Arc::new(|| ()),
         groups: GroupOptions::default(),
         retention: DAY * 7,
+        budgets: Budgets::new(1 << 20),
     });
     worker
 }
@@ -137,16 +143,33 @@ fn groups_do_not_expire_while_loading() {
     assert!(worker.0.events.try_recv().is_ok(), "the group expires once loaded");
 }
 
+fn join_without_topics(groups: &mut Groups, group: &str) {
+    let heartbeat = ConsumerHeartbeat { member_id: "m".into(), ..ConsumerHeartbeat::default() };
+    let cluster = crate::native::Cluster { session_timeout: DAY * 100, ..cluster(&|_| None) };
+    groups.consumer_heartbeat(group, Waiter(0), &heartbeat, &cluster, Default::default());
+}
+
 #[test]
 fn group_does_not_expire_while_its_commit_is_in_flight() {
+    check_commit_in_flight(|_| ());
+}
+
+#[test]
+fn dropped_topic_does_not_expire_while_its_commit_is_in_flight() {
+    check_commit_in_flight(|groups| join_without_topics(groups, "idle"));
+}
+
+fn check_commit_in_flight(prepare: impl FnOnce(&mut Groups)) {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
-    let groups = unused_group(clock.wall_ms());
+    let mut groups = unused_group(clock.wall_ms());
     let offsets = groups.copy_offsets("idle", None);
     let records = groups.set_offsets("idle", &offsets).expect("the group is empty");
+    prepare(&mut groups);
     let shard = add_shard(&worker, groups);
     finish_loading(&worker, &shard);
+    worker.0.expire();
     clock.advance(DAY * 8);
 
     let _response = shard.commit(&mut shard.state.lock(), &worker.0.context, "idle", &records, offsets);

@@ -343,7 +343,7 @@ impl ToErrorCode for CoordinatorError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NotCoordinator,
-            Self::Loading | Self::NotAvailable(_) => ErrorCode::CoordinatorNotReady,
+            Self::Loading | Self::OverBudget(_) | Self::NotAvailable(_) => ErrorCode::CoordinatorNotReady,
             Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
             Self::InvalidName { .. } | Self::MetadataTooLong { .. } | Self::TooLarge => {
                 ErrorCode::InvalidRequest

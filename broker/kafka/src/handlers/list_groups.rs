@@ -2,7 +2,7 @@
 
 use super::Call;
 use crate::error_code::ToErrorCode as _;
-use cairn_coordinator::group::GroupKind;
+use cairn_coordinator::{blocking::run_long, group::GroupKind};
 use cairn_proto::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use cairn_service::AdmissionError;
 
@@ -36,5 +36,5 @@ pub(super) async fn handle(
         group_state: group.state.to_owned(),
         group_type: group_type(group.kind).to_owned(),
     });
-    Ok(ListGroupsResponse { groups: groups.collect(), ..Default::default() })
+    Ok(ListGroupsResponse { groups: run_long(|| groups.collect()), ..Default::default() })
 }

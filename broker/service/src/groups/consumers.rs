@@ -31,8 +31,11 @@ impl Groups {
         if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
             heartbeat.matched = Some(self.matching_topics(context, &pattern).await?);
         }
-        let update =
-            self.base.with_timeout(timeout, self.coordinator.consumer_heartbeat(group, heartbeat)).await;
+        let client = context.client();
+        let update = self
+            .base
+            .with_timeout(timeout, self.coordinator.consumer_heartbeat(&client, group, heartbeat))
+            .await;
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
     }
 

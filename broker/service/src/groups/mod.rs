@@ -15,6 +15,7 @@ use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
     CommittedOffsets, Coordinator, CoordinatorError, DeletedOffsets, OFFSETS_TOPIC,
+    blocking::{run_long, run_sized},
     group::{Description, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
     groups::{MemberRef, NativeCommit, PartitionKey},
     native::{AssignmentUpdate, NativeHeartbeat},
@@ -101,7 +102,8 @@ impl Groups {
     ) -> Result<Joined, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
         self.coordinator.prove(group).await?;
-        let response = self.coordinator.join(group, request)?;
+        let client = context.client();
+        let response = self.coordinator.join(&client, group, request)?;
         drop(memory);
         Ok(response.await?)
     }
@@ -165,7 +167,8 @@ impl Groups {
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let commit = self.coordinator.commit(group, member, offsets);
+        let client = context.client();
+        let commit = self.coordinator.commit(&client, group, member, offsets);
         let committed =
             self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
         Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
@@ -184,7 +187,8 @@ impl Groups {
         self.prepare_group(context, group, Operation::Read).await?;
         self.base.admission.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
         self.coordinator.prove(group).await?;
-        Ok(self.coordinator.native_heartbeat(group, heartbeat).await?)
+        let client = context.client();
+        Ok(self.coordinator.native_heartbeat(&client, group, heartbeat).await?)
     }
 
     /// Removes a gRPC member from its group.
@@ -234,8 +238,11 @@ impl Groups {
             .iter()
             .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
         let audit = Audit::begin("set_group_offsets").group(group).items(items);
-        let set =
-            self.base.with_timeout(timeout, audit.run(self.coordinator.set_offsets(group, offsets))).await;
+        let client = context.client();
+        let set = self
+            .base
+            .with_timeout(timeout, audit.run(self.coordinator.set_offsets(&client, group, offsets)))
+            .await;
         Ok(set.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -294,7 +301,9 @@ impl Groups {
         let permissions = self.base.security().permissions(&context.principal);
         let mut description = self.coordinator.describe(group)?;
         if let Some(description) = &mut description {
-            description.retain_topics(|topic| permissions.may_describe_topic(topic));
+            run_sized(description.member_bytes(), || {
+                description.retain_topics(|topic| permissions.may_describe_topic(topic))
+            });
         }
         Ok(description)
     }
@@ -307,7 +316,9 @@ impl Groups {
         let permissions = self.base.view(context)?.permissions;
         let mut groups = self.coordinator.list()?;
         if !permissions.allows(Access::cluster(Operation::Describe)) {
-            groups.retain(|group, _| permissions.allows(Access::group(Operation::Describe, group)));
+            run_long(|| {
+                groups.retain(|group, _| permissions.allows(Access::group(Operation::Describe, group)))
+            });
         }
         Ok(groups)
     }

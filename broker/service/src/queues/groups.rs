@@ -11,6 +11,7 @@ use cairn_base::{
 };
 use cairn_coordinator::{
     CoordinatorError,
+    blocking::run_long,
     share::{ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, Start},
 };
 use std::{
@@ -31,12 +32,15 @@ impl Queues {
     ) -> Result<ShareUpdate, GroupCallError> {
         let timeout = self.prepare_share_group(context, group, Operation::Read).await?;
         self.base.admission.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        let client = context.client();
         let unstarted = self.coordinator.share_topics_to_start(group, &heartbeat)?;
         if !unstarted.is_empty() {
-            Box::pin(self.start_topics(group, &unstarted, timeout)).await?;
+            Box::pin(self.start_topics(&client, group, &unstarted, timeout)).await?;
         }
-        let update =
-            self.base.with_timeout(timeout, self.coordinator.share_heartbeat(group, heartbeat)).await;
+        let update = self
+            .base
+            .with_timeout(timeout, self.coordinator.share_heartbeat(&client, group, heartbeat))
+            .await;
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -52,10 +56,12 @@ impl Queues {
         self.prepare_share_group(context, group, Operation::Describe).await?;
         let mut description = self.coordinator.describe_share_group(group)?;
         let permissions = self.base.security().permissions(&context.principal);
-        for member in description.iter_mut().flat_map(|description| &mut description.members) {
-            member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
-            member.assigned.retain(|(topic, _)| member.profile.topics.contains(topic));
-        }
+        run_long(|| {
+            for member in description.iter_mut().flat_map(|description| &mut description.members) {
+                member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
+                member.assigned.retain(|(topic, _)| member.profile.topics.contains(topic));
+            }
+        });
         Ok(description)
     }
 
@@ -86,7 +92,8 @@ impl Queues {
             format!("{}/{partition} to {offset}", names.get(topic).map_or("", String::as_str))
         });
         let audit = Audit::begin("set_group_offsets").group(group).items(items);
-        let reset = audit.run(self.coordinator.reset_share_offsets(group, offsets));
+        let client = context.client();
+        let reset = audit.run(self.coordinator.reset_share_offsets(&client, group, offsets));
         Ok(self.base.with_timeout(timeout, reset).await.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -108,9 +115,10 @@ impl Queues {
         for (TopicPartition { topic, partition }, offset) in offsets {
             topics.entry(topic).or_default().insert(partition, Start { offset, leader_epoch: None });
         }
+        let client = context.client();
         let start = async {
             for (topic, starts) in &topics {
-                self.coordinator.start_share_topic(group, *topic, starts, true).await?;
+                self.coordinator.start_share_topic(&client, group, *topic, starts, true).await?;
             }
             Ok::<_, CoordinatorError>(())
         };

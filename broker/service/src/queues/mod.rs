@@ -73,11 +73,11 @@ impl Queues {
             base: topics.base.clone(),
             replicas: topics.replicas.clone(),
             coordinator: groups.coordinator.clone(),
+            table: Table::new(topics.base.admission.budgets().queues.clone()),
             topics,
             partitions,
             groups,
             options,
-            table: Table::default(),
             share_calls: ShareCalls::default(),
             starting: Starting::default(),
         })

@@ -4,6 +4,7 @@
 use super::{error::QueueError, own_context};
 use crate::{ListOffsetsError, OffsetRequest, Queues, ServiceBug};
 use cairn_base::{
+    budget::Client,
     clock::Monotonic,
     ids::{PartitionIndex, TopicId, TopicPartition},
 };
@@ -45,6 +46,7 @@ impl Starting {
 /// One call's attempt to start topics.
 struct Attempt<'a> {
     queues: &'a Queues,
+    client: &'a Client,
     group: &'a str,
     deadline: Monotonic,
     /// Set once this broker has applied the changes that were confirmed before the call.
@@ -55,13 +57,14 @@ impl Queues {
     /// Stores the group's start in those of the topics that have none. This broker coordinates the group.
     pub(super) async fn start_topics(
         &self,
+        client: &Client,
         group: &str,
         topics: &[TopicId],
         timeout: Duration,
     ) -> Result<(), CoordinatorError> {
         // The caller's timeout would not name the cause.
         let deadline = Monotonic(self.base.clock.now().0 + timeout.min(self.options.serve_timeout) * 9 / 10);
-        let attempt = Attempt { queues: self, group, deadline, caught_up: OnceCell::new() };
+        let attempt = Attempt { queues: self, client, group, deadline, caught_up: OnceCell::new() };
         let starts: Vec<_> = topics.iter().map(|topic| attempt.start(*topic)).collect();
         join_all(starts).await.into_iter().collect()
     }
@@ -119,7 +122,7 @@ impl Attempt<'_> {
                 "a leader does not respond".clone_into(&mut problem);
                 let (starts, failure) = self.find_starts(topic, partitions).await;
                 // What was found is stored even so. A later lookup would pass the records that arrive meanwhile.
-                coordinator.start_share_topic(group, topic, &starts, failure.is_none()).await?;
+                coordinator.start_share_topic(self.client, group, topic, &starts, failure.is_none()).await?;
                 if let Some(failure) = failure {
                     problem = failure;
                     queues.base.sleep(RETRY_AFTER).await;

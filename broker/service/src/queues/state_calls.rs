@@ -3,6 +3,7 @@
 use super::calls::CallResult;
 use crate::{Queues, groups::timeout_error};
 use cairn_base::{
+    budget::Client,
     ids::{LeaderEpoch, Offset, TopicPartition},
     levels::Feature,
 };
@@ -92,7 +93,10 @@ impl Queues {
             if matches!(call.kind, StateCallKind::Open { .. })
                 && self.coordinator.share_partitions_to_start(&call.group, topic)?.is_some()
             {
-                Box::pin(self.start_topics(&call.group, &[topic], self.options.serve_timeout)).await?;
+                // The leader's call does not name the worker, so all such queues share an account.
+                let client = Client::new("a worker that has not joined its queue", "*", None);
+                Box::pin(self.start_topics(&client, &call.group, &[topic], self.options.serve_timeout))
+                    .await?;
             }
             self.coordinator.share_state(call).await
         };

@@ -4,7 +4,10 @@ use super::{
     queue::{Phase, Queue},
     schedule::Schedule,
 };
-use cairn_base::ids::TopicPartition;
+use cairn_base::{
+    budget::{Budget, Charge},
+    ids::TopicPartition,
+};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -15,13 +18,17 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
+/// The estimated memory of an open queue with a few locks. The charge is never rejected: the coordinator admits a queue, and its
+/// workers must be able to follow it to a new leader.
+const QUEUE_BYTES: usize = 2048;
+
 /// A partition and a group id.
 type Key = (TopicPartition, Arc<str>);
 
 /// The table and the schedule of a broker's queues.
-#[derive(Default)]
 pub(super) struct Table {
-    queues: Mutex<BTreeMap<Key, Arc<Queue>>>,
+    queues: Mutex<BTreeMap<Key, (Arc<Queue>, Charge)>>,
+    budget: Budget,
     pub(super) schedule: Arc<Schedule<Arc<Queue>>>,
     /// Limits the downloads of all queues to one consumer's share of the remote cache.
     pub(super) downloads: OnceLock<Semaphore>,
@@ -29,13 +36,23 @@ pub(super) struct Table {
 }
 
 impl Table {
+    pub(super) fn new(budget: Budget) -> Self {
+        Self {
+            queues: Mutex::default(),
+            budget,
+            schedule: Arc::default(),
+            downloads: OnceLock::new(),
+            last_id: AtomicU64::new(0),
+        }
+    }
+
     /// A number above 0 that this broker has not used yet.
     pub(super) fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     pub(super) fn get(&self, group: &Arc<str>, partition: TopicPartition) -> Option<Arc<Queue>> {
-        self.queues.lock().get(&(partition, Arc::clone(group))).cloned()
+        self.queues.lock().get(&(partition, Arc::clone(group))).map(|(queue, _)| Arc::clone(queue))
     }
 
     /// Finds or creates a queue, and counts one more session for it.
@@ -43,7 +60,9 @@ impl Table {
         let create =
             || Arc::new(Queue::new(self.next_id(), Arc::clone(group), partition, Arc::clone(&self.schedule)));
         let mut queues = self.queues.lock();
-        let queue = queues.entry((partition, Arc::clone(group))).or_insert_with(create);
+        let (queue, _) = queues
+            .entry((partition, Arc::clone(group)))
+            .or_insert_with(|| (create(), self.budget.charge(QUEUE_BYTES)));
         queue.state.lock().sessions += 1;
         Arc::clone(queue)
     }
@@ -54,7 +73,7 @@ impl Table {
         let key = (queue.partition, Arc::clone(&queue.group));
         let state = queue.state.lock();
         let is_unused = state.sessions == 0 && matches!(state.phase, Phase::Closed);
-        if is_unused && queues.get(&key).is_some_and(|listed| Arc::ptr_eq(listed, queue)) {
+        if is_unused && queues.get(&key).is_some_and(|(listed, _)| Arc::ptr_eq(listed, queue)) {
             queues.remove(&key);
         }
     }

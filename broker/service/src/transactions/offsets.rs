@@ -6,6 +6,7 @@ use cairn_base::ids::TopicPartition;
 use cairn_coordinator::{
     CommittedOffsets, CoordinatorError, OFFSETS_TOPIC, groups::MemberRef, transaction::Identity,
 };
+use cairn_replication::TransactionalWriter;
 
 /// The transaction that receives a group's offsets.
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +59,10 @@ impl Transactions {
             return self.groups.commit_offsets(context, group, member, offsets).await;
         }
         let timeout = self.groups.prepare_group(context, group, Operation::Read).await?;
+        let writer = TransactionalWriter { transactional_id: id.into(), registers, is_internal: true };
+        let client = context.client();
         let commit =
-            self.groups.coordinator.commit_in_transaction(group, member, id, producer, registers, offsets);
+            self.groups.coordinator.commit_in_transaction(&client, group, member, writer, producer, offsets);
         let commit = self.groups.coordinator.prove_rejection(group, commit);
         Ok(self.base.with_timeout(timeout, commit).await.unwrap_or_else(|| Err(timeout_error()))?)
     }

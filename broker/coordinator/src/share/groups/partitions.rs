@@ -4,6 +4,7 @@ use super::{ShareGroups, ShareWrite};
 use crate::{
     CoordinatorBug, CoordinatorError,
     groups::DeleteGroupError,
+    retention::Retention,
     shard::TOMBSTONES_PER_BATCH,
     share::{DurableState, Opened, ShareRecord, StateError, Token, delivery::Snapshot},
 };
@@ -93,11 +94,21 @@ impl ShareGroups {
         Ok(writes)
     }
 
-    /// Deletes the states in topics that no longer exist, in all groups.
-    pub(crate) fn delete_orphans(&mut self, exists: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {
-        let groups = self.groups.iter().filter(|(_, group)| !group.is_deleting);
-        let names: Vec<String> = groups.map(|(name, _)| name.clone()).collect();
-        names.iter().flat_map(|name| self.delete_states(name, |topic| !exists(topic))).collect()
+    /// Deletes a group's states in topics that no longer exist.
+    pub(crate) fn delete_orphans(&mut self, name: &str, exists: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {
+        match self.check_not_deleting(name) {
+            Ok(()) => self.delete_states(name, |topic| !exists(topic)),
+            Err(_) => Vec::new(),
+        }
+    }
+
+    /// Deletes a group that has long had no member and no state in any topic. A new group of that name would behave the same.
+    pub(crate) fn delete_if_unused(&mut self, name: &str, retention: &Retention<'_>) -> Vec<ShareWrite> {
+        let has_expired = self.groups.get_mut(name).is_some_and(|group| {
+            let is_unused = !group.has_topics() && group.membership.members.is_empty();
+            retention.observe(&mut group.unused_since_ms, is_unused)
+        });
+        if has_expired { self.delete(name).unwrap_or_default() } else { Vec::new() }
     }
 
     fn delete_states(&mut self, name: &str, is_selected: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {

@@ -1,6 +1,7 @@
 //! Drives the share groups of one shard with a log in memory.
 
 use super::*;
+use crate::retention::Retention;
 use crate::share::{
     Catalog, Opened, ShareError, ShareHeartbeat, ShareUpdate, Start, StateError, Token, delivery::Snapshot,
 };
@@ -304,7 +305,7 @@ fn only_states_of_deleted_topics_are_removed() {
     let write =
         shard.groups.reset(GROUP, &[(PARTITION, Offset(1)), (deleted, Offset(1))].into(), &[]).unwrap();
     shard.commit([write]);
-    let writes = shard.groups.delete_orphans(|topic| topic == JOBS);
+    let writes = shard.groups.delete_orphans(GROUP, |topic| topic == JOBS);
     shard.commit(writes);
     shard.fail_over();
     assert_eq!(Vec::from_iter(shard.states().unwrap().into_keys()), [PARTITION]);
@@ -364,4 +365,25 @@ fn settings_choose_no_start_in_a_topic_that_was_opened_or_subscribed_to() {
     subscribed.heartbeat("a", -1).unwrap();
     subscribed.fail_over();
     assert!(subscribed.unstarted().is_empty());
+}
+
+#[test]
+fn group_expires_only_without_members_and_topics() {
+    let mut shard = Fixture::new(1);
+    let remains = |shard: &mut Fixture, now_ms: i64| {
+        let retention =
+            Retention { duration: Duration::from_secs(7), now_ms, age_ms: &|since_ms| now_ms - since_ms };
+        let writes = shard.groups.delete_if_unused(GROUP, &retention);
+        shard.commit(writes);
+        shard.groups.memory_bytes(GROUP) > 0
+    };
+    shard.heartbeat("a", ShareHeartbeat::JOIN).unwrap();
+    assert!(remains(&mut shard, 0) && remains(&mut shard, 10_000), "it has a member");
+    shard.open(1, 5).unwrap();
+    shard.heartbeat("a", ShareHeartbeat::LEAVE).unwrap();
+    assert!(remains(&mut shard, 10_000) && remains(&mut shard, 20_000), "it has a position");
+    let writes = shard.groups.delete_orphans(GROUP, |_| false);
+    shard.commit(writes);
+    assert!(remains(&mut shard, 20_000));
+    assert!(!remains(&mut shard, 21_000));
 }

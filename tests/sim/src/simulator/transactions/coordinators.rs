@@ -67,6 +67,7 @@ impl Coordinators {
             on_written: Arc::new(|| ()),
             groups: options,
             retention: Duration::from_secs(86_400),
+            budgets: topics.base.admission.budgets().clone(),
         };
         let (transactions, transaction_worker, outgoing) = TransactionCoordinator::new(&parts);
         let (coordinator, group_worker) = Coordinator::new(parts);
