@@ -81,7 +81,7 @@ pub(super) fn broker(
     let meta = setup.directory.meta();
     let maintenance = Maintenance::default();
     let admission = Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone());
-    let parts = coordinator_parts(&setup, &maintenance);
+    let parts = coordinator_parts(&setup, &maintenance, &admission);
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
     let schemas = SchemaRegistry::new(&parts, proposer(setup.metadata.clone()));
     let (coordinator, groups) = Coordinator::new(parts);
@@ -152,7 +152,11 @@ pub(super) fn directories(first: &DataDirectory, extra: &[ExtraDirectory], disk:
     Directories { first: info(first.path(), Some(first)), extra: extra.collect() }
 }
 
-fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> CoordinatorParts {
+fn coordinator_parts(
+    setup: &BrokerSetup<'_>,
+    maintenance: &Maintenance,
+    admission: &Admission,
+) -> CoordinatorParts {
     let config = setup.config;
     let maintenance = maintenance.clone();
     let groups = GroupOptions {
@@ -170,6 +174,7 @@ fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> Coor
         on_written: Arc::new(move || maintenance.wake()),
         groups,
         retention: Duration::from_millis(config.offsets_retention_ms),
+        budgets: admission.budgets().clone(),
     }
 }
 

@@ -194,6 +194,7 @@ impl Stores {
             on_written: Arc::new(move || waker.wake()),
             groups: GroupOptions { initial_rebalance_delay: Duration::ZERO, ..GroupOptions::default() },
             retention: Duration::from_secs(3600),
+            budgets: Default::default(),
         };
         let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
         let schema_registry = SchemaRegistry::new(&parts, proposer(metadata.clone()));
