@@ -4,6 +4,7 @@
 mod agreement;
 mod clock;
 mod poller;
+mod sources;
 
 pub use agreement::{ClockOptions, ClockPoll, ClockReading};
 pub use clock::ClusterClock;

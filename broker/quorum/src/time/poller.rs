@@ -1,9 +1,10 @@
-//! Reads the other brokers' clocks, responds to their polls, saves the time and logs problems. Each broker polls all
-//! others directly, so the result does not depend on the controller.
+//! Reads the other brokers' clocks, responds to their polls, saves the time and logs problems. Each broker polls its
+//! sources directly, so the result does not depend on the controller.
 
 use super::{
     agreement::{ClockPoll, ClockReading},
     clock::ClusterClock,
+    sources::{self, Candidate},
 };
 use crate::{
     BoxStream, Handle, PeerAddress, PeerStreamKind, PeerStreamServer, PeerTransport, TransportError,
@@ -108,6 +109,12 @@ impl ClockPoller {
             addresses.insert(*broker, record.endpoints.internal.clone().unwrap_or_default());
         }
         addresses.remove(&self.broker);
+        let sources = sources::choose(addresses.keys().map(|&broker| {
+            let record = image.broker(broker);
+            let rack = record.and_then(|record| record.rack.as_deref());
+            Candidate { broker, is_fenced: record.is_none_or(|record| record.fenced), rack }
+        }));
+        addresses.retain(|broker, _| sources.contains(broker));
         let mut responses: FuturesUnordered<_> = addresses
             .into_iter()
             .map(|(broker, address)| self.read(PeerAddress { address, broker, cluster: image.cluster }))
