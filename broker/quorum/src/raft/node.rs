@@ -33,6 +33,8 @@ pub(crate) struct Node {
     /// When this incarnation last heard from a leader.
     last_leader_contact: Mutex<Option<Monotonic>>,
     started: Monotonic,
+    /// When the Raft core last published its metrics. It publishes none while it waits for the disk.
+    pub(super) metrics_at: Mutex<Monotonic>,
     /// The committed membership as reported by other voters. This is the only way a removed voter learns of its
     /// removal.
     reported_members: Mutex<StoredMembership>,
@@ -104,6 +106,7 @@ impl Node {
             last_heard,
             last_leader_contact,
             started: now,
+            metrics_at: Mutex::new(now),
             reported_members,
             incoming,
         })
@@ -215,28 +218,29 @@ impl Node {
         let is_steady = self.has_seen_leader() && !self.is_being_removed();
         let timeout = if is_steady { election_timeout * 2 } else { lease(election_timeout) };
         let has_recent_leader = now.since(self.last_leader_contact.lock().unwrap_or(self.started)) < timeout;
-        let heard_recently = now.since(*self.last_heard.lock()) < election_timeout * 2;
         let member = self.members().membership().get_node(&self.id).is_some();
         member
-            && (has_recent_leader && !self.is_leader()
-                || self.has_recent_quorum_ack(heard_recently, election_timeout))
+            && (has_recent_leader && !self.is_leader() || self.has_recent_quorum_ack(now, election_timeout))
     }
 
     /// When this node last heard from a leader or, on the leader, from a majority.
-    pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
-        // `is_leader` borrows the metrics too. A nested borrow deadlocks if the Raft core publishes between the two.
-        let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
-        let acked = acked.filter(|_| self.is_leader());
-        let since = |ago| Monotonic(now.0.saturating_sub(Duration::from_millis(ago)));
-        acked.map_or_else(|| self.last_leader_contact.lock().unwrap_or(self.started), since)
+    pub(super) fn last_contact(&self) -> Monotonic {
+        let acked = self.last_quorum_ack().filter(|_| self.is_leader());
+        acked.unwrap_or_else(|| self.last_leader_contact.lock().unwrap_or(self.started))
+    }
+
+    /// When a majority last acknowledged this leader.
+    fn last_quorum_ack(&self) -> Option<Monotonic> {
+        let ago = self.raft.metrics().borrow().millis_since_quorum_ack?;
+        Some(Monotonic(self.metrics_at.lock().0.saturating_sub(Duration::from_millis(ago))))
     }
 
     /// Whether this node leads and a majority responded recently. An isolated leader learns of its successor only
     /// later.
-    fn has_recent_quorum_ack(&self, heard_recently: bool, election_timeout: Duration) -> bool {
-        let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
-        let acked = acked.map_or(heard_recently, |ago| Duration::from_millis(ago) < election_timeout * 2);
-        self.is_leader() && (self.is_single_voter || acked)
+    fn has_recent_quorum_ack(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        let acked =
+            self.last_quorum_ack().unwrap_or_else(|| (*self.last_heard.lock()).min(*self.metrics_at.lock()));
+        self.is_leader() && (self.is_single_voter || now.since(acked) < election_timeout * 2)
     }
 
     /// Whether this node leads and a majority acknowledges it.

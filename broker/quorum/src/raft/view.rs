@@ -67,6 +67,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let mut snapshot_trigger = SnapshotTrigger::default();
         loop {
             let running = metrics.borrow_and_update().running_state.clone();
+            *node.metrics_at.lock() = shared.now();
             refresh(&shared, &node);
             match running {
                 Ok(()) => {}
