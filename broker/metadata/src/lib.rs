@@ -25,6 +25,7 @@ pub use controller::plan;
 pub use controller::reachability::InboundLinks;
 pub use controller::recovery;
 pub use controller::slow_brokers::SpeedChange;
+pub use controller::timeouts::Timeouts;
 pub use model::acls::{Acls, Subject};
 pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};
 pub use model::broker_set::BrokerSet;

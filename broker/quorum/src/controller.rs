@@ -87,11 +87,15 @@ impl Controller {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
-            *self.receiver.liveness.lock() = Some(Liveness::new(self.options, self.clock.now()));
+            let liveness =
+                Liveness::new(self.options, self.clock.now()).with_voters(self.metadata.voter_ids());
+            let polls = keep_polling(Arc::clone(&self.receiver), liveness.poll_interval());
+            *self.receiver.liveness.lock() = Some(liveness);
             self.gate = FenceGate::default();
             tracing::info!(term, "this broker is the controller");
             tokio::select! {
                 () = self.run_term(term) => {}
+                () = polls => {}
                 _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
             }
             *self.receiver.liveness.lock() = None;
@@ -224,6 +228,18 @@ impl Controller {
         let poll_interval = liveness.poll_interval();
         let until = liveness.next_expiry(image).map_or(poll_interval, |expiry| expiry.since(now));
         (commands, until.clamp(Duration::from_millis(1), poll_interval))
+    }
+}
+
+/// Polls the failure detector, also while a step waits for its commit. A slow commit would otherwise count as a pause, and
+/// restart the timeouts of dead brokers.
+async fn keep_polling(receiver: Arc<Receiver>, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        let image = receiver.images.borrow().clone();
+        if let Some(liveness) = receiver.liveness.lock().as_mut() {
+            liveness.poll(&image, receiver.clock.now());
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod receiver;
 mod sender;
+mod thread;
 
 pub(crate) use receiver::Receiver;
 pub use sender::{Heartbeats, HeartbeatsSetup};

@@ -3,6 +3,7 @@
 use crate::{PeerTransport, Voter};
 use cairn_base::{clock::SharedClock, ids::BrokerId, levels::FeatureLevel};
 use cairn_disk::SharedDisk;
+use cairn_metadata::Timeouts;
 use cairn_storage::{CommitDriver, ScrubOptions};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -31,16 +32,23 @@ pub struct MetadataOptions {
     pub level_limit: FeatureLevel,
 }
 
+impl MetadataOptions {
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        Timeouts { election: self.election_timeout, session: self.session_timeout }
+    }
+}
+
 impl Default for MetadataOptions {
     fn default() -> Self {
+        let timeouts = Timeouts::default();
         Self {
             proposals_max: 16_384,
             snapshot_after_commands: 10_000,
             snapshot_after_bytes: 16 << 20,
             retained_entries: 1000,
-            election_timeout: Duration::from_secs(1),
-            session_timeout: Duration::from_secs(2),
-            proposal_timeout: Duration::from_secs(10),
+            election_timeout: timeouts.election,
+            session_timeout: timeouts.session,
+            proposal_timeout: timeouts.proposal(),
             scrub: ScrubOptions::default(),
             level_limit: FeatureLevel::LATEST,
         }

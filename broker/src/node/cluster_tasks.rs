@@ -1,7 +1,7 @@
 //! Starts the cluster tasks of a broker: the internal listener, the replication streams to other brokers, and the ISR
 //! changes that its leaders request. A single broker runs the same tasks, which stay idle.
 
-use super::{descriptors::FileBudget, registration::WAIT_LOG_INTERVAL};
+use super::{descriptors::FileBudget, registration::WAIT_LOG_INTERVAL, stores::timeouts};
 use crate::config::{Config, Listen};
 use cairn_base::{
     clock::SharedClock,
@@ -49,12 +49,11 @@ impl ClusterTasks {
     ) -> Self {
         let unless_zero = |ms| (ms > 0).then(|| Duration::from_millis(ms));
         let liveness = LivenessOptions {
-            session_timeout: Duration::from_millis(config.session_timeout_ms),
+            timeouts: timeouts(config),
             reconnect_grace: Duration::from_millis(config.reconnect_grace_ms),
             preferred_leader_delay: Duration::from_millis(config.preferred_leader_delay_ms),
             slow_timeout: unless_zero(config.slow_broker_timeout_ms),
             rebuild_after: unless_zero(config.rebuild_after_ms),
-            ..LivenessOptions::default()
         };
         // A broker without an internal listener has no peers to connect to.
         let transport = (config.listen_internal != Listen::Off)
@@ -96,6 +95,7 @@ impl ClusterTasks {
         let limits = internal::PeerLimits {
             connections_max: budget.peer_connections,
             open_files_max: budget.open_files_max,
+            ping_timeout: self.liveness.timeouts.listener_ping(),
         };
         internal::serve(listener, services, limits, self.metrics.clone(), self.stop.clone())
     }
@@ -131,7 +131,10 @@ impl ClusterTasks {
         let Member { metadata, replicas, epoch, images, stop } = member;
         let setup = HeartbeatsSetup {
             metadata: metadata.clone(),
-            transport: self.transport(),
+            transport: self
+                .transport
+                .is_some()
+                .then(|| Arc::new(GrpcTransport::new(self.certificates.clone())) as _),
             broker: self.broker,
             epoch,
             applied: images.clone(),

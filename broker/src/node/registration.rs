@@ -37,7 +37,7 @@ pub(super) struct RegistrationSetup {
     pub(super) endpoints: Endpoints,
     pub(super) rack: Option<String>,
     /// The controller detects after this long that the broker's previous process has died.
-    pub(super) session_timeout: Duration,
+    pub(super) fencing_timeout: Duration,
 }
 
 /// Forms the cluster if necessary, registers, makes the epoch durable, and requests unfencing.
@@ -46,7 +46,7 @@ pub(super) async fn register(
     setup: RegistrationSetup,
     readiness: &Readiness,
 ) -> Result<Registered, StartError> {
-    let RegistrationSetup { mut directory, mut extra, last_shutdown, endpoints, rack, session_timeout } =
+    let RegistrationSetup { mut directory, mut extra, last_shutdown, endpoints, rack, fencing_timeout } =
         setup;
     let broker = directory.meta().broker;
     let registration = Registration {
@@ -67,7 +67,7 @@ pub(super) async fn register(
         level_max: None,
     };
     let Joined { cluster, epoch } =
-        join(&opened.metadata, &registration, &directory, readiness, session_timeout).await?;
+        join(&opened.metadata, &registration, &directory, readiness, fencing_timeout).await?;
     let replicas = opened.replicas.clone();
     let durable = tokio::task::spawn_blocking(move || {
         replicas.write_registration(&mut directory, &mut extra, cluster, epoch).map(|()| (directory, extra))
@@ -180,7 +180,7 @@ async fn join(
     registration: &Registration,
     directory: &DataDirectory,
     readiness: &Readiness,
-    session_timeout: Duration,
+    fencing_timeout: Duration,
 ) -> Result<Joined, StartError> {
     let known = directory.meta().cluster;
     let new = cairn_metadata::new_cluster_id(Uuid::new_v4());
@@ -193,7 +193,7 @@ async fn join(
                 report_wait(metadata, readiness, &error).await;
             }
             Err(JoinError::Propose(error @ ProposeError::Rejected(Rejection::SessionActive { .. })))
-                if waited <= session_timeout =>
+                if waited <= fencing_timeout =>
             {
                 waited += WAIT_LOG_INTERVAL * 2;
                 report_wait(metadata, readiness, &error).await;

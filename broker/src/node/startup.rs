@@ -225,7 +225,7 @@ impl Startup {
             // `join` announces the named listeners, once the feature level allows them.
             endpoints: Endpoints { named: Default::default(), ..self.bound.endpoints.clone() },
             rack: Some(self.config.rack.clone()).filter(|rack| !rack.is_empty()),
-            session_timeout: Duration::from_millis(self.config.session_timeout_ms),
+            fencing_timeout: stores::timeouts(&self.config).registration(),
         };
         let options = self.grpc_options.clone();
         tokio::select! {

@@ -11,6 +11,7 @@ use cairn_disk::{
     DataDirectory, LastShutdown, SharedDisk,
     dir::{ClockFile, DirectoriesError, ExtraDirectory, PARTITIONS_DIRECTORY, SavedClock, open_directories},
 };
+use cairn_metadata::Timeouts;
 use cairn_quorum::{
     ClockOptions, ClusterClock, Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport,
     Voter,
@@ -148,6 +149,7 @@ fn metadata_setup(setup: &StoresSetup<'_>) -> MetadataSetup {
             scrub: scrub_options(config),
             election_timeout: Duration::from_millis(config.election_timeout_ms),
             session_timeout: Duration::from_millis(config.session_timeout_ms),
+            proposal_timeout: timeouts(config).proposal(),
             level_limit: match config.feature_level_max {
                 0 => FeatureLevel::LATEST,
                 limit => FeatureLevel(limit),
@@ -232,8 +234,7 @@ fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureL
         },
         decompressed_bytes_max: config.decompressed_bytes_max,
         lag_time: Duration::from_millis(config.replica_lag_time_ms),
-        // Longer than a session, so that the controller fences a dead follower before each leader proposes to remove it.
-        link_timeout: Duration::from_millis(config.session_timeout_ms) * 5 / 4,
+        link_timeout: timeouts(config).link(),
         window_bytes: config.replica_window_bytes,
         catch_up_bytes_per_second: Some(config.catch_up_bytes_per_second).filter(|rate| *rate > 0),
         ..ReplicasOptions::default()
@@ -244,5 +245,12 @@ fn scrub_options(config: &Config) -> ScrubOptions {
     ScrubOptions {
         bytes_per_second: config.scrub_bytes_per_second,
         interval: Duration::from_millis(config.scrub_interval_ms),
+    }
+}
+
+pub(super) fn timeouts(config: &Config) -> Timeouts {
+    Timeouts {
+        election: Duration::from_millis(config.election_timeout_ms),
+        session: Duration::from_millis(config.session_timeout_ms),
     }
 }

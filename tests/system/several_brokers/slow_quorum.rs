@@ -104,7 +104,11 @@ impl Quorum {
                 certificates: Default::default(),
                 streams: Default::default(),
             };
-            let limits = PeerLimits { connections_max: 100, open_files_max: usize::MAX };
+            let limits = PeerLimits {
+                connections_max: 100,
+                open_files_max: usize::MAX,
+                ping_timeout: Duration::from_secs(6),
+            };
             listeners.spawn(internal::serve(listener, services, limits, Metrics::new(), Default::default()));
             voters.push((metadata, relay));
         }

@@ -3,6 +3,7 @@
 //! broker is replaced.
 
 use super::dialer::Dialer;
+use cairn_metadata::Timeouts;
 use cairn_proto::identity::CheckedChannel;
 use cairn_quorum::PeerAddress;
 use cairn_service::Certificates;
@@ -45,7 +46,7 @@ impl Purpose {
     /// producers wait for this timeout.
     fn keep_alive_timeout(self) -> Duration {
         match self {
-            Self::Metadata => Duration::from_secs(2),
+            Self::Metadata => Timeouts::PING,
             Self::BulkMetadata | Self::Records => Duration::from_secs(6),
         }
     }

@@ -6,6 +6,7 @@ use super::{
     preferred_backoff::PreferredElections,
     reachability::{InboundLinks, Reachability},
     slow_brokers::{SlowBrokers, SpeedChange},
+    timeouts::Timeouts,
 };
 use crate::{ClusterState, DiskCondition};
 use cairn_base::{
@@ -19,13 +20,10 @@ use std::{collections::BTreeMap, time::Duration};
 /// How long the controller waits for a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessOptions {
-    /// A connected broker that is silent for this long is considered dead: its host or the network failed.
-    pub session_timeout: Duration,
+    /// The timeouts for a silent broker, and for one that has not connected to this controller.
+    pub timeouts: Timeouts,
     /// A broker that does not reconnect within this time is considered dead: its process exited.
     pub reconnect_grace: Duration,
-    /// A broker that does not connect to a new controller within this time is considered dead: it failed together with
-    /// the previous controller.
-    pub takeover_grace: Duration,
     /// How long a broker must stay connected before it regains its preferred leaderships.
     pub preferred_leader_delay: Duration,
     /// A broker whose disk is slow for this long gives up its leaderships. `None` turns that off.
@@ -37,9 +35,8 @@ pub struct LivenessOptions {
 impl Default for LivenessOptions {
     fn default() -> Self {
         Self {
-            session_timeout: Duration::from_secs(2),
+            timeouts: Timeouts::default(),
             reconnect_grace: Duration::from_millis(250),
-            takeover_grace: Duration::from_secs(1),
             preferred_leader_delay: Duration::from_secs(5),
             slow_timeout: None,
             rebuild_after: None,
@@ -104,6 +101,8 @@ struct Session {
     last: Option<Heartbeat>,
     /// Whether its port refuses connections.
     is_port_closed: bool,
+    /// Whether it has no vote. Matters only before its first heartbeat.
+    is_observer: bool,
 }
 
 impl Session {
@@ -118,6 +117,10 @@ pub struct Liveness {
     options: LivenessOptions,
     last_poll: Monotonic,
     active_time: Duration,
+    /// No timeout expires before this time, because the controller was paused.
+    protected_until: Monotonic,
+    /// The voters at the start of the term; `None` if all brokers vote.
+    voters: Option<Vec<BrokerId>>,
     sessions: BTreeMap<BrokerId, Session>,
     /// Recent preferred leader elections.
     pub(crate) preferred_elections: PreferredElections,
@@ -132,11 +135,19 @@ impl Liveness {
             options,
             last_poll: now,
             active_time: Duration::ZERO,
+            protected_until: now,
+            voters: None,
             sessions: BTreeMap::new(),
             preferred_elections: PreferredElections::default(),
             slow_brokers: SlowBrokers::default(),
             reachability: Reachability::default(),
         }
+    }
+
+    /// Names the voters. The other brokers learn of this controller later, and get more time to connect.
+    #[must_use]
+    pub fn with_voters(self, voters: Vec<BrokerId>) -> Self {
+        Self { voters: Some(voters), ..self }
     }
 
     /// Records the preferred leader elections among the commands that are about to be proposed.
@@ -187,6 +198,7 @@ impl Liveness {
             connected_since: connected.map_or(now, |session| session.connected_since),
             last: Some(heartbeat),
             is_port_closed: false,
+            is_observer: false,
         };
         self.sessions.insert(broker, session);
     }
@@ -239,16 +251,18 @@ impl Liveness {
 
     /// The maximum interval between calls to `poll`. A much longer gap means that the controller was paused.
     pub fn poll_interval(&self) -> Duration {
-        self.options.session_timeout / 4
+        self.options.timeouts.controller_pause() / 2
     }
 
     /// Call before every plan. Starts the timeouts of brokers that are new to this controller. If the controller was
     /// paused, restarts all timeouts, because heartbeats may still be queued.
     pub fn poll(&mut self, state: &ClusterState, now: Monotonic) {
         let gap = now.since(self.last_poll);
-        let was_paused = gap > self.options.reconnect_grace.max(self.options.session_timeout / 2);
+        let was_paused = gap > self.options.timeouts.controller_pause();
         self.last_poll = now;
         if was_paused {
+            // Brokers gave up connections during the pause, and the controller has yet to see those end.
+            self.protected_until = Monotonic(now.0.saturating_add(self.options.timeouts.session));
             let is_fenced = |broker: BrokerId| state.broker(broker).is_some_and(|record| record.fenced);
             // A fenced broker without a connection has no queued heartbeats, and its time until a rebuild keeps running.
             let may_be_queued = |broker, session: &Session| session.is_connected() || !is_fenced(broker);
@@ -271,6 +285,7 @@ impl Liveness {
                     connected_since: now,
                     last: None,
                     is_port_closed: false,
+                    is_observer: self.voters.as_ref().is_some_and(|voters| !voters.contains(broker)),
                 };
                 self.sessions.insert(*broker, session);
             }
@@ -320,6 +335,9 @@ impl Liveness {
 
     /// Returns the metadata index that all live brokers have applied.
     pub fn applied_everywhere(&self, state: &ClusterState, now: Monotonic) -> MetadataIndex {
+        // A pause that the next poll will detect must not make brokers look dead.
+        let now =
+            now.min(Monotonic(self.last_poll.0.saturating_add(self.options.timeouts.controller_pause())));
         let live = state.brokers.iter().filter(|(broker, record)| {
             !record.fenced && self.status(**broker, record.epoch, now) != SessionStatus::Expired
         });
@@ -335,12 +353,15 @@ impl Liveness {
 
     fn expiry(&self, session: &Session) -> Monotonic {
         let after = |from: Monotonic, timeout: Duration| Monotonic(from.0.saturating_add(timeout));
-        match (session.stream_id, session.disconnected_at) {
-            _ if session.is_port_closed => session.last_contact,
-            (None, _) => after(session.last_contact, self.options.takeover_grace),
+        let timeouts = self.options.timeouts;
+        let expiry = match (session.stream_id, session.disconnected_at) {
+            _ if session.is_port_closed => return session.last_contact,
+            (None, _) if session.is_observer => after(session.last_contact, timeouts.observer_grace()),
+            (None, _) => after(session.last_contact, timeouts.voter_grace()),
             (Some(_), Some(disconnected_at)) => after(disconnected_at, self.options.reconnect_grace),
-            (Some(_), None) => after(session.last_contact, self.options.session_timeout),
-        }
+            (Some(_), None) => after(session.last_contact, timeouts.session),
+        };
+        expiry.max(self.protected_until)
     }
 }
 

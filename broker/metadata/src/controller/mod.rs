@@ -12,4 +12,5 @@ pub(crate) mod reachability;
 mod rebuild;
 pub mod recovery;
 pub(crate) mod slow_brokers;
+pub(crate) mod timeouts;
 mod unclean_election;

@@ -18,7 +18,7 @@ use cairn_base::{
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::testing::{partition, topic_id};
-use cairn_metadata::{DiskCondition, Endpoints, Heartbeat, Registration};
+use cairn_metadata::{DiskCondition, Endpoints, Heartbeat, Registration, Timeouts};
 use cairn_storage::CommitDriver;
 use std::collections::BTreeMap;
 use tempfile::TempDir;
@@ -73,9 +73,8 @@ impl Cluster {
     fn stable() -> Self {
         let session_timeout = 2 * STABLE_ELECTION_TIMEOUT;
         let options = LivenessOptions {
-            session_timeout,
+            timeouts: Timeouts { election: STABLE_ELECTION_TIMEOUT, session: session_timeout },
             reconnect_grace: STABLE_ELECTION_TIMEOUT,
-            takeover_grace: STABLE_ELECTION_TIMEOUT,
             ..LivenessOptions::default()
         };
         Self {
@@ -314,9 +313,8 @@ async fn cluster_survives_shutdowns_crashes_and_restarts() {
 async fn closed_port_fences_broker_without_timeout() {
     let never = Duration::from_secs(3_600);
     let options = LivenessOptions {
-        session_timeout: never,
+        timeouts: Timeouts { election: never, session: never },
         reconnect_grace: never,
-        takeover_grace: never,
         ..LivenessOptions::default()
     };
     let mut cluster = Cluster::new(options);
@@ -384,7 +382,7 @@ async fn controller_at_new_address_receives_heartbeats() {
 async fn unreachable_controller_steps_down_without_fencing() {
     let mut cluster = Cluster::stable();
     // A long grace period keeps the next controller from fencing a broker on a busy machine.
-    cluster.options.takeover_grace = TIMEOUT;
+    cluster.options.timeouts.election = TIMEOUT;
     cluster.start(&[1, 2, 3]).await;
     cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
@@ -459,9 +457,8 @@ async fn commands_of_one_plan_are_batched() {
     let clock: SharedClock = Arc::new(hour_ahead);
     let never = Duration::from_secs(3_600);
     let options = LivenessOptions {
-        session_timeout: never,
+        timeouts: Timeouts { election: never, session: never },
         reconnect_grace: never,
-        takeover_grace: never,
         ..LivenessOptions::default()
     };
     let mut liveness = Liveness::new(options, clock.now());

@@ -1,7 +1,7 @@
 //! The broker side of heartbeats: one task that finds the controller through the quorum view and sends to it. It is
 //! idle while this is the only broker.
 
-use super::{HeartbeatRequest, HeartbeatResponse, encode};
+use super::{HeartbeatRequest, HeartbeatResponse, encode, thread};
 use crate::{BoxStream, Handle, PeerAddress, PeerStreamKind, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
@@ -21,14 +21,13 @@ use tokio_util::sync::CancellationToken;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between heartbeats that report metadata progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of heartbeats per session timeout.
-const HEARTBEATS_PER_SESSION: u32 = 4;
 
 /// The parameters of [`Heartbeats::new`].
 pub struct HeartbeatsSetup {
     /// This broker's metadata.
     pub metadata: Handle,
-    /// The transport to other brokers; `None` for a single broker.
+    /// The transport to other brokers; `None` for a single broker. Only heartbeats may use it, because a connection runs on
+    /// the thread that opened it.
     pub transport: Option<Arc<dyn PeerTransport>>,
     /// This broker.
     pub broker: BrokerId,
@@ -71,9 +70,7 @@ impl Heartbeats {
             expects_higher_level: expectation,
             last_error,
         };
-        let run = async move {
-            let _ = stop.run_until_cancelled(task.run()).await;
-        };
+        let run = task.run(stop);
         (
             Self {
                 disk,
@@ -136,7 +133,29 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self) {
+    async fn run(mut self, stop: CancellationToken) {
+        let mut images = self.setup.metadata.watch();
+        let has_peers = async { images.wait_for(|image| image.brokers.len() > 1).await.is_ok() };
+        if stop.run_until_cancelled(has_peers).await != Some(true) {
+            return;
+        }
+        let interval = self.setup.options.timeouts.session;
+        let send = move |watchdog: thread::Watchdog| async move {
+            loop {
+                tokio::select! {
+                    () = self.send() => return,
+                    () = watchdog.stalled() => {}
+                }
+                tracing::warn!(
+                    "the threads that serve clients are blocked, so this broker stops its heartbeats: restart it if that lasts"
+                );
+                watchdog.resumed().await;
+            }
+        };
+        thread::run(send, interval, stop).await;
+    }
+
+    async fn send(&mut self) {
         let mut images = self.setup.metadata.watch();
         // An error means that the metadata is closed.
         while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
@@ -187,7 +206,7 @@ impl Task {
         has_response: &mut bool,
     ) -> Result<(), String> {
         let mut quorum = self.setup.metadata.quorum();
-        let timeout = self.setup.options.session_timeout;
+        let timeout = self.setup.options.timeouts.session;
         let mut response_timer = Box::pin(sleep(timeout));
         loop {
             tokio::select! {
@@ -219,7 +238,7 @@ impl Task {
         let interval = if is_shutting_down {
             PROGRESS_INTERVAL
         } else {
-            self.setup.options.session_timeout / HEARTBEATS_PER_SESSION
+            self.setup.options.timeouts.heartbeat_interval()
         };
         let progress = async {
             sleep(PROGRESS_INTERVAL).await;

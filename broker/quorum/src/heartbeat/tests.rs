@@ -7,7 +7,7 @@ use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId},
 };
 use cairn_disk::OsDisk;
-use cairn_metadata::{Command, DiskCondition, LivenessOptions, Outcome, Registration};
+use cairn_metadata::{Command, DiskCondition, LivenessOptions, Outcome, Registration, Timeouts};
 use cairn_storage::CommitDriver;
 use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
@@ -62,7 +62,8 @@ async fn disconnect_fences_and_reconnect_unfences() {
     let directory = tempfile::tempdir().expect("a directory");
     let metadata = open(directory.path());
     // Broker 2 sends one heartbeat per connection, and its session must outlast a stall of this test.
-    let options = LivenessOptions { session_timeout: Duration::from_secs(10), ..LivenessOptions::default() };
+    let timeouts = Timeouts { session: Duration::from_secs(10), ..Timeouts::default() };
+    let options = LivenessOptions { timeouts, ..LivenessOptions::default() };
     let stop = CancellationToken::new();
     let controller = Controller::new(metadata.clone(), None, options, SystemClock::shared());
     let mut tasks = tokio::task::JoinSet::new();

@@ -1,9 +1,10 @@
-//! Follows the committed metadata on a broker that the quorum leader does not replicate to. The broker tries the voters
-//! in turn until it finds one that is in contact with the leader. It applies the same entries with the same code, but
-//! only in memory, so it begins with a snapshot after every startup.
+//! Follows the committed metadata on a broker that the quorum leader does not replicate to. The broker follows a
+//! voter that responds and is in contact with the leader. It applies the same entries with the same code, but only in memory, so
+//! it begins with a snapshot after every startup.
 
 use super::{
     codec::{
+        messages::Request,
         observer_frames::{FollowRequest, Frame},
         types::next_index,
     },
@@ -20,12 +21,13 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::ClusterId;
+use futures_util::stream::FuturesUnordered;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
-/// The delay before trying the next voter.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Each probe of a round starts after a random delay of up to this, which spreads the observers over the voters.
+const PROBE_JITTER: Duration = Duration::from_millis(50);
 /// Maximum size of a snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
@@ -34,8 +36,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let Some(transport) = shared.network.transport.clone() else { return };
     let timeout = shared.options.election_timeout;
     let mut views = shared.view.subscribe();
-    let mut observer =
-        Observer { machine: shared.node().machine.applied_copy(), snapshot_parts: SnapshotParts::default() };
+    let mut observer = Observer {
+        machine: shared.node().machine.applied_copy(),
+        snapshot_parts: SnapshotParts::default(),
+        has_caught_up: false,
+    };
     loop {
         let node = shared.node();
         if node.receives_commits(shared.now(), timeout) {
@@ -49,22 +54,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if own.last > observer.machine.last {
             observer.machine = own;
         }
-        let mut voters = shared.other_voters();
-        // Start at a random voter to spread the load.
-        let first = usize::try_from(random_up_to(Duration::from_nanos(voters.len() as u64)).as_nanos());
-        let first = first.unwrap_or_default().min(voters.len().saturating_sub(1));
-        voters.rotate_left(first);
-        for voter in voters {
-            for address in shared.addresses_of(&voter) {
-                let peer = shared.network.peer_at(&voter, &address);
-                if let Err(reason) = observer.follow(&shared, &*transport, &peer).await {
-                    tracing::debug!("metadata: cannot follow broker {}: {reason}", voter.broker);
-                }
-            }
-            if shared.node().receives_commits(shared.now(), timeout) {
-                break;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
+        if observer.follow_any(&shared, &*transport).await {
+            continue;
         }
         if let Some(silence) = time_without_contact(&shared) {
             let view = shared.view.borrow().clone();
@@ -77,9 +68,55 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 struct Observer {
     machine: AppliedState,
     snapshot_parts: SnapshotParts,
+    /// Whether the current stream has delivered everything that its voter had.
+    has_caught_up: bool,
+}
+
+/// Whether a broker responds within one election timeout.
+async fn responds(shared: &Shared, transport: &dyn PeerTransport, peer: &PeerAddress) -> bool {
+    transport.call(peer, Request::Identify.encode(), shared.options.election_timeout).await.is_ok()
+}
+
+/// Resolves once a silent voter fails a probe. Silence alone may mean a large frame on a slow link, or an earlier release, which
+/// sends fewer keepalives.
+async fn until_unresponsive(shared: &Shared, transport: &dyn PeerTransport, peer: &PeerAddress) {
+    loop {
+        tokio::time::sleep(shared.options.timeouts().observer_silence()).await;
+        if !responds(shared, transport, peer).await {
+            return;
+        }
+    }
 }
 
 impl Observer {
+    /// Probes all addresses of all voters at once, so that frozen ones cost no time, and tries them in the order of their
+    /// responses. Returns `true` when a working stream has ended, and `false` if there was none.
+    async fn follow_any(&mut self, shared: &Shared, transport: &dyn PeerTransport) -> bool {
+        let mut probes = FuturesUnordered::new();
+        for voter in shared.other_voters() {
+            for address in shared.addresses_of(&voter) {
+                let peer = shared.network.peer_at(&voter, &address);
+                probes.push(async move {
+                    tokio::time::sleep(random_up_to(PROBE_JITTER)).await;
+                    responds(shared, transport, &peer).await.then_some(peer)
+                });
+            }
+        }
+        while let Some(probed) = probes.next().await {
+            if shared.node().receives_commits(shared.now(), shared.options.election_timeout) {
+                break;
+            }
+            let Some(peer) = probed else { continue };
+            if let Err(reason) = self.follow(shared, transport, &peer).await {
+                tracing::debug!("metadata: cannot follow broker {}: {reason}", peer.broker);
+            }
+            if std::mem::take(&mut self.has_caught_up) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Follows one voter until its stream ends or the leader replicates to this broker directly.
     async fn follow(
         &mut self,
@@ -90,7 +127,14 @@ impl Observer {
         let timeout = shared.options.election_timeout;
         let request = FollowRequest { last: self.machine.last, cluster: self.machine.state.cluster };
         let mut stream = MetadataStream::open(transport, peer, &request)?;
-        while let Some(frame) = stream.next(timeout).await? {
+        loop {
+            let next = tokio::select! {
+                biased;
+                next = stream.next(timeout) => next?,
+                () = until_unresponsive(shared, transport, peer) => return Err("it does not respond".into()),
+            };
+            let Some(frame) = next else { break };
+            self.has_caught_up |= matches!(frame, Frame::View(_));
             self.apply_frame(shared, frame)?;
             *shared.last_observed.lock() = shared.now();
             let node = shared.node();

@@ -87,7 +87,7 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
         tokio::select! {
             changed = applied.changed() => changed.map_err(|error| error.to_string())?,
             changed = views.changed() => changed.map_err(|error| error.to_string())?,
-            () = tokio::time::sleep(timeout) => {}
+            () = tokio::time::sleep(shared.options.timeouts().observer_keepalive()) => {}
             () = frames.closed() => return Ok(()),
         }
     }

@@ -60,9 +60,6 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// On a slow link a ping can wait seconds behind queued records. Failure detection does not depend on this timeout: the
-/// controller counts heartbeats, and senders of votes and heartbeats close their connections sooner.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The services that other brokers call.
 #[derive(Clone, Debug)]
@@ -81,13 +78,15 @@ pub struct InternalServices {
     pub streams: TaskTracker,
 }
 
-/// This listener's share of the process's open files.
+/// The limits of this listener's connections.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerLimits {
     /// Maximum concurrent connections.
     pub connections_max: usize,
     /// See [`ConnectionLimits::open_files_max`].
     pub open_files_max: usize,
+    /// A connection is closed if a ping gets no response in this time.
+    pub ping_timeout: Duration,
 }
 
 /// Serves until `stop` is cancelled and the last call has ended.
@@ -107,7 +106,7 @@ pub fn serve(
 async fn run_server(
     listener: TcpListener,
     services: InternalServices,
-    PeerLimits { connections_max, open_files_max }: PeerLimits,
+    PeerLimits { connections_max, open_files_max, ping_timeout }: PeerLimits,
     metrics: Metrics,
     stop: CancellationToken,
 ) -> Result<(), String> {
@@ -158,7 +157,7 @@ async fn run_server(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_keepalive_timeout(Some(ping_timeout))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
         .add_routes(identity::checked(routes, broker, move || metadata.image().cluster))

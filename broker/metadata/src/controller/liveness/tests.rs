@@ -46,8 +46,11 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        Self::with(Liveness::new(LivenessOptions::default(), at(0)))
+    }
+
+    fn with(mut liveness: Liveness) -> Self {
         let state = state();
-        let mut liveness = Liveness::new(LivenessOptions::default(), at(0));
         liveness.poll(&state, at(0));
         Self { state, liveness }
     }
@@ -132,8 +135,10 @@ fn silent_broker_expires_after_session_timeout() {
 }
 
 #[test]
-fn new_controller_waits_for_takeover_grace() {
-    let fixture = Fixture::new();
+fn new_controller_waits_longer_for_an_observer_than_for_a_voter() {
+    let fixture = Fixture::with(Liveness::new(LivenessOptions::default(), at(0)).with_voters(vec![ONE]));
+    assert_eq!(fixture.status(TWO, 2_499), SessionStatus::Suspect);
+    assert_eq!(fixture.status(TWO, 2_500), SessionStatus::Expired);
     assert_eq!(fixture.status(ONE, 999), SessionStatus::Suspect);
     assert_eq!(fixture.status(ONE, 1_000), SessionStatus::Expired);
 }
@@ -147,7 +152,29 @@ fn paused_controller_restarts_all_timeouts() {
     fixture.liveness.poll(&fixture.state, at(30_000));
     assert_eq!(fixture.status(ONE, 30_000), SessionStatus::Alive);
     assert_eq!(fixture.status(TWO, 30_000), SessionStatus::Suspect);
-    assert_eq!(fixture.status(TWO, 30_250), SessionStatus::Expired);
+    assert_eq!(fixture.status(TWO, 32_000), SessionStatus::Expired);
+}
+
+#[test]
+fn connection_that_ends_after_a_pause_gets_a_whole_session() {
+    let timeouts = Timeouts { session: Duration::from_secs(10), ..Timeouts::default() };
+    let mut fixture = Fixture::with(Liveness::new(LivenessOptions { timeouts, ..Default::default() }, at(0)));
+    fixture.heartbeat(1, ONE, 0);
+    fixture.liveness.poll(&fixture.state, at(4_000));
+    fixture.liveness.record_disconnect(1, ONE, at(4_001));
+    assert_eq!(fixture.status(ONE, 13_999), SessionStatus::Suspect);
+    assert_eq!(fixture.status(ONE, 14_000), SessionStatus::Expired);
+}
+
+#[test]
+fn long_reconnect_grace_does_not_hide_a_pause() {
+    let options = LivenessOptions { reconnect_grace: Duration::from_secs(10), ..Default::default() };
+    let mut fixture = Fixture::with(Liveness::new(options, at(0)));
+    fixture.heartbeat(1, ONE, 1);
+    fixture.heartbeat(2, TWO, 5_000);
+    assert_eq!(fixture.liveness.applied_everywhere(&fixture.state, at(5_000)), MetadataIndex(1));
+    fixture.liveness.poll(&fixture.state, at(5_000));
+    assert_eq!(fixture.status(ONE, 5_000), SessionStatus::Alive);
 }
 
 #[test]

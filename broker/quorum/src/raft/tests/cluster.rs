@@ -4,6 +4,7 @@
 mod catch_up;
 mod foreign_brokers;
 mod full_disk;
+mod observers;
 mod recovered;
 mod rolled_back;
 mod voters;

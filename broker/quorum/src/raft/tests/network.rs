@@ -21,6 +21,7 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 pub(crate) struct Network {
     listening: Mutex<BTreeMap<String, Handle>>,
     isolated: Mutex<BTreeSet<String>>,
+    frozen: Mutex<BTreeSet<String>>,
     inbound_blocked: Mutex<BTreeSet<String>>,
     has_dropped_snapshot: AtomicBool,
 }
@@ -41,6 +42,12 @@ impl Network {
         } else {
             all.remove(address);
         }
+    }
+
+    /// Isolates an address, and leaves the streams from it open and silent.
+    pub(crate) fn freeze(&self, address: &str) {
+        self.frozen.lock().insert(address.into());
+        self.isolate(address, true);
     }
 
     /// Blocks all calls to this address. Its outgoing calls still get responses.
@@ -117,10 +124,13 @@ impl PeerTransport for MemoryTransport {
             return Box::pin(tokio_stream::once(Err(no_response(&to))));
         };
         let responses = handle.serve_peer_stream(Box::pin(ReceiverStream::new(outgoing)));
-        Box::pin(responses.map(move |response| match response {
-            _ if network.is_blocked(&from, &to) => Err(no_response(&to)),
-            Ok(frame) => Ok(frame),
-            Err(reason) => Err(TransportError::Rejected(reason)),
+        Box::pin(responses.then(move |response| -> BoxFuture<_> {
+            Box::pin(std::future::ready(match response {
+                _ if network.frozen.lock().contains(&to) => return Box::pin(std::future::pending()),
+                _ if network.is_blocked(&from, &to) => Err(no_response(&to)),
+                Ok(frame) => Ok(frame),
+                Err(reason) => Err(TransportError::Rejected(reason)),
+            }))
         }))
     }
 
