@@ -2,15 +2,16 @@
 
 use crate::{
     api::functions::UnexaminedPool,
-    caller::{Caller, GATHER_TIMEOUT, off_thread},
+    caller::{Absence, Caller, GATHER_TIMEOUT, MissingBroker, off_thread},
     methods::{
-        GET_BACKUP_CONDITION, GET_DISK_ACTIVITY, GET_HEALTH, LIST_ACLS, LIST_OPEN_TRANSACTIONS,
-        LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS,
+        GET_BACKUP_CONDITION, GET_DISK_ACTIVITY, GET_HEALTH, GET_PROBES, GET_REPORT, LIST_ACLS,
+        LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS,
     },
     problem::{Problem, Result},
 };
 use cairn_doctor::{
-    ClockOffset, CoordinatedTransaction, Effect, Finding, PoolReport, Snapshot, diagnose, repeats_needed,
+    ClockOffset, CoordinatedTransaction, Coverage, Effect, Finding, PoolReport, ProbeCall, ProbePlan,
+    Snapshot, diagnose,
 };
 use cairn_pool::Pool;
 use cairn_proto::v1;
@@ -86,18 +87,12 @@ impl Caller {
         if let Some(fresh) = last.filter(|last| self.backend.elapsed() < last.finished + FRESH) {
             return Ok(fresh);
         }
-        let mut earlier = Snapshot::default();
-        let mut repeats = 0;
-        let mut snapshot = loop {
-            let mut snapshot = self.collect().await?;
-            snapshot.keep_better_probes(&earlier);
-            let (needed, snapshot) = off_thread(move || (repeats_needed(&snapshot), snapshot)).await?;
-            if repeats >= needed {
-                break snapshot;
-            }
-            earlier = snapshot;
-            repeats += 1;
-        };
+        let mut snapshot = self.collect().await?;
+        let mut plan = ProbePlan::new(&snapshot, Coverage::AllPairs);
+        while let Some(calls) = plan.next_round(&mut snapshot) {
+            let calls: Vec<_> = calls.into_iter().map(|call| self.probe(call)).collect();
+            plan.record(&mut snapshot, join_all(calls).await.into_iter().flatten().collect());
+        }
         self.collect_pools(&mut snapshot, &mut denials).await;
         Box::pin(self.collect_links(&mut snapshot)).await;
         let acls = self.call(LIST_ACLS, v1::AclFilter::default()).await.unwrap_or_default();
@@ -106,9 +101,8 @@ impl Caller {
             (diagnose(&snapshot), snapshot)
         };
         let (findings, snapshot) = off_thread(examine).await?;
-        let has_report = |id: &u32| snapshot.brokers.get(id).is_some_and(|broker| broker.report.is_some());
         let registered = snapshot.registered().iter().map(|broker| broker.broker_id);
-        let unexamined = registered.filter(|id| !has_report(id)).collect();
+        let unexamined = registered.filter(|id| !snapshot.has_report(*id)).collect();
         let time_ms = self.backend.now_ms();
         let finished = self.backend.elapsed();
         let effect = snapshot.effect();
@@ -133,7 +127,7 @@ impl Caller {
         let brokers: Vec<u32> = self.backend.topology()?.brokers.into_keys().collect();
         let (statuses, reports, health, backups, disks, clocks, coordinated, open) = tokio::join!(
             self.gather(STATUS, brokers.iter().map(|id| (*id, v1::StatusRequest {})).collect()),
-            self.gather(REPORT, brokers.iter().map(|id| (*id, v1::BrokerReportRequest::default())).collect()),
+            join_all(brokers.iter().map(|id| self.broker_report(*id)).collect::<Vec<_>>()),
             self.call_all(GET_HEALTH, v1::HealthReportRequest {}),
             self.call_all(GET_BACKUP_CONDITION, v1::BackupHealthRequest {}),
             Box::pin(self.call_all(GET_DISK_ACTIVITY, v1::DiskActivityRequest {})),
@@ -146,8 +140,10 @@ impl Caller {
             snapshot.brokers.entry(id).or_default().status = own.cloned();
             snapshot.offer_view(status);
         }
-        for (id, report) in reports?.responses {
-            snapshot.brokers.entry(id).or_default().report = Some(report);
+        for (id, report) in brokers.iter().zip(reports) {
+            if let Some(report) = report? {
+                snapshot.brokers.entry(*id).or_default().report = Some(report);
+            }
         }
         for (id, health) in health?.responses {
             snapshot.brokers.entry(id).or_default().health = Some(health);
@@ -168,6 +164,34 @@ impl Caller {
         let open = open.into_iter().flat_map(|gathered| gathered.responses);
         snapshot.partition_transactions.extend(open.flat_map(|(_, list)| list.transactions).map(Into::into));
         Ok(snapshot)
+    }
+
+    async fn broker_report(&self, broker: u32) -> Result<Option<v1::BrokerReport>> {
+        let mut gathered =
+            self.gather(GET_REPORT, vec![(broker, v1::BrokerReportRequest::default())]).await?;
+        match gathered.responses.pop() {
+            Some((_, report)) => Ok(Some(report)),
+            None => self.older_report(gathered.missing.pop()).await,
+        }
+    }
+
+    async fn probe(&self, call: ProbeCall) -> Option<(u32, Vec<v1::PeerProbe>)> {
+        tokio::time::sleep(call.delay).await;
+        let request = v1::ProbesRequest { broker_ids: call.peers };
+        let mut gathered = self.gather(GET_PROBES, vec![(call.broker, request)]).await.ok()?;
+        let probes = match gathered.responses.pop() {
+            Some((_, response)) => response.probes,
+            None => self.older_report(gathered.missing.pop()).await.ok()??.probes,
+        };
+        Some((call.broker, probes))
+    }
+
+    /// If the broker lacks the `PeerProbes` service, returns its report, which probes all other brokers.
+    async fn older_report(&self, missing: Option<MissingBroker>) -> Result<Option<v1::BrokerReport>> {
+        let Some(older) = missing.filter(|missing| missing.cause == Absence::Older) else { return Ok(None) };
+        let mut gathered =
+            self.gather(REPORT, vec![(older.broker, v1::BrokerReportRequest::default())]).await?;
+        Ok(gathered.responses.pop().map(|(_, report)| report))
     }
 
     /// Adds the functions and tables. A failure affects only its pool.

@@ -220,6 +220,8 @@ pub struct Finding {
     pub command: String,
     /// The entry in the runbook.
     pub runbook: String,
+    /// The number of findings that this one stands for. Only [`summarize`](crate::summarize) gives more than one.
+    pub count: usize,
 }
 
 impl Finding {
@@ -238,6 +240,7 @@ impl Finding {
             advice: String::new(),
             command: String::new(),
             runbook: format!("docs/operate/runbook.md#{}", id.name()),
+            count: 1,
         }
     }
 

@@ -9,11 +9,13 @@ mod link_reader;
 mod links;
 mod pool_reader;
 mod pools;
+mod probes;
 mod remedy;
 mod rules;
 mod runbook;
 mod series;
 mod snapshot;
+mod summary;
 
 pub use effect::Effect;
 pub use finding::{Affected, Finding, FindingId, Severity, broker_list, worst};
@@ -21,10 +23,12 @@ pub use link_reader::LinkReader;
 pub use links::LinkReport;
 pub use pool_reader::{PoolReader, decryption_request};
 pub use pools::{FunctionReport, PoolReport, TableReport, excerpt};
+pub use probes::{Coverage, ProbeCall, ProbePlan};
 pub use remedy::{Fix, plan_fixes};
-pub use rules::{diagnose, disrupts_replication, repeats_needed};
+pub use rules::{diagnose, disrupts_replication};
 pub use runbook::explain;
 pub use snapshot::{
     ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, SILENT_LISTENER, Snapshot,
     UnmatchableAcl,
 };
+pub use summary::summarize;

@@ -27,13 +27,14 @@ mod traffic;
 mod transactions;
 mod voters;
 
+pub(crate) use network::slow_threshold_us;
 pub use partitions::disrupts_replication;
 
 use super::{
     finding::{Finding, FindingId, Severity},
     snapshot::Snapshot,
 };
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     brokers::down,
@@ -117,24 +118,24 @@ pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
     saturation::adapt_advice(&mut all);
     all.extend(partitions::quorum_lost(snapshot, &all));
     all.extend(partitions::unexplained(snapshot, &all));
-    let is_root_cause = |finding: &&Finding| !all.iter().any(|cause| explains(cause, finding));
-    let mut findings: Vec<Finding> = all.iter().filter(is_root_cause).cloned().collect();
+    let mut findings = root_causes(&all);
     findings.sort_by_key(|finding| (Reverse(finding.severity), finding.id));
     order::defer_unsafe_advice(&mut findings);
     findings
 }
 
-/// How often to collect the snapshot again before reporting its findings. A broker that is short of CPU for a moment delays or
-/// fails its probes, so a finding about a link must be confirmed. A slow link is not confirmed during an outage, because each
-/// collection may then last until its timeout.
-pub fn repeats_needed(snapshot: &Snapshot) -> usize {
-    let findings = diagnose(snapshot);
-    match findings.first() {
-        Some(first) if first.id == FindingId::LinkDown => 1,
-        Some(first) if first.severity == Severity::Critical => 0,
-        _ if findings.iter().any(|finding| finding.id == FindingId::LinkSlow) => 2,
-        _ => 0,
+/// Returns the findings that no other one explains. There may be thousands of groups, and a cause in one explains nothing outside it.
+fn root_causes(all: &[Finding]) -> Vec<Finding> {
+    let mut by_group: BTreeMap<Option<&String>, Vec<&Finding>> = BTreeMap::new();
+    for finding in all {
+        by_group.entry(finding.group.as_ref()).or_default().push(finding);
     }
+    let general = by_group.remove(&None).unwrap_or_default();
+    let is_root_cause = |finding: &&Finding| {
+        let own = by_group.get(&finding.group.as_ref()).into_iter().flatten();
+        !own.chain(&general).any(|cause| explains(cause, finding))
+    };
+    all.iter().filter(is_root_cause).cloned().collect()
 }
 
 /// Whether `symptom` is an expected consequence of `cause`.

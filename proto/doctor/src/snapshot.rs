@@ -195,10 +195,14 @@ impl Snapshot {
         self.reports().max_by_key(|report| report.metadata_index)
     }
 
+    /// Whether this broker sent a report.
+    pub fn has_report(&self, id: u32) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.report.is_some())
+    }
+
     /// Whether every unfenced broker sent a report, so that sums over the reports cover the whole cluster.
     pub(super) fn has_all_reports(&self) -> bool {
-        let has_report = |id| self.brokers.get(&id).is_some_and(|broker| broker.report.is_some());
-        self.registered().iter().all(|broker| broker.fenced || has_report(broker.broker_id))
+        self.registered().iter().all(|broker| broker.fenced || self.has_report(broker.broker_id))
     }
 
     /// Every probe, with the id of the broker that sent it.
@@ -209,20 +213,6 @@ impl Snapshot {
     /// The probes of other brokers to `target`.
     pub(super) fn probes_to(&self, target: u32) -> impl Iterator<Item = (u32, &PeerProbe)> {
         self.probes().filter(move |(_, probe)| probe.broker_id == target)
-    }
-
-    /// Replaces each probe with the same probe of an earlier snapshot, if that one succeeded and this one failed or was slower.
-    pub fn keep_better_probes(&mut self, earlier: &Self) {
-        for report in self.brokers.values_mut().filter_map(|broker| broker.report.as_mut()) {
-            for probe in &mut report.probes {
-                let same = earlier.probes_to(probe.broker_id).find(|(from, _)| *from == report.broker_id);
-                if let Some((_, before)) = same.filter(|(_, before)| before.error.is_empty())
-                    && (!probe.error.is_empty() || before.round_trip_us < probe.round_trip_us)
-                {
-                    probe.clone_from(before);
-                }
-            }
-        }
     }
 
     /// Whether the doctor or another broker got a response from this broker's process.

@@ -342,6 +342,8 @@ fn cluster_rules() -> Vec<Rule> {
                 "Diagnostics/Report",
                 "Disks/GetDiskActivity",
                 "ObservedHealth/GetHealth",
+                "PeerProbes/GetProbes",
+                "PeerProbes/GetReport",
                 "Security/ListUsers",
                 "Security/ListAcls",
                 "Tiering/GetTierReport",

@@ -7,7 +7,7 @@ use crate::{
     problem::{Problem, Result},
 };
 use axum::{Json, extract::Path, http::StatusCode};
-use cairn_doctor::{Effect, Severity, worst};
+use cairn_doctor::{Effect, Severity, summarize, worst};
 use cairn_proto::{access::NOT_AUTHORIZED, v1};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -168,7 +168,7 @@ pub(super) async fn check_health(caller: Caller) -> Result<Json<Health>> {
     Ok(Json(Health {
         status: worst(&diagnosis.findings).map_or("ok", Severity::name),
         time_ms: diagnosis.time_ms,
-        findings: diagnosis.findings.iter().cloned().map(Into::into).collect(),
+        findings: summarize(&diagnosis.findings).into_iter().map(Into::into).collect(),
         unexamined_brokers: diagnosis.unexamined.clone(),
         unexamined_pools: diagnosis.unexamined_pools.clone(),
         unexamined_links: links.map(|(link, reason)| UnexaminedLink { link, reason }).collect(),

@@ -141,6 +141,16 @@ pub(crate) async fn list_groups(
     Query(list): Query<ListQuery>,
     Query(query): Query<GroupsQuery>,
 ) -> Result<Json<Page<GroupSummary>>> {
+    page_of_groups(&caller, list, query, false).await.map(Json)
+}
+
+/// With `live_first`, the groups that have members precede the others in the default order and in an order by lag.
+pub(crate) async fn page_of_groups(
+    caller: &Caller,
+    list: ListQuery,
+    query: GroupsQuery,
+    live_first: bool,
+) -> Result<Page<GroupSummary>> {
     let topic = query.topic.as_deref();
     let order = query.sort.as_deref();
     let mut listed = caller.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?;
@@ -163,11 +173,14 @@ pub(crate) async fn list_groups(
         caller.measure_groups(&mut groups, topic).await?;
     }
     sort(&mut groups, order, SORT_KEYS)?;
+    if live_first && (order.is_none() || measures_all) {
+        groups.sort_by_key(|group| group.members == 0);
+    }
     let mut page = list.page(groups, |group| group.name.clone())?;
     if !measures_all {
         caller.measure_groups(&mut page.items, topic).await?;
     }
-    Ok(Json(page.missing(listed.missing)))
+    Ok(page.missing(listed.missing))
 }
 
 /// Describe a group's members

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{caller::Caller, diagnosis::Diagnosis, methods::DESCRIBE_TOPIC, problem::Result};
 use axum::extract::Query;
-use cairn_doctor::{Affected, Finding, FindingId as Id, Severity, disrupts_replication};
+use cairn_doctor::{Affected, Finding, FindingId as Id, Severity, disrupts_replication, summarize};
 use cairn_proto::v1;
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -182,10 +182,11 @@ fn section(all: &[Finding], about: About, name: &str, partitions: &[v1::Partitio
     let is_shown = |found: &Finding| {
         concerns(found, about, name) || partitions.iter().any(|partition| covers(found, partition))
     };
+    let listed = summarize(all.iter().filter(|found| is_shown(found)));
     let source = format!("/console/findings?about={about:?}&name={}", escape(name));
     html! {
         div #findings data-source=(source) {
-            @for found in all { @if is_shown(found) { (finding(found, false)) } }
+            @for found in &listed { (finding(found, false)) }
         }
     }
 }

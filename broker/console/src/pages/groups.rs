@@ -13,11 +13,11 @@ use super::{
     topic::frame,
 };
 use crate::{
-    api::groups::{GroupSummary, GroupsQuery, list_groups},
+    api::groups::{GroupSummary, GroupsQuery, page_of_groups},
     caller::Caller,
     problem::Result,
 };
-use axum::extract::{Path, Query};
+use axum::extract::Path;
 use cairn_values::format::duration;
 use maud::{Markup, html};
 
@@ -46,9 +46,9 @@ pub(super) async fn of_topic(caller: Caller, Path(topic): Path<String>, listing:
 }
 
 async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Result<Markup> {
-    let query = Query(GroupsQuery { topic: topic.clone(), sort: listing.sort.clone() });
+    let query = GroupsQuery { topic: topic.clone(), sort: listing.sort.clone() };
     let (page, observed) =
-        tokio::try_join!(list_groups(caller.clone(), listing.query(), query), caller.availability())?;
+        tokio::try_join!(page_of_groups(caller, listing.query().0, query, true), caller.availability())?;
     let has_outage = outage_of(&observed, OFFSETS_TOPIC).is_some();
     let empty = match topic {
         _ if has_outage => "No coordinator has reported a group.",

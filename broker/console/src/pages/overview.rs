@@ -20,7 +20,7 @@ use axum::{
     extract::Query,
     response::{IntoResponse as _, Redirect, Response},
 };
-use cairn_doctor::{Effect, Severity, broker_list, worst};
+use cairn_doctor::{Effect, Severity, broker_list, summarize, worst};
 use cairn_proto::v1::{Availability, StatusResponse};
 use cairn_values::format::counted;
 use maud::{Markup, html};
@@ -85,7 +85,7 @@ fn health(diagnosis: &Diagnosis, current: &Effect) -> Markup {
             }
             @for (link, reason) in &diagnosis.unexamined_links { p { "Link " (link) " was not examined: " (reason) } }
         }
-        @for (index, found) in diagnosis.findings.iter().enumerate() { (finding(found, index == 0)) }
+        @for (index, found) in summarize(&diagnosis.findings).iter().enumerate() { (finding(found, index == 0)) }
     }
 }
 

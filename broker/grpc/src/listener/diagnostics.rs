@@ -1,4 +1,4 @@
-//! The `Diagnostics` service: probes the other brokers and converts this broker's report about itself.
+//! The `Diagnostics` and `PeerProbes` services: probe other brokers and convert this broker's report about itself.
 
 use super::{Services, call::rejection_status, convert::saturating_u32, service_macro::grpc_service};
 use crate::peers::GrpcTransport;
@@ -11,6 +11,7 @@ use cairn_metadata::{ClusterState, Topic};
 use cairn_proto::v1::{
     self,
     diagnostics_server::{Diagnostics, DiagnosticsServer},
+    peer_probes_server::{PeerProbes, PeerProbesServer},
 };
 use cairn_quorum::PeerAddress;
 use cairn_service::{
@@ -25,23 +26,39 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-/// Each report opens a connection to every other broker, so further requests wait.
+/// A request may open a connection to every other broker, so further requests wait.
 const CONCURRENT_REPORTS_MAX: usize = 4;
+/// A broker has this many neighbors on each side.
+const NEIGHBORS: usize = 2;
 /// The number of corrupt ranges that a report describes.
 const CORRUPT_EXAMPLES_MAX: usize = 3;
 
-/// The state of the service.
+/// The state of each service.
 pub(super) struct DiagnosticsService {
     services: Services,
     monitor: Monitor,
     reports: Semaphore,
 }
 
-/// Creates the service.
+/// Creates the `Diagnostics` service.
 pub(super) fn server(services: &Services, monitor: Monitor) -> DiagnosticsServer<DiagnosticsService> {
     let reports = Semaphore::new(CONCURRENT_REPORTS_MAX);
     DiagnosticsServer::new(DiagnosticsService { services: services.clone(), monitor, reports })
         .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
+}
+
+/// Creates the `PeerProbes` service.
+pub(super) fn probes_server(services: &Services, monitor: Monitor) -> PeerProbesServer<DiagnosticsService> {
+    let reports = Semaphore::new(CONCURRENT_REPORTS_MAX);
+    PeerProbesServer::new(DiagnosticsService { services: services.clone(), monitor, reports })
+        .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
+}
+
+grpc_service! {
+    impl PeerProbes for DiagnosticsService {
+        fn get_report(v1::BrokerReportRequest) -> v1::BrokerReport;
+        fn get_probes(v1::ProbesRequest) -> v1::ProbesResponse;
+    }
 }
 
 grpc_service! {
@@ -56,12 +73,41 @@ impl DiagnosticsService {
         &self,
         request: Request<v1::BrokerReportRequest>,
     ) -> Result<Response<v1::BrokerReport>, Status> {
+        self.build_report(request, usize::MAX).await
+    }
+
+    async fn get_report(
+        &self,
+        request: Request<v1::BrokerReportRequest>,
+    ) -> Result<Response<v1::BrokerReport>, Status> {
+        self.build_report(request, NEIGHBORS).await
+    }
+
+    async fn get_probes(
+        &self,
+        request: Request<v1::ProbesRequest>,
+    ) -> Result<Response<v1::ProbesResponse>, Status> {
+        let context = self.services.call_context(&request);
+        let image = self.monitor.image(&context).map_err(|rejection| rejection_status(&rejection))?;
+        let mut peers = self.peers(&image, usize::MAX);
+        peers.retain(|peer| request.get_ref().broker_ids.contains(&peer.broker.get()));
+        let _permit = self.reports.acquire().await;
+        Ok(Response::new(v1::ProbesResponse { probes: self.probe(peers).await }))
+    }
+
+    /// Builds a report that probes the brokers within `distance`.
+    async fn build_report(
+        &self,
+        request: Request<v1::BrokerReportRequest>,
+        distance: usize,
+    ) -> Result<Response<v1::BrokerReport>, Status> {
         let broker = &self.services.broker;
         let context = self.services.call_context(&request);
         let image = self.monitor.image(&context).map_err(|rejection| rejection_status(&rejection))?;
         // The semaphore is never closed.
         let _permit = self.reports.acquire().await;
-        let (probes, report) = tokio::join!(self.probe_peers(&image), self.monitor.report(image.clone()));
+        let peers = self.peers(&image, distance);
+        let (probes, report) = tokio::join!(self.probe(peers), self.monitor.report(image.clone()));
         let metrics = match request.get_ref().include_metrics && report.disk.is_some() {
             true => broker.reports().scrape().await.unwrap_or_default(),
             false => String::new(),
@@ -92,10 +138,13 @@ impl DiagnosticsService {
 }
 
 impl DiagnosticsService {
-    async fn probe_peers(&self, image: &ClusterState) -> Vec<v1::PeerProbe> {
+    fn peers(&self, image: &ClusterState, distance: usize) -> Vec<PeerAddress> {
+        let ids = neighbors(image.brokers.keys().copied().collect(), self.services.broker.id(), distance);
+        ids.into_iter().filter_map(|id| PeerAddress::of(image, id)).collect()
+    }
+
+    async fn probe(&self, peers: Vec<PeerAddress>) -> Vec<v1::PeerProbe> {
         let broker = &self.services.broker;
-        let peers = image.brokers.iter().filter(|(id, _)| **id != broker.id());
-        let peers: Vec<PeerAddress> = peers.filter_map(|(id, _)| PeerAddress::of(image, *id)).collect();
         let probes = peers.into_iter().map(|peer| async move {
             let (round_trip_us, error) =
                 match GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await {
@@ -106,6 +155,17 @@ impl DiagnosticsService {
         });
         join_all(probes).await
     }
+}
+
+/// Returns the other brokers within `distance` of `own_id` in the ring of all ids, ascending.
+fn neighbors(mut ids: Vec<BrokerId>, own_id: BrokerId, distance: usize) -> Vec<BrokerId> {
+    ids.retain(|id| *id != own_id);
+    ids.sort_unstable_by_key(|id| (*id < own_id, *id));
+    if ids.len() > distance.saturating_mul(2) {
+        ids.drain(distance..ids.len() - distance);
+    }
+    ids.sort_unstable();
+    ids
 }
 
 fn convert(own_id: BrokerId, report: &SelfReport) -> v1::BrokerReport {
@@ -252,4 +312,17 @@ pub(super) fn milliseconds(duration: Duration) -> u64 {
 
 pub(super) fn microseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbors_wrap_around_and_cover_a_small_cluster() {
+        let of = |brokers, distance| neighbors((1..=brokers).map(BrokerId).collect(), BrokerId(2), distance);
+        assert_eq!(of(30, NEIGHBORS), [1, 3, 4, 30].map(BrokerId));
+        assert_eq!(of(3, NEIGHBORS), [1, 3].map(BrokerId));
+        assert_eq!(of(30, usize::MAX).len(), 29);
+    }
 }

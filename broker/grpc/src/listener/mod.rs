@@ -165,6 +165,7 @@ impl ClientServices {
             .add_service(private_texts::server(&services))
             .add_service(disks::server(&services, monitor.clone()))
             .add_service(observed_health::server(&services, monitor.clone()))
+            .add_service(diagnostics::probes_server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
     }

@@ -7,11 +7,13 @@ use crate::{Access, AdmissionError, Context, Status, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::{ClusterState, DiskCondition, PartitionRecord};
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use std::time::Duration;
 
 /// Bounds the wait for a silent broker, so that a long election timeout cannot fail a scrape.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// If the voters take longer than this, the broker contacts its peers meanwhile, so that the two timeouts overlap.
+const ROLL_CALL_LEAD: Duration = Duration::from_millis(500);
 /// A disk counts as full for this long after it rejected an append.
 pub(crate) const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
@@ -78,9 +80,18 @@ impl Status {
 
     /// Also contacts the voters, because a broker takes two election timeouts to notice a lost quorum by itself.
     pub(crate) async fn check_availability(&self) -> Result<Availability, AdmissionError> {
-        let roll_call = with_timeout(PROBE_TIMEOUT, self.metadata.quorum_health());
-        let (roll, unreachable) = tokio::join!(roll_call, self.unreachable_peers());
-        let is_stale = self.base.is_metadata_stale() || roll.is_some_and(|roll| !roll.has_quorum());
+        let is_stale = async {
+            let roll = with_timeout(PROBE_TIMEOUT, self.metadata.quorum_health()).await;
+            self.base.is_metadata_stale() || roll.is_some_and(|roll| !roll.has_quorum())
+        };
+        let is_stale = is_stale.boxed().shared();
+        let unreachable = async {
+            match with_timeout(ROLL_CALL_LEAD, is_stale.clone()).await {
+                Some(false) => Vec::new(),
+                _ => self.unreachable_peers().await,
+            }
+        };
+        let (is_stale, unreachable) = tokio::join!(is_stale.clone(), unreachable);
         self.assess(is_stale.then_some(unreachable)).await
     }
 

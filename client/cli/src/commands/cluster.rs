@@ -115,9 +115,10 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
 /// Prints the status.
 async fn status(session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
-    let (status, snapshot) = tokio::join!(admin.cluster_status_and_level(), doctor::collect(&session.global));
+    let collection = Box::pin(doctor::collect(&session.global, doctor::Coverage::Symptoms));
+    let (status, snapshot) = tokio::join!(admin.cluster_status_and_level(), collection);
     let (status, level) = status?;
-    let findings = doctor::diagnose(&snapshot);
+    let findings = doctor::summarize(&doctor::diagnose(&snapshot));
     let mut value = status_json(&status);
     if let Some(fields) = value.as_object_mut() {
         fields.insert("feature_level".into(), feature_level::json(&level));

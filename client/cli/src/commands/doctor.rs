@@ -9,10 +9,11 @@ mod fix;
 mod links;
 mod listeners;
 mod pools;
+mod probes;
 mod registry;
 mod render;
 
-pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose};
+pub(crate) use cairn_doctor::{Coverage, Finding, FindingId, Severity, diagnose, summarize};
 pub(crate) use collect::collect;
 pub(crate) use render::{effect_text, headline};
 
@@ -43,6 +44,9 @@ pub(crate) struct DoctorArgs {
     /// Leave out findings with these comma-separated ids, such as single-replica
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = FindingId::parse)]
     ignore: Vec<FindingId>,
+    /// List every finding, instead of at most ten of each kind
+    #[arg(long)]
+    all: bool,
     /// After confirmation, run the remedies that cannot lose data, and then report the remaining findings
     #[arg(long)]
     fix: bool,
@@ -76,7 +80,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, interrupt: Inter
     let fix_and_examine = async {
         let mut fixed = None;
         if args.fix {
-            let snapshot = Box::pin(collect::collect_with(global, false)).await;
+            let snapshot = Box::pin(collect(global, Coverage::AllPairs)).await;
             let mut findings = diagnose(&snapshot);
             findings.retain(|finding| !args.ignore.contains(&finding.id));
             fixed =
@@ -98,7 +102,7 @@ fn explain(id: &str, output: Output) -> Result<(), Failure> {
 
 /// Reports the findings. `fixed` has the commands that `--fix` has run.
 async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<String>>) -> Result<(), Failure> {
-    let snapshot = collect::collect_with(global, args.bundle.is_some()).await;
+    let snapshot = collect::collect_with(global, Coverage::AllPairs, args.bundle.is_some()).await;
     // A broker that rejects the doctor's login is not an outage.
     let is_rejection = |error: &&String| collect::is_rejected_login(error);
     if let Some(rejection) = snapshot.errors.values().find(is_rejection).filter(|_| snapshot.view.is_none()) {
@@ -112,6 +116,9 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<Strin
         output.print_note(&format!("wrote {}", path.display()));
     }
     findings.retain(|finding| !args.ignore.contains(&finding.id));
+    if !args.all {
+        findings = summarize(&findings);
+    }
     let mut report = render::json(&snapshot, &findings);
     if let Some((fields, fixed)) = report.as_object_mut().zip(fixed) {
         fields.insert("fixed".into(), fixed.into());

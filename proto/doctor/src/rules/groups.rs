@@ -240,7 +240,12 @@ pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
         })
     };
     let queues = queues::as_groups(snapshot);
-    groups(snapshot).chain(&queues).filter_map(finding).collect()
+    let mut all: Vec<&GroupReport> = groups(snapshot).chain(&queues).collect();
+    // Every abandoned group gets this finding, and a summary lists only the first few. A group can commit without members.
+    all.sort_by_cached_key(|group| {
+        (group.members == 0, group.lagging.iter().all(|lag| lag.consumed.unwrap_or(0) == 0))
+    });
+    all.into_iter().filter_map(finding).collect()
 }
 
 /// Explains why retention is close to the unread records. `record_bytes` is the mean size of the topic's records.

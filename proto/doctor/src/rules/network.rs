@@ -175,17 +175,24 @@ pub(super) fn client_addresses(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Reports all slow links as one finding, which names a single broker if all of them end there.
-pub(super) fn slow_links(snapshot: &Snapshot) -> Vec<Finding> {
-    let links: Vec<Link<'_>> = snapshot.probes().filter(|(_, probe)| probe.error.is_empty()).collect();
-    let Some(fastest) = links.iter().map(|(_, probe)| probe.round_trip_us).min() else { return Vec::new() };
+/// The round trip from which a link is slow.
+pub(crate) fn slow_threshold_us(snapshot: &Snapshot) -> u64 {
+    let working = snapshot.probes().filter(|(_, probe)| probe.error.is_empty());
+    let fastest = working.map(|(_, probe)| probe.round_trip_us).min().unwrap_or(0);
     let timeouts = snapshot
         .reports()
         .filter_map(|report| report.settings.get("election-timeout-ms")?.parse::<u64>().ok());
     let limit = timeouts
         .min()
         .map_or(u64::MAX, |timeout_ms| timeout_ms.saturating_mul(10 * ELECTION_TIMEOUT_PERCENT));
-    let threshold = SLOW_ROUND_TRIP_US.max(fastest.saturating_mul(SLOW_RATIO).min(limit));
+    SLOW_ROUND_TRIP_US.max(fastest.saturating_mul(SLOW_RATIO).min(limit))
+}
+
+/// Reports all slow links as one finding, which names a single broker if all of them end there.
+pub(super) fn slow_links(snapshot: &Snapshot) -> Vec<Finding> {
+    let links: Vec<Link<'_>> = snapshot.probes().filter(|(_, probe)| probe.error.is_empty()).collect();
+    let Some(fastest) = links.iter().map(|(_, probe)| probe.round_trip_us).min() else { return Vec::new() };
+    let threshold = slow_threshold_us(snapshot);
     let slow: Vec<Link<'_>> =
         links.iter().copied().filter(|(_, probe)| probe.round_trip_us >= threshold).collect();
     if slow.is_empty() {

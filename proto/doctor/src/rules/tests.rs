@@ -296,15 +296,14 @@ fn link_is_slow_relative_to_the_others_or_to_the_election_timeout() {
 }
 
 #[test]
-fn link_finding_survives_only_if_both_collections_show_it() {
-    let mut earlier = healthy();
-    earlier.probe(1, 3).round_trip_us = 200_000;
-    earlier.cut(&[(3, 2)]);
-    check(&["link-slow 1 3"], |cluster| {
-        [(1, 3), (2, 3)].into_iter().for_each(|(from, to)| cluster.probe(from, to).round_trip_us = 200_000);
-        cluster.cut(&[(1, 2)]);
-        cluster.keep_better_probes(&earlier);
-    });
+fn live_group_is_listed_before_abandoned_ones() {
+    let mut cluster = healthy();
+    cluster.lag(|lag| lag.oldest_unread_age_ms = Some(3_500_000));
+    let live = cluster.report(2).groups[0].clone();
+    let abandoned = |number| v1::GroupReport { name: format!("a{number}"), members: 0, ..live.clone() };
+    cluster.report(1).groups.extend((0..1000).map(abandoned));
+    let listed = crate::summarize(&diagnose(&cluster));
+    assert_eq!((listed.len(), listed[0].group.as_deref(), listed[9].count), (10, Some("g"), 992));
 }
 
 #[test]

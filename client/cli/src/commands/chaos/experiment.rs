@@ -223,7 +223,7 @@ impl Experiment<'_> {
 
 /// The doctor's current findings of at least warning severity, most important first.
 async fn warnings(global: &GlobalArgs) -> Vec<Finding> {
-    let mut findings = doctor::diagnose(&Box::pin(doctor::collect(global)).await);
+    let mut findings = doctor::diagnose(&Box::pin(doctor::collect(global, doctor::Coverage::AllPairs)).await);
     findings.retain(|finding| finding.severity >= Severity::Warning);
     findings
 }

@@ -1,13 +1,18 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
-use super::{acls, errors::root_cause, links, listeners, pools};
+use super::{
+    acls,
+    errors::root_cause,
+    links, listeners, pools,
+    probes::{self, RESPONSE_BYTES_MAX},
+};
 use crate::support::{global_args::GlobalArgs, values::now_ms};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Channel, Security};
 use cairn_doctor::{
-    ClockOffset, CoordinatedTransaction, FindingId, Observation, PartitionTransaction, Snapshot, diagnose,
-    repeats_needed,
+    ClockOffset, CoordinatedTransaction, Coverage, FindingId, Observation, PartitionTransaction, Snapshot,
+    diagnose,
 };
 use cairn_proto::{
     CHECK_QUORUM_HEADER,
@@ -34,7 +39,6 @@ use tonic::{Request, metadata::MetadataValue};
 
 /// The default time limit of each request. A broker spends up to two seconds waiting for a silent peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The clock is read this often, and the reading with the shortest round trip is kept.
 const CLOCK_READINGS: usize = 3;
 /// If no broker responds, each address gets this many more connections, which start `RETRY_INTERVAL` apart.
@@ -44,7 +48,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The result of one request.
 enum Response {
     Status(String, Result<Box<StatusResponse>, String>),
-    Report(String, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
+    Report(String, Channel, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
     Health(String, Box<Health>),
     /// A success has the listener's protocol, if that is not Kafka's.
     KafkaConnect(String, Result<Option<&'static str>, String>),
@@ -65,6 +69,8 @@ struct Collector {
     snapshot: Snapshot,
     cluster_id: Option<String>,
     contacted: BTreeSet<String>,
+    /// The connection on which each broker reported.
+    channels: BTreeMap<u32, Channel>,
     /// By gRPC address.
     transactions: BTreeMap<String, Transactions>,
     health: BTreeMap<String, Health>,
@@ -76,23 +82,15 @@ struct Collector {
 }
 
 /// Queries the brokers that `global` names and every broker that they know. Failures are part of the snapshot.
-pub(crate) async fn collect(global: &GlobalArgs) -> Snapshot {
-    collect_with(global, false).await
+pub(crate) async fn collect(global: &GlobalArgs, coverage: Coverage) -> Snapshot {
+    collect_with(global, coverage, false).await
 }
 
 /// Like [`collect`]. With `include_metrics`, each report also has the broker's metrics.
-pub(super) async fn collect_with(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
-    let mut snapshot = collect_once(global, include_metrics).await;
-    // A broker that stops during the collection has responded to its peers and not to the doctor, like one with a wrong
-    // address. Only a new collection distinguishes the two.
-    if diagnose(&snapshot).first().is_some_and(|first| first.id == FindingId::AddressUnreachable) {
-        snapshot = collect_once(global, include_metrics).await;
-    }
-    let mut repeats = 0;
-    while repeats < repeats_needed(&snapshot) {
-        let earlier = std::mem::replace(&mut snapshot, collect_once(global, include_metrics).await);
-        snapshot.keep_better_probes(&earlier);
-        repeats += 1;
+pub(super) async fn collect_with(global: &GlobalArgs, coverage: Coverage, include_metrics: bool) -> Snapshot {
+    let mut snapshot = collect_once(global, coverage, include_metrics).await;
+    if has_missed_broker(&snapshot) {
+        snapshot = collect_once(global, coverage, include_metrics).await;
     }
     Box::pin(acls::collect(&mut snapshot, &global.security, request_timeout(global))).await;
     Box::pin(pools::collect(&mut snapshot, &global.security, request_timeout(global))).await;
@@ -100,11 +98,30 @@ pub(super) async fn collect_with(global: &GlobalArgs, include_metrics: bool) -> 
     snapshot
 }
 
+/// Whether the doctor could not reach a broker that the controller or its peers count as running. It may have stalled or stopped during
+/// the collection, and only a new collection distinguishes that from a lasting fault.
+fn has_missed_broker(snapshot: &Snapshot) -> bool {
+    if snapshot.errors.is_empty() {
+        return false;
+    }
+    let has_controller = snapshot.view.as_ref().is_some_and(|view| view.controller >= 0);
+    let is_unfenced =
+        |id: &u32| snapshot.registered().iter().any(|broker| broker.broker_id == *id && !broker.fenced);
+    diagnose(snapshot).first().is_some_and(|first| match first.id {
+        FindingId::AddressUnreachable => true,
+        FindingId::BrokerDown | FindingId::LinkDown => {
+            has_controller
+                && first.brokers.iter().any(|id| is_unfenced(id) && !snapshot.brokers.contains_key(id))
+        }
+        _ => false,
+    })
+}
+
 pub(super) fn request_timeout(global: &GlobalArgs) -> Duration {
     global.request_timeout.map_or(REQUEST_TIMEOUT, |limit| limit.0)
 }
 
-async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
+async fn collect_once(global: &GlobalArgs, coverage: Coverage, include_metrics: bool) -> Snapshot {
     let mut collector = Collector {
         snapshot: Snapshot {
             time_ms: now_ms(),
@@ -113,6 +130,7 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         },
         cluster_id: None,
         contacted: BTreeSet::new(),
+        channels: BTreeMap::new(),
         transactions: BTreeMap::new(),
         health: BTreeMap::new(),
         pending: FuturesUnordered::new(),
@@ -129,7 +147,7 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         collector.retry(&global.broker).await;
     }
     // One broker may have responded at several addresses, and an address may belong to another cluster.
-    let Collector { mut snapshot, transactions, health, .. } = collector;
+    let Collector { mut snapshot, channels, transactions, health, .. } = collector;
     for (address, Health { report, backup, disk_activity }) in health {
         if let Some(broker) = snapshot.responders.get(&address).and_then(|id| snapshot.brokers.get_mut(id)) {
             // A failure at one address must not discard the response from another.
@@ -146,6 +164,7 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         snapshot.transactions.extend(coordinated);
         snapshot.partition_transactions.extend(in_partitions);
     }
+    Box::pin(probes::complete(&mut snapshot, &channels, coverage, request_timeout(global))).await;
     snapshot
 }
 
@@ -208,8 +227,8 @@ impl Collector {
         let for_transactions = address.to_owned();
         let transactions = transactions(channel.clone(), self.timeout);
         self.pending.push(transactions.map(|found| Response::Transactions(for_transactions, found)).boxed());
-        let report = report(channel, self.timeout, self.include_metrics);
-        self.pending.push(report.map(|result| Response::Report(for_report, result)).boxed());
+        let report = report(channel.clone(), self.timeout, self.include_metrics);
+        self.pending.push(report.map(|result| Response::Report(for_report, channel, result)).boxed());
     }
 
     /// Starts a TCP connection to a Kafka address, unless it has been contacted.
@@ -233,10 +252,12 @@ impl Collector {
     fn record(&mut self, response: Response) {
         match response {
             Response::Status(address, Ok(status)) => self.record_status(address, *status),
-            Response::Report(address, Some((report, clock))) => {
-                if let Some(broker) = self.responder(address, &report.cluster_id, report.broker_id) {
+            Response::Report(address, channel, Some((report, clock))) => {
+                let id = report.broker_id;
+                if let Some(broker) = self.responder(address, &report.cluster_id, id) {
                     broker.report = Some(*report);
                     broker.clock = clock;
+                    self.channels.insert(id, channel);
                 }
             }
             Response::Status(address, Err(error)) | Response::KafkaConnect(address, Err(error)) => {
@@ -247,7 +268,7 @@ impl Collector {
             Response::KafkaConnect(address, Ok(Some(protocol))) => {
                 self.snapshot.wrong_listeners.insert(address, protocol.into());
             }
-            Response::Report(_, None) | Response::KafkaConnect(_, Ok(None)) => {}
+            Response::Report(_, _, None) | Response::KafkaConnect(_, Ok(None)) => {}
         }
     }
 
@@ -331,10 +352,10 @@ async fn report(
     limit: Duration,
     include_metrics: bool,
 ) -> Option<(Box<BrokerReport>, Option<ClockOffset>)> {
-    let mut client = DiagnosticsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    let report = timeout(limit, client.report(BrokerReportRequest { include_metrics })).await.ok()?.ok()?;
-    let clock = timeout(limit, clock_offset(client)).await.ok().flatten();
-    Some((Box::new(report.into_inner()), clock))
+    let report =
+        timeout(limit, probes::report(&channel, BrokerReportRequest { include_metrics })).await.ok()??;
+    let clock = timeout(limit, clock_offset(DiagnosticsClient::new(channel))).await.ok().flatten();
+    Some((Box::new(report), clock))
 }
 
 /// A request that fails, as it does on a broker without transactions, gives an empty list.

@@ -13,6 +13,11 @@ fn without_report(snapshot: &Snapshot) -> Vec<u32> {
     snapshot.brokers.iter().filter(|(_, broker)| broker.report.is_none()).map(|(id, _)| *id).collect()
 }
 
+/// Counts the findings, including those that a summary stands for.
+fn total<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> usize {
+    findings.into_iter().map(|finding| finding.count).sum()
+}
+
 pub(super) fn json(snapshot: &Snapshot, findings: &[Finding]) -> Value {
     json!({
         "status": worst(findings).map_or("ok", Severity::name),
@@ -76,7 +81,7 @@ pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
     let mut text =
         findings.iter().fold(effect_text(snapshot), |text, finding| text + &paragraph(finding) + "\n");
     let count =
-        if findings.is_empty() { "no findings".into() } else { counted(findings.len() as u64, "finding") };
+        if findings.is_empty() { "no findings".into() } else { counted(total(findings) as u64, "finding") };
     if snapshot.view.is_some() {
         let _ = writeln!(text, "{count} ({})", scope(snapshot));
     }
@@ -108,9 +113,9 @@ pub(super) fn nagios(snapshot: &Snapshot, findings: &[Finding]) -> String {
     let summary = match findings {
         [] => format!("no findings ({})", scope(snapshot)),
         [only] => format!("{}: {}", only.id.name(), only.summary),
-        [first, rest @ ..] => format!("{}: {} (and {} more)", first.id.name(), first.summary, rest.len()),
+        [first, rest @ ..] => format!("{}: {} (and {} more)", first.id.name(), first.summary, total(rest)),
     };
-    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
+    let count = |severity| total(findings.iter().filter(|finding| finding.severity == severity));
     let mut text = format!(
         "CAIRN {status} - {} | critical={};;0;0 warning={};0;;0 brokers_responding={};;;0",
         nagios_safe(&summary),

@@ -1,0 +1,54 @@
+//! Requests the brokers' reports, and the probes that a [`ProbePlan`] adds to them.
+
+use cairn_client::Channel;
+use cairn_doctor::{Coverage, ProbeCall, ProbePlan, Snapshot};
+use cairn_proto::v1::{
+    BrokerReport, BrokerReportRequest, PeerProbe, ProbesRequest, diagnostics_client::DiagnosticsClient,
+    peer_probes_client::PeerProbesClient,
+};
+use futures_util::future::join_all;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Response};
+
+pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+/// Returns a report with probes of the broker's neighbors. An older broker probes all others.
+pub(super) async fn report(channel: &Channel, request: BrokerReportRequest) -> Option<BrokerReport> {
+    let mut client = PeerProbesClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    match client.get_report(request).await {
+        Err(status) if status.code() == Code::Unimplemented => Box::pin(full_report(channel, request)).await,
+        result => result.ok().map(Response::into_inner),
+    }
+}
+
+async fn full_report(channel: &Channel, request: BrokerReportRequest) -> Option<BrokerReport> {
+    let mut client = DiagnosticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    client.report(request).await.ok().map(Response::into_inner)
+}
+
+/// Completes and confirms the snapshot's probes. `channels` has the connection on which each broker reported.
+pub(super) async fn complete(
+    snapshot: &mut Snapshot,
+    channels: &BTreeMap<u32, Channel>,
+    coverage: Coverage,
+    limit: Duration,
+) {
+    let mut plan = ProbePlan::new(snapshot, coverage);
+    while let Some(calls) = plan.next_round(snapshot) {
+        let calls = calls.into_iter().map(|ProbeCall { broker, peers, delay }| async move {
+            sleep(delay).await;
+            Some((broker, timeout(limit, probe(channels.get(&broker)?, peers)).await.ok()??))
+        });
+        plan.record(snapshot, join_all(calls).await.into_iter().flatten().collect());
+    }
+}
+
+async fn probe(channel: &Channel, broker_ids: Vec<u32>) -> Option<Vec<PeerProbe>> {
+    match PeerProbesClient::new(channel.clone()).get_probes(ProbesRequest { broker_ids }).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            Some(Box::pin(full_report(channel, BrokerReportRequest::default())).await?.probes)
+        }
+        result => Some(result.ok()?.into_inner().probes),
+    }
+}
