@@ -76,6 +76,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.path }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "`cairn security renew` renews generated certificates without an outage."
           runbook: docs/operate/runbook.md#certificate-expiring
 
       - alert: CairnCertificateExpiryImminent
@@ -84,6 +85,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.path }} on {{ $labels.instance }} expires within three days, or has expired"
+          description: "`cairn security renew` renews generated certificates without an outage."
           runbook: docs/operate/runbook.md#certificate-expiring
 
       - alert: CairnMixedVersions

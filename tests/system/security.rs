@@ -18,6 +18,7 @@ mod pools;
 mod queues;
 mod quorum_loss;
 mod quotas;
+mod renewal;
 mod restore;
 mod revocation;
 mod rollout;

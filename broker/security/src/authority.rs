@@ -1,5 +1,7 @@
 //! A private certificate authority, for `cairn security init` and for tests. All keys are ECDSA P-256.
 
+mod renewal;
+
 use crate::tls::BROKER_NAME;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -8,6 +10,7 @@ use rcgen::{
 use std::{ops::Range, time::Duration};
 
 pub use rcgen::Error;
+pub use renewal::{Renewal, StoredAuthority};
 
 /// A certificate and its private key, in PEM.
 #[derive(Clone)]
@@ -38,9 +41,7 @@ impl Authority {
     /// # Errors
     /// No key can be generated.
     pub fn new(name: &str, validity: Range<u64>) -> Result<Self, Error> {
-        let mut params = parameters(name, Vec::new(), validity)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let params = as_authority(parameters(name, Vec::new(), validity)?);
         Ok(Self(CertifiedIssuer::self_signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)?))
     }
 
@@ -61,14 +62,24 @@ impl Authority {
             Purpose::Client => (Vec::new(), vec![ClientAuth]),
             Purpose::Broker => (vec![BROKER_NAME.to_owned()], vec![ServerAuth, ClientAuth]),
         };
-        let mut params = parameters(name, hosts, validity)?;
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = usages;
+        let params = as_leaf(parameters(name, hosts, validity)?, usages);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok(Issued { certificate: params.signed_by(&key, &self.0)?.pem(), key: key.serialize_pem() })
     }
+}
+
+fn as_authority(mut params: CertificateParams) -> CertificateParams {
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn as_leaf(mut params: CertificateParams, usages: Vec<ExtendedKeyUsagePurpose>) -> CertificateParams {
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = usages;
+    params
 }
 
 fn parameters(name: &str, hosts: Vec<String>, validity: Range<u64>) -> Result<CertificateParams, Error> {

@@ -125,7 +125,7 @@ pub(crate) enum Command {
     Apply(ApplyArgs),
     /// Print the topics, functions, tables, users, ACLs and quotas as a file for `cairn apply`
     Export(ExportArgs),
-    /// Generate the certificates and the first user of a secure cluster
+    /// Generate the certificates and the first user of a secure cluster, or renew the certificates
     #[command(subcommand, arg_required_else_help = true)]
     Security(SecurityCommand),
     /// Find the root causes of problems in the cluster; exit 1 if there is a warning or worse

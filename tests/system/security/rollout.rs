@@ -22,10 +22,10 @@ use tokio::task::block_in_place;
 const PARTITIONS: u32 = 3;
 
 /// A workload of its own topic.
-struct Load(Workload, Recorder);
+pub(super) struct Load(Workload, Recorder);
 
 impl Load {
-    async fn start(client: &Client, topic: &str) -> Result<Self> {
+    pub(super) async fn start(client: &Client, topic: &str) -> Result<Self> {
         let options =
             WorkloadOptions { partitions: PARTITIONS, records_per_second: 100, ..WorkloadOptions::to(topic) };
         client.admin().create_topic(workload::topic(&options).replication_factor(3)).await?;
@@ -33,7 +33,7 @@ impl Load {
         Ok(Self(Workload::start(client, options, &recorder).await?, recorder))
     }
 
-    async fn finish(self) -> Result<()> {
+    pub(super) async fn finish(self) -> Result<()> {
         let report = check_history(self.0, &self.1).await?;
         ensure!(
             report.failed + report.unknown == 0

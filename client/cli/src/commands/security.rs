@@ -1,6 +1,8 @@
-//! `cairn security init`: writes the certificates, the first user and the client settings of a new cluster.
+//! `cairn security`: writes the certificates, the first user and the client settings of a new cluster, and renews the certificates.
 
 mod files;
+mod renew;
+mod renewal;
 
 use crate::support::{failure::Failure, output::Output, values::now_ms};
 use cairn_client::AclMode;
@@ -35,6 +37,14 @@ pub(crate) enum SecurityCommand {
         #[arg(long, value_name = "NAME", value_parser = client_name)]
         client: Vec<String>,
     },
+    /// Renew the certificates that `init` wrote, for 820 days; keys stay the same, so old and new files work together
+    Renew {
+        /// The directory that `init` wrote, with its folder authorities/
+        directory: PathBuf,
+        /// Also extend both authorities to ten years; every client then needs the new clients/ca.pem before its old copy expires
+        #[arg(long)]
+        authorities: bool,
+    },
 }
 
 fn hosts(text: &str) -> Result<Vec<String>, String> {
@@ -63,21 +73,36 @@ fn client_name(text: &str) -> Result<String, String> {
 
 /// Runs the subcommand.
 pub(crate) fn run(command: &SecurityCommand, output: Output) -> Result<(), Failure> {
-    let SecurityCommand::Init { directory, hosts, shared, acl_mode, client } = command;
+    match command {
+        SecurityCommand::Init { directory, hosts, shared, acl_mode, client } => {
+            init(directory, hosts, *shared, *acl_mode, client, output)
+        }
+        SecurityCommand::Renew { directory, authorities } => renew::run(directory, *authorities, output),
+    }
+}
+
+fn init(
+    directory: &Path,
+    hosts: &[Vec<String>],
+    shared: bool,
+    acl_mode: AclMode,
+    clients: &[String],
+    output: Output,
+) -> Result<(), Failure> {
     let addresses = |port| {
         hosts.iter().filter_map(|names| names.first()).map(|host| files::address(host, port)).collect()
     };
     let plan = Plan {
-        hosts: if *shared { vec![hosts.concat()] } else { hosts.clone() },
+        hosts: if shared { vec![hosts.concat()] } else { hosts.to_vec() },
         kafka: addresses(9092),
         grpc: addresses(9095),
-        acl_mode: *acl_mode,
-        clients: client.clone(),
+        acl_mode,
+        clients: clients.to_vec(),
     };
     let directory = write(directory, &plan)?;
     let root = directory.display();
     let count = plan.hosts.len();
-    let copy = if *shared {
+    let copy = if shared {
         "broker-1/     copy to every broker".to_owned()
     } else {
         format!("broker-N/     copy to broker N (1 to {count})")
@@ -89,7 +114,7 @@ pub(crate) fn run(command: &SecurityCommand, output: Output) -> Result<(), Failu
             "wrote {root}\n  \
              {copy}, and start it with --security-dir FOLDER\n  \
              clients/      ca.pem for every client; the other files have the password of the superuser '{ADMIN}'\n  \
-             authorities/  the keys that issue certificates; keep them off the brokers\n\
+             authorities/  the keys that `cairn security renew` needs; keep them, but off the brokers\n\
              next, once the brokers run:\n  export CAIRN_PROFILES_FILE={profiles}\n  cairn cluster status\n"
         )
     })
@@ -108,7 +133,9 @@ pub(crate) fn write(directory: &Path, plan: &Plan) -> Result<PathBuf, Failure> {
     if !is_unused(&absolute).map_err(failed)? {
         let failure =
             Failure::failed(format!("{} is not empty, and its keys may be in use", directory.display()));
-        return Err(failure.advise("choose a new directory"));
+        return Err(
+            failure.advise("choose a new directory, or renew its certificates with `cairn security renew`")
+        );
     }
     files
         .iter()

@@ -42,7 +42,7 @@ fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
         Finding::new(FindingId::CertificateRejected, summary)
             .impact("clients with the same address and CA file cannot connect to it")
             .remedy(
-                "Check the doctor's --ca-file. If that is right, give the broker a certificate from that authority that names its advertised host. It loads new files within 10 s.",
+                "Check the doctor's --ca-file. If that is right, give the broker a certificate from that authority that names its advertised host. It loads new files within 10 s. `cairn security renew` renews generated certificates that have expired.",
                 WAIT_COMMAND,
             ),
     )
@@ -203,7 +203,7 @@ fn internal_certificate(snapshot: &Snapshot, id: u32) -> Option<Finding> {
             .evidence(evidence)
             .impact(format!("it cannot open new connections with the other brokers; {}", impact_of(snapshot, &[id])))
             .remedy(
-                "Give it the same internal CA file as the other brokers, and a certificate from that authority. Each run of `cairn security init` creates new authorities.",
+                "Give it the same internal CA file as the other brokers, and a certificate from that authority. Each run of `cairn security init` creates new authorities; `cairn security renew` keeps them.",
                 WAIT_COMMAND,
             ),
     )

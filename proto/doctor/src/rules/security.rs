@@ -56,8 +56,8 @@ pub(super) fn expiring_certificates(snapshot: &Snapshot) -> Vec<Finding> {
     )
     .impact("once it has expired, clients or other brokers cannot open new connections")
     .remedy(
-        "Replace the files. Brokers load new ones within 10 s, without a restart.",
-        "cairn cluster events --since 10m",
+        "Run `cairn security renew` on the directory from `cairn security init`, or renew the files with their own issuer. Copy them to the brokers, which load them within 10 s, without a restart.",
+        "cairn security renew --help",
     );
     vec![finding]
 }

@@ -6,14 +6,14 @@ use cairn_security::{
     scram,
     tls::BROKER_NAME,
 };
-use std::{collections::BTreeMap, error::Error, fmt::Write as _};
+use std::{collections::BTreeMap, error::Error, fmt::Write as _, ops::Range};
 
 /// The first user, who is a superuser.
 pub(crate) const ADMIN: &str = "admin";
-const DAY_SECONDS: u64 = 86_400;
-const AUTHORITY_DAYS: u64 = 3650;
+pub(super) const DAY_SECONDS: u64 = 86_400;
+pub(super) const AUTHORITY_DAYS: u64 = 3650;
 /// Apple's systems reject server certificates that last longer than 825 days.
-const CERTIFICATE_DAYS: u64 = 820;
+pub(super) const CERTIFICATE_DAYS: u64 = 820;
 
 /// What to generate.
 #[derive(Debug)]
@@ -29,16 +29,20 @@ pub(crate) struct Plan {
 }
 
 /// Contents by relative path.
-type Files = BTreeMap<String, String>;
+pub(super) type Files = BTreeMap<String, String>;
 
 pub(super) fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Starts a day early, for clocks that are behind.
+pub(super) fn validity(now: u64, days: u64) -> Range<u64> {
+    now.saturating_sub(DAY_SECONDS)..now + days * DAY_SECONDS
+}
+
 /// Generates the files for the directory `root`. `now` is in seconds since the Unix epoch.
 pub(super) fn generate(plan: &Plan, root: &str, now: u64) -> Result<Files, Box<dyn Error>> {
-    // A day's margin covers clocks that are behind.
-    let validity = |days| now.saturating_sub(DAY_SECONDS)..now + days * DAY_SECONDS;
+    let validity = |days| validity(now, days);
     // Distinct names let a file hold the authorities of two runs, as a rotation needs.
     let authority = |name| {
         Authority::new(&format!("Cairn {name} CA {:08x}", rand::random::<u32>()), validity(AUTHORITY_DAYS))
