@@ -11,10 +11,12 @@ use std::{
     time::Duration,
 };
 
-/// The balancer starts no copy while this many reassignments are in progress, including an operator's.
+/// The slots for copies in the cluster. Each reassignment in progress takes one, including an operator's.
 pub const COPIES_MAX: usize = 32;
-/// A broker receives at most this many of the balancer's copies at a time, and sends at most as many partitions.
+/// A broker has this many slots for the replicas that it receives, and as many for the partitions that it sends.
 pub const COPIES_PER_BROKER_MAX: usize = 4;
+/// Small copies that start in the same step share a slot, up to this size in total. Each counts as at least 1 MiB.
+const SLOT_MIB: usize = 32;
 /// The most changes of preferred leaders in one step.
 const LEADER_MOVES_MAX: usize = 64;
 /// Later plans correct for the change in load during the first.
@@ -234,7 +236,7 @@ fn reassigning(cluster: &Cluster) -> impl Iterator<Item = &Partition> {
     cluster.partitions.iter().filter(|partition| partition.adding.is_some())
 }
 
-/// Counts the moves in flight against the limits.
+/// Counts the moves in flight against the limits, the copies in MiB.
 #[derive(Default)]
 struct Slots {
     copies: usize,
@@ -247,7 +249,8 @@ impl Slots {
     fn of(cluster: &Cluster) -> Self {
         let mut slots = Self::default();
         for partition in reassigning(cluster) {
-            slots.count_copy(partition.adding.iter().flatten().copied(), partition.leader);
+            // A copy that outlasts a step is large, throttled or on a busy broker, whatever size the plan assumed.
+            slots.count_copy(partition.adding.iter().flatten().copied(), partition.leader, SLOT_MIB);
         }
         slots
     }
@@ -258,19 +261,22 @@ impl Slots {
             self.leader_moves += 1;
             return self.leader_moves <= LEADER_MOVES_MAX;
         }
-        let is_free = |count: Option<&usize>| count.is_none_or(|count| *count < COPIES_PER_BROKER_MAX);
-        let fits = self.copies < COPIES_MAX
+        let mib =
+            usize::try_from(planned.copy_bytes.div_ceil(1 << 20)).unwrap_or(SLOT_MIB).clamp(1, SLOT_MIB);
+        let is_free =
+            |used: Option<&usize>| used.is_none_or(|used| used + mib <= COPIES_PER_BROKER_MAX * SLOT_MIB);
+        let fits = self.copies + mib <= COPIES_MAX * SLOT_MIB
             && is_free(self.sending.get(&leader))
             && planned.added().all(|broker| is_free(self.receiving.get(&broker)));
         if fits {
-            self.count_copy(planned.added(), leader);
+            self.count_copy(planned.added(), leader, mib);
         }
         fits
     }
 
-    fn count_copy(&mut self, receivers: impl Iterator<Item = u32>, leader: Option<u32>) {
-        self.copies += 1;
-        *self.sending.entry(leader).or_default() += 1;
-        receivers.for_each(|broker| *self.receiving.entry(broker).or_default() += 1);
+    fn count_copy(&mut self, receivers: impl Iterator<Item = u32>, leader: Option<u32>, mib: usize) {
+        self.copies += mib;
+        *self.sending.entry(leader).or_default() += mib;
+        receivers.for_each(|broker| *self.receiving.entry(broker).or_default() += mib);
     }
 }

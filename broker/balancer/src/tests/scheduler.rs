@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{Action, BrokerState, COPIES_MAX, COPIES_PER_BROKER_MAX, Mode, Scheduler};
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 /// A controller with continuous balancing on, whose steps are ten seconds apart.
 struct Simulation {
@@ -31,7 +31,9 @@ impl Simulation {
             Action::Reassign(moves) => moves.iter().for_each(|planned| self.start(planned)),
             Action::Wait | Action::Measure => {}
         }
-        self.check_limits();
+        if let Action::Reassign(moves) = &action {
+            self.check_limits(moves);
+        }
         let moving = self.cluster.partitions.iter_mut().filter(|partition| partition.adding.is_some());
         moving.take(completions).for_each(|partition| partition.adding = None);
         for partition in self.cluster.partitions.iter_mut().filter(|partition| partition.adding.is_none()) {
@@ -46,15 +48,25 @@ impl Simulation {
         partition.adding = Some(planned.added().collect()).filter(|added: &Vec<u32>| !added.is_empty());
     }
 
-    fn check_limits(&self) {
-        let moving: Vec<_> =
-            self.cluster.partitions.iter().filter(|partition| partition.adding.is_some()).collect();
-        assert!(moving.len() <= COPIES_MAX);
+    /// Checks the slots that the copies among `moves` have taken.
+    fn check_limits(&self, moves: &[Move]) {
+        const SLOT: u64 = 32 * MIB;
+        let started: HashMap<u64, u64> =
+            moves.iter().map(|planned| (planned.partition, planned.copy_bytes.clamp(MIB, SLOT))).collect();
+        let check = |slots: usize, counts: &dyn Fn(&Partition) -> bool| {
+            let moving = self
+                .cluster
+                .partitions
+                .iter()
+                .filter(|partition| partition.adding.is_some() && counts(partition));
+            let sizes: Vec<_> = moving.map(|partition| started.get(&partition.id).copied()).collect();
+            let used: u64 = sizes.iter().map(|size| size.unwrap_or(SLOT)).sum();
+            assert!(sizes.iter().all(Option::is_none) || used <= slots as u64 * SLOT, "{sizes:?}");
+        };
+        check(COPIES_MAX, &|_| true);
         for Broker { id, .. } in &self.cluster.brokers {
-            let receiving =
-                moving.iter().filter(|partition| partition.adding.iter().flatten().any(|to| to == id));
-            let sending = moving.iter().filter(|partition| partition.leader == Some(*id));
-            assert!(receiving.count().max(sending.count()) <= COPIES_PER_BROKER_MAX, "broker {id}");
+            check(COPIES_PER_BROKER_MAX, &|partition| partition.adding.iter().flatten().any(|to| to == id));
+            check(COPIES_PER_BROKER_MAX, &|partition| partition.leader == Some(*id));
         }
     }
 
@@ -137,6 +149,20 @@ fn large_cluster_reaches_the_cluster_wide_limit() {
     let cluster = Cluster { partitions: (0..400).map(place).collect(), ..grown(40, 0, 0) };
     let action = Simulation::new(cluster, Mode::Rebalance(1)).step(0);
     assert!(matches!(action, Action::Reassign(moves) if moves.len() == COPIES_MAX));
+}
+
+#[test]
+fn small_copies_share_a_slot_unless_they_outlast_a_step() {
+    let copies = |action| match action {
+        Action::Reassign(moves) => moves.iter().flat_map(Move::added).count(),
+        _ => 0,
+    };
+    for (size_bytes, expected) in [(0, 128), (8 * MIB, 16), (32 * MIB, 4), (100 * MIB, 4)] {
+        let mut simulation = Simulation::new(grown(4, 400, size_bytes), Mode::Rebalance(1));
+        assert_eq!(copies(simulation.step(expected - 4)), expected);
+        assert_eq!(copies(simulation.step(4)), 0, "four copies are still in progress");
+        assert_eq!(copies(simulation.step(0)), expected);
+    }
 }
 
 #[test]
