@@ -9,8 +9,8 @@ use cairn_metadata::{Committed, ProposeError};
 use tokio::sync::watch;
 
 impl Replicas {
-    /// Returns the ISR changes to propose now. Each is returned once, until it gets a response or times out. A change
-    /// is repeated unchanged if it is unknown whether the earlier attempt arrived.
+    /// Returns the ISR changes to propose now. The caller must pass each to [`Replicas::on_isr_response`], and only a result
+    /// that leaves the outcome unknown makes the leader repeat it.
     pub fn isr_changes(&self) -> Vec<IsrChange> {
         let shared = &self.inner.shared;
         let now = shared.clock.now();

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use cairn_base::ids::{LeaderEpoch, TopicPartition};
-use cairn_metadata::{Committed, Outcome, ProposeError};
+use cairn_metadata::ClusterState;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
@@ -45,9 +45,9 @@ impl Replicas {
         }
     }
 
-    /// Runs the time-driven work of proofs. Call it with [`Replicas::tick`]. The caller must propose each returned command
-    /// and pass the result to [`Replicas::on_quorum_proof`].
-    pub fn tick_proofs(&self, has_quorum_contact: bool) -> Vec<QuorumProof> {
+    /// Runs the time-driven work of proofs. Call it with [`Replicas::tick`]. The caller must pass a returned request to
+    /// [`Replicas::on_quorum_proof`].
+    pub fn tick_proofs(&self, has_quorum_contact: bool) -> Option<QuorumProof> {
         let shared = &self.inner.shared;
         let now = shared.clock.now();
         let mut effects = Effects::default();
@@ -65,20 +65,36 @@ impl Replicas {
             }
         }
         let watched = shared.proofs.take_watched();
-        let due = watched.values().filter_map(|partition| partition.tick_proofs(now, &mut effects)).collect();
+        let mut needs_quorum = false;
+        for partition in watched.values() {
+            needs_quorum |= partition.tick_proofs(now, &mut effects);
+        }
         effects.run();
-        due
+        if !needs_quorum
+            || !has_quorum_contact
+            || shared.proofs.is_quorum_in_flight.swap(true, Ordering::Relaxed)
+        {
+            return None;
+        }
+        let partitions = watched.values().map(|partition| partition.id).collect();
+        Some(QuorumProof { partitions, probe: shared.next_number() })
     }
 
-    /// Delivers the result of a command from [`Replicas::tick_proofs`].
-    pub fn on_quorum_proof(&self, proof: &QuorumProof, result: &Result<Committed, ProposeError>) {
-        let is_confirmed = matches!(result, Ok(Committed { outcome: Outcome::Partition { leader_epoch, .. }, .. })
-            if *leader_epoch == proof.leader_epoch);
-        if let Some(partition) = self.inner.table.get(proof.partition) {
+    /// Completes a request from [`Replicas::tick_proofs`]. `image` must have everything that the quorum had committed when that
+    /// call returned. It is `None` if the caller could not get such an image.
+    pub fn on_quorum_proof(&self, proof: &QuorumProof, image: Option<&ClusterState>) {
+        let shared = &self.inner.shared;
+        if let Some(image) = image
+            && image.broker(shared.broker).map(|record| record.epoch)
+                == shared.registered_epoch(shared.broker)
+        {
             let mut effects = Effects::default();
-            partition.on_quorum_proof(proof, is_confirmed, &mut effects);
+            for partition in proof.partitions.iter().filter_map(|id| self.inner.table.get(*id)) {
+                partition.on_quorum_proof(proof.probe, image, &mut effects);
+            }
             effects.run();
         }
+        shared.proofs.is_quorum_in_flight.store(false, Ordering::Relaxed);
     }
 
     /// Whether this broker's replica reaches neither the quorum nor the replicas that it depends on.

@@ -247,14 +247,13 @@ impl Partition {
         };
         let (leader_epoch, partition_epoch) = leader.epochs();
         let resigns = leader.take_resignation();
-        let isr = match resigns {
-            true => Vec::new(),
-            false if leader.has_change() => leader.take_change(now)?.isr.clone(),
-            false => {
-                self.shared.clear_isr_change(self.log_id);
-                return None;
-            }
-        };
+        let isr =
+            if resigns { Some(Vec::new()) } else { leader.take_change(now).map(|change| change.isr.clone()) };
+        if !leader.is_change_due() {
+            // The result queues the partition again if it needs another proposal.
+            self.shared.clear_isr_change(self.log_id);
+        }
+        let isr = isr?;
         let partition = self.id;
         Some(IsrChange { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr, resigns })
     }
@@ -274,8 +273,6 @@ impl Partition {
         if !change.resigns
             && leading.state.on_reply(&change.isr, change.leader_epoch, change.partition_epoch, reply, now)
         {
-            // If another change follows, it is announced again.
-            self.shared.clear_isr_change(self.log_id);
             let log_end = log.end();
             self.shared.with_context(now, |context| leading.state.observe(log_end, context));
             if leading.state.advance(log_end).is_some() {

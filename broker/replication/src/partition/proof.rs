@@ -11,20 +11,19 @@ use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, LeaderEpoch, TopicPartition},
 };
-use cairn_metadata::Command;
+use cairn_metadata::ClusterState;
 use std::sync::Arc;
 
 /// Called under the partition's lock when its leader becomes cut off. It must not block or call back.
 pub type OnCutOff = Box<dyn Fn() + Send>;
 
-/// A leader's request that the metadata quorum confirm its leader epoch.
+/// A broker's request for a current metadata image, which proves all its leaderships at once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumProof {
-    /// The command to propose. It names the current ISR, so it changes nothing.
-    pub command: Command,
-    pub(crate) partition: TopicPartition,
-    pub(crate) leader_epoch: LeaderEpoch,
-    probe: u64,
+    /// The partitions on which requests were waiting.
+    pub(crate) partitions: Vec<TopicPartition>,
+    /// Higher than the probes of those requests, and lower than the probes of later ones.
+    pub(crate) probe: u64,
 }
 
 impl ProofWaiter {
@@ -83,41 +82,28 @@ impl Partition {
         self.shared.sender(follower).is_some()
     }
 
-    /// Fails the proofs that have timed out. Returns the request to send to the quorum, if one is due.
-    pub(crate) fn tick_proofs(
-        self: &Arc<Self>,
-        now: Monotonic,
-        effects: &mut Effects,
-    ) -> Option<QuorumProof> {
+    /// Fails the proofs that have timed out. Returns whether a remaining one needs the quorum.
+    pub(crate) fn tick_proofs(self: &Arc<Self>, now: Monotonic, effects: &mut Effects) -> bool {
         let mut state = self.state.lock();
-        let State { role: Role::Leader(leading), outbox, .. } = &mut *state else { return None };
+        let State { role: Role::Leader(leading), outbox, .. } = &mut *state else { return false };
         while let Some(waiter) = leading.proofs.pop_expired(now) {
             waiter.complete(false, outbox, effects);
         }
         if !leading.proofs.has_pending() {
-            return None;
+            return false;
         }
         self.shared.proofs.watch(self);
-        if self.shared.proofs.lacks_quorum() {
-            return None;
-        }
-        let with_epoch = |member| Some((member, self.shared.registered_epoch(member)?));
-        let (broker, broker_epoch) = with_epoch(self.shared.broker)?;
-        let isr = leading.state.metadata.isr.iter().map(with_epoch).collect::<Option<_>>()?;
-        let probe = leading.proofs.take_quorum_probe(&leading.state, now, |peer| self.is_connected(peer))?;
-        let partition = self.id;
-        let (leader_epoch, partition_epoch) = leading.state.epochs();
-        let command =
-            Command::ChangePartition { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr };
-        Some(QuorumProof { command, partition, leader_epoch, probe })
+        leading.proofs.needs_quorum(&leading.state, now, |peer| self.is_connected(peer))
     }
 
-    /// Handles the quorum's response.
-    pub(crate) fn on_quorum_proof(&self, proof: &QuorumProof, is_confirmed: bool, effects: &mut Effects) {
-        if let State { role: Role::Leader(leading), outbox, .. } = &mut *self.state.lock()
-            && leading.state.epoch() == proof.leader_epoch
+    /// Completes the proofs up to `probe` if the current `image` still has this leader and its epoch.
+    pub(crate) fn on_quorum_proof(&self, probe: u64, image: &ClusterState, effects: &mut Effects) {
+        if let Some(record) = image.partition(self.id)
+            && record.leader == Some(self.shared.broker)
+            && let State { role: Role::Leader(leading), outbox, .. } = &mut *self.state.lock()
+            && leading.state.epoch() == record.leader_epoch
         {
-            leading.proofs.on_quorum_response(is_confirmed.then_some(proof.probe));
+            leading.proofs.on_confirmed(probe);
             leading.complete_proofs(outbox, effects);
         }
     }

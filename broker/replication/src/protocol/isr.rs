@@ -13,8 +13,6 @@ use cairn_metadata::ProposeError;
 use cairn_metadata::{BrokerSet, Committed, Outcome, Rejection};
 use std::time::Duration;
 
-/// A proposal without a response is resent unchanged after this long.
-const REPEAT_AFTER: Duration = Duration::from_secs(3);
 /// A proposal that could not be sent, or whose outcome is unknown, is resent after this long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
@@ -40,8 +38,8 @@ pub(crate) struct PendingChange {
 enum ProposalState {
     /// To be sent or resent, no earlier than this time.
     Due(Monotonic),
-    /// Sent at this time.
-    InFlight(Monotonic),
+    /// The proposer has the change, and will deliver a result. A repeat would only lengthen the quorum's queue.
+    InFlight,
     /// The controller's partition record has changed. The next image has the new one.
     AwaitsImage,
 }
@@ -202,11 +200,6 @@ impl LeaderState {
             && !is_planted!(self, DownLinkAwaited)
     }
 
-    /// Whether a change is to be sent, now or later.
-    pub(crate) fn has_change(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| pending.state != ProposalState::AwaitsImage)
-    }
-
     /// Whether a change is waiting to be sent and is not in flight.
     pub(crate) fn is_change_due(&self) -> bool {
         self.pending.as_ref().is_some_and(|pending| matches!(pending.state, ProposalState::Due(_)))
@@ -215,17 +208,10 @@ impl LeaderState {
     /// Returns the change that is due now, and marks it as in flight.
     pub(crate) fn take_change(&mut self, now: Monotonic) -> Option<&PendingChange> {
         let pending = self.pending.as_mut()?;
-        let is_due = match pending.state {
-            ProposalState::Due(at) => at <= now,
-            ProposalState::InFlight(since) => now.since(since) >= REPEAT_AFTER,
-            ProposalState::AwaitsImage => false,
-        };
-        if !is_due {
+        if !matches!(pending.state, ProposalState::Due(at) if at <= now) {
             return None;
         }
-        // The previous attempt got no response.
-        pending.may_have_arrived |= matches!(pending.state, ProposalState::InFlight(_));
-        pending.state = ProposalState::InFlight(now);
+        pending.state = ProposalState::InFlight;
         Some(pending)
     }
 

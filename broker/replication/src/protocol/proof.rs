@@ -4,7 +4,7 @@
 //! so requests that arrive together share one round. Any of these proves a probe:
 //! * Every replica that could succeed the leader echoes it, or a later one, in this leader epoch.
 //! * A record that was appended after the request is committed.
-//! * The metadata quorum confirms the leader epoch, in response to a command that was sent after the request.
+//! * The leader epoch is current in an image that has everything that the metadata quorum committed before the request.
 
 use super::leader::LeaderState;
 use cairn_base::{
@@ -35,7 +35,6 @@ pub(crate) struct Proofs<W> {
     echoes: Vec<(BrokerId, u64)>,
     /// The newest probe that the quorum has confirmed.
     confirmed: u64,
-    is_quorum_in_flight: bool,
     /// The unproved probe with which a leader without quorum contact checks its followers.
     check: Option<u64>,
     is_cut_off: bool,
@@ -48,7 +47,6 @@ impl<W> Proofs<W> {
             pending: VecDeque::new(),
             echoes: Vec::new(),
             confirmed: 0,
-            is_quorum_in_flight: false,
             check: None,
             is_cut_off: false,
         }
@@ -109,24 +107,21 @@ impl<W> Proofs<W> {
         self.pending.drain(..).map(|pending| pending.waiter)
     }
 
-    /// Returns the probe to confirm with the quorum now, because a follower is slow or cannot echo.
-    pub(crate) fn take_quorum_probe(
-        &mut self,
+    /// Whether a request needs the quorum now, because a follower is slow or cannot echo.
+    pub(crate) fn needs_quorum(
+        &self,
         leader: &LeaderState,
         now: Monotonic,
         is_connected: impl Fn(BrokerId) -> bool,
-    ) -> Option<u64> {
-        let oldest = self.pending.front().filter(|_| !self.is_quorum_in_flight)?;
+    ) -> bool {
+        let Some(oldest) = self.pending.front() else { return false };
         let can_echo = |follower| self.echo(follower).is_some() && is_connected(follower);
-        self.is_quorum_in_flight =
-            now.since(oldest.since) >= QUORUM_AFTER || !successors(leader).all(can_echo);
-        self.is_quorum_in_flight.then_some(self.probe)
+        now.since(oldest.since) >= QUORUM_AFTER || !successors(leader).all(can_echo)
     }
 
-    /// Records the quorum's response, with the probe if it was confirmed.
-    pub(crate) fn on_quorum_response(&mut self, confirmed: Option<u64>) {
-        self.is_quorum_in_flight = false;
-        self.confirmed = self.confirmed.max(confirmed.unwrap_or(0));
+    /// Records that the quorum has confirmed this leader epoch for all probes up to `probe`.
+    pub(crate) fn on_confirmed(&mut self, probe: u64) {
+        self.confirmed = self.confirmed.max(probe);
     }
 
     /// Checks the followers of a leader without quorum contact. The leader is cut off if the previous check is still

@@ -16,6 +16,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct ProofSchedule<P> {
     watched: Mutex<BTreeMap<LogId, P>>,
     lacks_quorum: AtomicBool,
+    /// A broker has at most one [`QuorumProof`](crate::QuorumProof) in flight.
+    pub(crate) is_quorum_in_flight: AtomicBool,
     checked_at: Mutex<Monotonic>,
     /// The result of the last check. See [`Replicas::is_broker_cut_off`](crate::Replicas::is_broker_cut_off).
     pub(crate) is_broker_cut_off: AtomicBool,
@@ -26,6 +28,7 @@ impl<P: PartitionHandle> ProofSchedule<P> {
         Self {
             watched: Mutex::default(),
             lacks_quorum: AtomicBool::new(false),
+            is_quorum_in_flight: AtomicBool::new(false),
             checked_at: Mutex::default(),
             is_broker_cut_off: AtomicBool::new(false),
         }

@@ -216,7 +216,9 @@ impl Process {
             match purpose {
                 Purpose::Register => self.on_registered(&response, env),
                 Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
-                Purpose::Proof(proof) => self.replicas.on_quorum_proof(&proof, &response),
+                Purpose::Proof(proof) => {
+                    self.replicas.on_quorum_proof(&proof, response.ok().map(|_| &*self.image))
+                }
                 Purpose::Task(number) => self.runtime.on_proposed(number, response),
                 Purpose::Notify | Purpose::Unfence | Purpose::Control(_) => {}
             }

@@ -25,7 +25,7 @@ impl World {
         }
         let Datagram::Propose { command, .. } = datagram else { return None };
         let Command::ChangePartition { partition, broker: leader, isr, .. } = &**command else { return None };
-        // A leadership proof proposes the current ISR.
+        // A repeated proposal may have been applied already.
         let members: BrokerSet = isr.iter().map(|(member, _)| *member).collect();
         if self.env.quorum.latest().partition(*partition).is_some_and(|record| record.isr == members) {
             return None;

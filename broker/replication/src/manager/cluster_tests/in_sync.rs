@@ -102,7 +102,7 @@ fn caught_up_follower_joins_once_the_leader_learns_it_is_fit() {
 }
 
 #[test]
-fn committed_isr_change_is_no_longer_polled() {
+fn proposed_isr_change_is_no_longer_polled() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let leader = cluster.leader(partition);
@@ -120,6 +120,7 @@ fn committed_isr_change_is_no_longer_polled() {
     let response = cluster.propose(change.command());
     assert_eq!(cluster.record(partition).isr.len(), 3);
     let replicas = &cluster.member(leader).replicas;
+    assert!(replicas.inner.shared.pending_isr().is_empty());
     replicas.on_isr_response(&change, response);
     assert!(replicas.inner.shared.pending_isr().is_empty());
 }

@@ -62,8 +62,8 @@ impl Fixture {
         let replicas = self.cluster.member(self.leader).replicas.clone();
         for _ in 0..ms / 50 {
             self.cluster.advance_time(Duration::from_millis(50));
-            for proof in replicas.tick_proofs(has_quorum_contact) {
-                replicas.on_quorum_proof(&proof, &self.cluster.propose(proof.command.clone()));
+            if let Some(proof) = replicas.tick_proofs(has_quorum_contact) {
+                replicas.on_quorum_proof(&proof, Some(&self.cluster.state));
             }
         }
     }
@@ -85,9 +85,8 @@ fn quorum_replaces_a_silent_follower_only_for_the_current_leader() {
     let mut fixture = Fixture::new();
     fixture.disconnect_a_follower();
     let mut proof = fixture.prove();
-    let before = fixture.cluster.record(fixture.partition).clone();
     fixture.run(300, true);
-    assert_eq!((proof.result(), fixture.cluster.record(fixture.partition)), (Some(true), &before));
+    assert_eq!(proof.result(), Some(true));
     fixture.depose();
     let mut proof = fixture.prove();
     let gap = fixture.produce(5);
@@ -97,6 +96,26 @@ fn quorum_replaces_a_silent_follower_only_for_the_current_leader() {
         matches!(gap.lock()[..], [Err(ProduceError::NotLeader)]),
         "a successor may have sequences 1 to 4"
     );
+}
+
+#[test]
+fn one_quorum_round_proves_all_partitions_but_no_later_request() {
+    let mut fixture = Fixture::new();
+    let mut led: Vec<_> = (6..15).map(|topic| fixture.cluster.create(topic, 3, &[])).collect();
+    led.retain(|partition| fixture.cluster.leader(*partition) == fixture.leader);
+    assert!(led.len() > 1);
+    fixture.disconnect_a_follower();
+    let replicas = fixture.cluster.member(fixture.leader).replicas.clone();
+    let prove = |partition: &TopicPartition| Proof(Box::pin(replicas.prove_leadership(*partition, None)));
+    let mut early: Vec<_> = led.iter().map(prove).collect();
+    fixture.cluster.advance_time(Duration::from_millis(300));
+    replicas.on_quorum_proof(&replicas.tick_proofs(true).expect("a round"), None);
+    let round = replicas.tick_proofs(true).expect("a failed round is repeated");
+    let mut late = prove(&led[0]);
+    assert_eq!(replicas.tick_proofs(true), None, "a round is in flight");
+    replicas.on_quorum_proof(&round, Some(&fixture.cluster.state));
+    assert!(early.iter_mut().all(|proof| proof.result() == Some(true)));
+    assert_eq!(late.result(), None);
 }
 
 #[test]

@@ -195,10 +195,9 @@ fn each_reply_keeps_resends_or_drops_the_pending_change() {
     assert_eq!(proposed(&mut state, 1), Some(vec![1, 2, 3]));
     reply(&mut state, Reply::NotAttempted, 1);
     assert!(counts(&state));
-    // No response: the change is resent.
+    // No response yet: the change is not resent.
     assert_eq!(proposed(&mut state, 2), Some(vec![1, 2, 3]));
-    assert_eq!(proposed(&mut state, 3), None);
-    assert_eq!(proposed(&mut state, 6), Some(vec![1, 2, 3]));
+    assert_eq!((proposed(&mut state, 600), counts(&state)), (None, true));
     // The partition record changed: the leader waits for the image.
     let mut state = joining();
     reply(&mut state, Reply::RecordChanged, 0);

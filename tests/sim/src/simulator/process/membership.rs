@@ -32,8 +32,8 @@ impl Process {
 
     /// Runs the time-driven work of leadership proofs.
     pub(super) fn tick_proofs(&mut self, env: &mut Env) {
-        for proof in self.replicas.tick_proofs(self.has_quorum_contact(env)) {
-            self.propose(proof.command.clone(), Purpose::Proof(Box::new(proof)), env);
+        if let Some(proof) = self.replicas.tick_proofs(self.has_quorum_contact(env)) {
+            self.propose(Command::AllocateProducerIds { count: 0 }, Purpose::Proof(Box::new(proof)), env);
         }
     }
 
