@@ -133,7 +133,7 @@ impl Queues {
             open.slow_read = SlowRead::Done { request, outcome, until };
         });
         queue.prepared.notify_waiters();
-        queue.records.0.notify_one();
+        queue.records.notify_one();
     }
 
     /// Returns `None` if it has postponed the queue's tiered redeliveries, because the store fails or is slow. A download

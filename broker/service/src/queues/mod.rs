@@ -9,6 +9,7 @@
 
 mod calls;
 mod dead_letters;
+mod dormant;
 mod driver;
 mod durable;
 mod error;
@@ -22,6 +23,7 @@ mod queue;
 mod read;
 mod schedule;
 mod session;
+mod signal;
 mod start;
 mod state_calls;
 mod subscription;

@@ -9,6 +9,7 @@ use super::{
     error::QueueError,
     observation::{Observation, QueueEvent},
     schedule::{AT_ONCE, Schedule},
+    signal::Signal,
 };
 use crate::Queues;
 use cairn_base::{
@@ -36,15 +37,6 @@ pub(super) struct Queue {
     /// Wakes all who wait for an Open, a check or a slow read.
     pub(super) prepared: Notify,
     schedule: Arc<Schedule<Arc<Queue>>>,
-}
-
-#[derive(Default)]
-pub(super) struct Signal(pub(super) Notify);
-
-impl FetchWaker for Signal {
-    fn wake(&self, _token: u64) {
-        self.0.notify_one();
-    }
 }
 
 #[derive(Default)]
@@ -153,7 +145,7 @@ impl Queue {
         let next_read = open.delivery.next_read();
         let result = change(open);
         if open.delivery.next_read() != next_read {
-            self.records.0.notify_one();
+            self.records.notify_one();
         }
         self.schedule_by(state, AT_ONCE);
         Some(result)
@@ -175,7 +167,7 @@ impl Queue {
         state.phase = Phase::Closed;
         state.failure = failure;
         state.generation += 1;
-        self.records.0.notify_waiters();
+        self.records.notify_waiters();
         self.prepared.notify_waiters();
         self.schedule_by(state, AT_ONCE);
     }
@@ -198,7 +190,7 @@ impl Queue {
             Ok(settings) if settings == *open.delivery.settings() => {}
             Ok(settings) => {
                 self.change(state, |open| open.delivery.configure(settings));
-                self.records.0.notify_one();
+                self.records.notify_one();
             }
             Err(error) => self.close(queues, state, Some(error)),
         }

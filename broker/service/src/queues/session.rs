@@ -4,15 +4,24 @@ mod acknowledge;
 mod fetch;
 
 use super::{
-    Fetched, durable::Proof, error::QueueError, observation::QueueEvent, queue::Queue,
+    Fetched,
+    dormant::{Dormant, Subscriptions},
+    durable::Proof,
+    error::QueueError,
+    observation::QueueEvent,
+    queue::Queue,
     subscription::Subscription,
 };
 use crate::{Access, Context, Queues, TopicAccessError};
 use cairn_access::Operation;
-use cairn_base::{clock::Monotonic, ids::TopicPartition, levels::Feature};
+use cairn_base::{budget::Charge, clock::Monotonic, ids::TopicPartition, levels::Feature};
 use cairn_coordinator::share::{ShareError, delivery::Owner};
 use cairn_replication::FetchError;
 use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc, time::Duration};
+
+/// The estimated memory of a session, and of each of its partitions.
+const SESSION_BYTES: usize = 4096;
+const SUBSCRIPTION_BYTES: usize = 384;
 
 /// How long a session's locks last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +37,11 @@ pub struct QueueSession {
     queues: Queues,
     group: Arc<str>,
     owner: Owner,
-    subscriptions: BTreeMap<TopicPartition, Subscription>,
+    /// The partitions that a fetch visits.
+    subscriptions: Subscriptions,
+    dormant: Dormant,
+    /// Covers the most partitions that the session has had.
+    charge: Charge,
     /// Removed partitions, in which the session may still hold locks.
     removed: BTreeMap<TopicPartition, Arc<Queue>>,
     /// Where the next fetch begins, so that the partitions take turns.
@@ -67,6 +80,8 @@ impl Queues {
             group: group.into(),
             owner: if locks == Locks::Detached { Owner::DETACHED } else { Owner(self.table.next_id()) },
             subscriptions: BTreeMap::new(),
+            dormant: Dormant::new(self),
+            charge: self.base.admission.budgets().sessions.charge(0),
             removed: BTreeMap::new(),
             cursor: Bound::Unbounded,
             pending: Vec::new(),
@@ -78,13 +93,15 @@ impl QueueSession {
     /// Adds a partition to fetch from, unless the session has it.
     ///
     /// # Errors
-    /// The partition is unknown, the caller may not read its topic, or the session has too many partitions.
+    /// The partition is unknown, the caller may not read its topic, or the session has no room for it.
     pub fn add(&mut self, context: &Context, partition: TopicPartition) -> Result<(), QueueError> {
         self.queues.base.authorize_topic(context, Operation::Read, partition.topic)?;
-        if self.subscriptions.contains_key(&partition) {
+        if self.subscriptions.contains_key(&partition) || self.dormant.subscriptions.contains_key(&partition)
+        {
             return Ok(());
         }
-        self.queues.base.admission.check_subscription_count(self.subscriptions.len() + 1)?;
+        let count = self.subscriptions.len() + self.dormant.subscriptions.len() + 1;
+        self.queues.base.admission.check_subscription_count(count)?;
         let image = self.queues.base.newest_image();
         let topic = image.topic(partition.topic).ok_or(TopicAccessError::Unknown)?;
         if topic.internal {
@@ -94,6 +111,10 @@ impl QueueSession {
             )));
         }
         image.partition(partition).ok_or(FetchError::UnknownPartition)?;
+        let bytes = self.charge.bytes().max(SESSION_BYTES + count * SUBSCRIPTION_BYTES);
+        self.charge
+            .try_resize(&context.client(), bytes)
+            .map_err(|error| QueueError::Unavailable(error.to_string()))?;
         self.removed.remove(&partition);
         self.subscriptions
             .insert(partition, Subscription::new(self.queues.table.attach(&self.group, partition)));
@@ -103,7 +124,8 @@ impl QueueSession {
     /// Stops fetching from a partition. The session keeps its locks there, and can acknowledge them.
     pub fn remove(&mut self, partition: TopicPartition) {
         self.return_pending(|pending| pending.fetched.partition == partition);
-        if let Some(subscription) = self.subscriptions.remove(&partition)
+        if let Some(subscription) =
+            self.subscriptions.remove(&partition).or_else(|| self.dormant.subscriptions.remove(&partition))
             && subscription.queue.state.lock().open().is_some()
         {
             self.removed.insert(partition, Arc::clone(&subscription.queue));
@@ -112,7 +134,7 @@ impl QueueSession {
 
     /// The partitions that the session fetches from.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> + '_ {
-        self.subscriptions.keys().copied()
+        self.subscriptions.keys().chain(self.dormant.subscriptions.keys()).copied()
     }
 
     /// Whether the session holds a lock, also in a partition that it no longer fetches from.
@@ -122,7 +144,8 @@ impl QueueSession {
     }
 
     fn attached_queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        self.subscriptions.values().map(|subscription| &subscription.queue).chain(self.removed.values())
+        let subscriptions = self.subscriptions.values().chain(self.dormant.subscriptions.values());
+        subscriptions.map(|subscription| &subscription.queue).chain(self.removed.values())
     }
 
     /// The group's current lock duration.

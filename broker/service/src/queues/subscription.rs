@@ -123,7 +123,7 @@ impl Subscription {
         let queue = Arc::clone(&self.queue);
         loop {
             let prepared = queue.prepared.notified();
-            let records = queue.records.0.notified();
+            let records = queue.records.notified();
             match self.status(queues) {
                 Status::Ready => return true,
                 Status::Empty if ends_if_empty => return false,
@@ -153,7 +153,7 @@ impl Subscription {
         let taken = self.read_and_lock(queues, &mut state, owner, limits, is_first);
         let Some(open) = state.open() else { return taken };
         if !queue.park(queues, &open.delivery) {
-            queue.records.0.notify_one();
+            queue.records.notify_one();
         }
         // A plain acquisition gives the driver nothing to do before the lock expires.
         let has_work = open.delivery.has_write() || matches!(open.slow_read, SlowRead::Wanted(_));
@@ -241,7 +241,7 @@ impl Subscription {
 
     /// Passes this session's wake-up on to another one, because it acquires nothing.
     pub(super) fn pass_on(&self) {
-        self.queue.records.0.notify_one();
+        self.queue.records.notify_one();
     }
 }
 

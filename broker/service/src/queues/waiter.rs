@@ -1,11 +1,14 @@
 //! Waits until one of a session's partitions is ready, within the time that one call has.
 
-use super::{error::QueueError, subscription::Subscription};
+use super::{
+    dormant::{Dormant, Subscriptions},
+    error::QueueError,
+};
 use crate::{Access, Context, Queues};
 use cairn_access::Operation;
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The deadlines of one call.
@@ -37,26 +40,22 @@ impl<'a> Waiter<'a> {
     /// Returns a partition that is ready, or `None` if the call must end without one.
     pub(super) async fn next_ready(
         &mut self,
-        subscriptions: &mut BTreeMap<TopicPartition, Subscription>,
+        subscriptions: &mut Subscriptions,
+        dormant: &mut Dormant,
     ) -> Option<TopicPartition> {
         let queues = self.queues;
         for (limit, ends_if_empty) in [(self.wait, false), (self.prepare_wait, true)] {
-            let first_ready = async {
-                let mut waits = FuturesUnordered::new();
-                for (&partition, subscription) in subscriptions.iter_mut() {
-                    waits.push(
-                        async move { subscription.wait(queues, ends_if_empty).await.then_some(partition) },
-                    );
-                }
+            let ready = async {
                 loop {
-                    match waits.next().await {
-                        Some(None) => {}
-                        None if !ends_if_empty => std::future::pending().await,
-                        ready => return ready.flatten(),
+                    dormant.return_woken(subscriptions);
+                    tokio::select! {
+                        biased;
+                        ready = first_ready(queues, subscriptions, ends_if_empty) => return ready,
+                        () = dormant.woken.pushed() => {}
                     }
                 }
             };
-            if let Some(ready) = self.within(limit, first_ready).await {
+            if let Some(ready) = self.within(limit, ready).await {
                 return ready;
             }
         }
@@ -77,5 +76,24 @@ impl<'a> Waiter<'a> {
             () = self.queues.base.sleep(left) => {}
         }
         None
+    }
+}
+
+/// Waits for a ready partition. With `ends_if_empty`, returns `None` once all are empty.
+async fn first_ready(
+    queues: &Queues,
+    subscriptions: &mut Subscriptions,
+    ends_if_empty: bool,
+) -> Option<TopicPartition> {
+    let mut waits = FuturesUnordered::new();
+    for (&partition, subscription) in subscriptions.iter_mut() {
+        waits.push(async move { subscription.wait(queues, ends_if_empty).await.then_some(partition) });
+    }
+    loop {
+        match waits.next().await {
+            Some(None) => {}
+            None if !ends_if_empty => std::future::pending().await,
+            ready => return ready.flatten(),
+        }
     }
 }

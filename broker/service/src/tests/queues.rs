@@ -309,3 +309,25 @@ async fn partition_added_after_a_reset_of_the_whole_topic_starts_at_its_beginnin
     assert_eq!(first_ranges(&broker, added).await, first_delivery(0, 0));
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn dormant_partitions_wake_for_new_and_released_records() {
+    let broker = Fixture::start().await;
+    let all = [broker.partition(OPEN, 0), broker.partition(OPEN, 1), broker.partition(SECRET, 0)];
+    let mut session = open_session(&broker, &all).await;
+    session.begin_at(0).await;
+    for partition in all {
+        let (delivered, ()) =
+            tokio::join!(acquire(&mut session, &broker.root, limits(9)), broker.append(partition, &["a"]));
+        assert_eq!(delivered, (partition, first_delivery(0, 0)));
+    }
+    for partition in all {
+        assert!(session.fetch(&broker.root, limits(9), Duration::ZERO).await.unwrap().is_empty());
+        let released = session.acknowledge(&broker.root, partition, None, &[ack(0, 0, AckKind::Release)]);
+        released.unwrap().wait().await.unwrap();
+        assert_eq!(acquire(&mut session, &broker.root, limits(9)).await.0, partition);
+    }
+    assert_eq!(session.partitions().count(), all.len());
+    drop(session);
+    broker.stop().await;
+}

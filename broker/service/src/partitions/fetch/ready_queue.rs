@@ -7,20 +7,26 @@ use std::collections::VecDeque;
 use tokio::sync::Notify;
 
 /// A FIFO queue of tokens. A token appears at most once per registered wait.
-#[derive(Debug, Default)]
-pub(crate) struct ReadyQueue {
-    tokens: Mutex<VecDeque<u64>>,
+#[derive(Debug)]
+pub(crate) struct ReadyQueue<T = u64> {
+    tokens: Mutex<VecDeque<T>>,
     pushed: Notify,
 }
 
-impl ReadyQueue {
+impl<T> Default for ReadyQueue<T> {
+    fn default() -> Self {
+        Self { tokens: Mutex::default(), pushed: Notify::new() }
+    }
+}
+
+impl<T> ReadyQueue<T> {
     /// Removes the oldest token.
-    pub(crate) fn pop(&self) -> Option<u64> {
+    pub(crate) fn pop(&self) -> Option<T> {
         self.tokens.lock().pop_front()
     }
 
     /// Appends a token and notifies the session.
-    pub(crate) fn push(&self, token: u64) {
+    pub(crate) fn push(&self, token: T) {
         self.tokens.lock().push_back(token);
         self.pushed.notify_one();
     }

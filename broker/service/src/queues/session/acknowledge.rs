@@ -3,7 +3,7 @@
 use super::QueueSession;
 use crate::{
     Access, Context,
-    queues::{durable::Durable, error::QueueError, observation::QueueEvent},
+    queues::{dormant::Dormant, durable::Durable, error::QueueError, observation::QueueEvent},
 };
 use cairn_access::Operation;
 use cairn_base::ids::{Offset, TopicPartition};
@@ -20,6 +20,8 @@ impl QueueSession {
             group: Arc::clone(&self.group),
             owner: self.owner,
             subscriptions: BTreeMap::new(),
+            dormant: Dormant::new(&self.queues),
+            charge: self.queues.base.admission.budgets().sessions.charge(0),
             removed: BTreeMap::new(),
             cursor: Bound::Unbounded,
             pending: Vec::new(),

@@ -52,6 +52,7 @@ impl QueueSession {
         let queues = self.queues.clone();
         let mut waiter = Waiter::admit(&queues, context, &self.group, wait)?;
         self.return_stale(limits);
+        self.dormant.return_woken(&mut self.subscriptions);
         if limits.records_max == 0 {
             waiter.within(wait, std::future::pending::<()>()).await;
             return Ok(Vec::new());
@@ -79,7 +80,9 @@ impl QueueSession {
         while self.pending.is_empty() {
             // A long run of aborted records is ready again and again.
             tokio::task::coop::consume_budget().await;
-            let Some(partition) = waiter.next_ready(&mut self.subscriptions).await else { break };
+            let Some(partition) = waiter.next_ready(&mut self.subscriptions, &mut self.dormant).await else {
+                break;
+            };
             self.cursor = Bound::Included(partition);
             self.acquire(context, limits);
         }
@@ -95,7 +98,7 @@ impl QueueSession {
     pub async fn ready(&mut self, context: &Context, wait: Duration) -> Result<bool, QueueError> {
         let mut waiter = Waiter::admit(&self.queues, context, &self.group, wait)?;
         let ready = waiter
-            .next_ready(&mut self.subscriptions)
+            .next_ready(&mut self.subscriptions, &mut self.dormant)
             .await
             .and_then(|partition| self.subscriptions.get(&partition));
         Ok(ready.map(Subscription::pass_on).is_some())
@@ -120,7 +123,7 @@ impl QueueSession {
         Ok(())
     }
 
-    /// Visits each partition once, from the cursor on, until the limits are used up.
+    /// Visits each active partition once, from the cursor on, until the limits are used up.
     fn acquire(&mut self, context: &Context, mut limits: FetchLimits) {
         let queues = &self.queues;
         let mut is_first = true;
@@ -145,6 +148,7 @@ impl QueueSession {
             let (outcome, proof) = match taken {
                 Ok(Taken::NoRoom) => return,
                 Ok(Taken::Nothing) => {
+                    self.dormant.take_if_empty(queues, &mut self.subscriptions, partition);
                     self.cursor = Bound::Excluded(partition);
                     continue;
                 }
