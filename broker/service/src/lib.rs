@@ -8,6 +8,8 @@
 pub mod accept;
 #[doc(hidden)]
 pub mod admin;
+#[doc(hidden)]
+pub mod admin_threads;
 mod admission;
 #[doc(hidden)]
 pub mod audit;
@@ -74,6 +76,7 @@ pub use host::Host;
 pub use maintenance::{Maintenance, MaintenanceThread};
 pub use partitions::Partitions;
 pub use partitions::deletions::{DeleteError, Deletion};
+pub use partitions::fetch::idle::IdleReads;
 pub use partitions::fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
 pub use partitions::fetch::once::FetchOnce;
 pub use partitions::fetch::{FetchSession, Push, Subscription};

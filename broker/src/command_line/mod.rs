@@ -138,8 +138,10 @@ fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
         .thread_name("cairn-async")
         .enable_all()
         .build();
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
+    let runtimes =
+        runtime.and_then(|runtime| Ok((runtime, cairn_service::admin_threads::start(config.async_threads)?)));
+    let (runtime, admin_threads) = match runtimes {
+        Ok(runtimes) => runtimes,
         Err(error) => {
             banner::print_fatal(
                 printer,
@@ -157,6 +159,7 @@ fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
             }
         }
     });
+    admin_threads.shutdown_timeout(std::time::Duration::from_secs(1));
     // A forced stop must not wait for a thread that is blocked on disk I/O.
     runtime.shutdown_background();
     exit

@@ -26,7 +26,7 @@ use cairn_grpc::{
 use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
 use cairn_quorum::PeerAddress;
 use cairn_service::{
-    Access, Context, ListenerKind, Principal, Readiness,
+    Access, Context, ListenerKind, Principal, Readiness, admin_threads,
     response_memory::{ResponseMemory, SendProgress},
     security::Client,
 };
@@ -60,7 +60,7 @@ pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
     let shared = site.map(|site| Arc::new((site, OnceLock::new())));
     any(async move |ConnectInfo(origin): ConnectInfo<Origin>, request: Request| {
         let is_registry = is_registry_path(request.uri().path());
-        let Some((site, console)) = shared.as_deref() else {
+        let Some(shared) = shared.clone() else {
             if is_registry {
                 // Registry clients show only a message in this form.
                 let error = format!(
@@ -79,12 +79,23 @@ pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
         let memory = broker.map(|broker| Arc::clone(broker.admission().response_memory()));
         let progress = Arc::clone(&origin.progress);
         let connection = Arc::new(ClientConnection { client: origin.client, services, readiness });
-        let response = console.get_or_init(|| Console::new(site.clone())).handle(connection, request).await;
+        let is_data_path = is_data_path(request.uri().path());
+        let handler = Box::pin(async move {
+            let (site, console) = &*shared;
+            console.get_or_init(|| Console::new(site.clone())).handle(connection, request).await
+        });
+        let response = if is_data_path { handler.await } else { admin_threads::run(handler).await };
         match memory {
             Some(memory) => track_memory(response, memory, progress),
             None => response,
         }
     })
+}
+
+/// Whether producers or consumers wait for this route. All others run on the admin threads.
+fn is_data_path(path: &str) -> bool {
+    path.starts_with("/api/")
+        && ["/records", "/stream", "/receive", "/acknowledge"].iter().any(|end| path.ends_with(end))
 }
 
 /// Counts each chunk of the body against `memory` until it is sent.

@@ -1,12 +1,12 @@
 //! Runs unary calls of the client services for a caller that an HTTP listener has authenticated, on this broker or another one.
 //! Each call passes the same checks as one from the gRPC listener.
 
-use super::{ClientServices, activity, call::rejection_status, cluster, guard};
+use super::{ClientServices, activity, call::rejection_status, cluster, data_path, guard};
 use axum::{body::Body, extract::Request};
 use bytes::{Buf as _, Bytes};
 use cairn_access::Operation;
 use cairn_proto::{framing::PREFIX_BYTES, transactions::TRANSACTIONAL_ID_HEADER, v1};
-use cairn_service::{Broker, Context, TopicAccessError};
+use cairn_service::{Broker, Context, TopicAccessError, admin_threads};
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use std::{convert::Infallible, time::Duration};
@@ -43,7 +43,14 @@ impl DelegatedServices {
         timeout: Duration,
         transactional_id: Option<String>,
     ) -> BoxFuture<'a, Result<Bytes, Status>> {
-        Box::pin(self.route_call(context, method, message, timeout, transactional_id))
+        if data_path::includes(method) {
+            return Box::pin(self.route_call(context, method, message, timeout, transactional_id));
+        }
+        let services = self.clone();
+        let method = method.to_owned();
+        let call =
+            async move { services.route_call(context, &method, message, timeout, transactional_id).await };
+        Box::pin(admin_threads::run(Box::pin(call)))
     }
 
     async fn route_call(

@@ -9,6 +9,7 @@ mod cluster;
 mod configuration;
 mod connection;
 mod convert;
+mod data_path;
 mod delegated;
 mod diagnostics;
 mod disks;

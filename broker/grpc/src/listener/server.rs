@@ -11,11 +11,13 @@ pub(super) use request_body::{MessageMemory, UNRESERVED_BYTES_MAX};
 use super::{
     FRAME_BYTES_MAX, GrpcOptions,
     connection::{self, Connection, Origin, ReadGate, ServerSocket},
+    data_path,
 };
 use bytes::Bytes;
 use cairn_service::{
     Security,
     accept::accept_clients,
+    admin_threads,
     connection_memory::CallKind,
     response_memory::SendProgress,
     security::Client,
@@ -265,6 +267,7 @@ impl Driver {
             let _ = responder.send_response(status.into_http(), true);
             return;
         };
+        let is_data_path = data_path::includes(request.uri().path());
         let timeout = super::call::timeout_of(headers);
         request.extensions_mut().insert(Origin(Some(Arc::clone(&self.client))));
         request.extensions_mut().insert(Arc::clone(&self.progress));
@@ -272,12 +275,17 @@ impl Driver {
         let memory = request.body().memory();
         request.extensions_mut().insert(memory);
         let call = Box::pin(response::within(timeout, self.server.routes.clone().call(request)));
-        self.calls.spawn(async move {
+        let task = async move {
             if let Err(error) = response::send(call, responder).await {
                 tracing::debug!("cannot send a gRPC response: {error}");
             }
             drop(state);
-        });
+        };
+        if is_data_path {
+            self.calls.spawn(task);
+        } else {
+            self.calls.spawn(admin_threads::run(Box::pin(task)));
+        }
     }
 }
 

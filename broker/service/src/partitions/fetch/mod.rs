@@ -6,6 +6,7 @@
 //! records, so none is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
 
 mod cold;
+pub(crate) mod idle;
 pub(crate) mod offsets;
 pub(crate) mod once;
 pub(crate) mod ready_queue;

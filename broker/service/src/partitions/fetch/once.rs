@@ -6,7 +6,7 @@
 //! disk I/O, or waits for the remote store, counts as having no new data and does not delay the others. A fetch never
 //! waits while it holds memory of the remote cache.
 
-use super::{BLOCKED_RETRY, ready_queue::ReadyQueue, remote::still_loading};
+use super::{BLOCKED_RETRY, idle::IdleReads, ready_queue::ReadyQueue, remote::still_loading};
 use crate::{Access, AdmissionError, Context, ListenerKind, Partitions, security::ClientName};
 use bytes::Bytes;
 use cairn_base::{clock::Monotonic, ids::Offset};
@@ -49,8 +49,21 @@ impl Partitions {
         context: &Context,
         params: FetchOnce,
     ) -> Result<Vec<Result<Read, FetchError>>, AdmissionError> {
+        Ok(self.fetch_or_wake(context, params, None).await?.0)
+    }
+
+    /// Like [`Self::fetch_once`], and also takes the reads of `idle` that wake during the wait. Their results follow the others,
+    /// and the second list has their tokens and requests.
+    #[doc(hidden)]
+    pub async fn fetch_or_wake(
+        &self,
+        context: &Context,
+        params: FetchOnce,
+        idle: Option<&mut IdleReads>,
+    ) -> Result<(Vec<Result<Read, FetchError>>, Vec<(u64, ReadRequest)>), AdmissionError> {
         self.base.admission.admit(context, Access::Authenticated)?;
         let mut fetch = Fetch::new(self, context, params);
+        fetch.idle = idle.filter(|idle| !idle.is_empty());
         let access_changes = self.base.security().changes();
         fetch.read_all().await;
         let needs_records = context.listener != ListenerKind::Kafka;
@@ -61,7 +74,8 @@ impl Partitions {
             fetch.wait(access_changes).await;
         }
         fetch.prove_failures().await;
-        Ok(fetch.finish(needs_records))
+        let woken = std::mem::take(&mut fetch.woken);
+        Ok((fetch.finish(needs_records), woken))
     }
 }
 
@@ -71,6 +85,9 @@ struct Fetch<'a> {
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
     entries: Vec<PartitionFetch>,
+    idle: Option<&'a mut IdleReads>,
+    /// The reads that have moved from `idle` to `entries`.
+    woken: Vec<(u64, ReadRequest)>,
     bytes_max: usize,
     bytes_min: usize,
     wait_max: Duration,
@@ -102,6 +119,11 @@ struct PartitionFetch {
 }
 
 impl PartitionFetch {
+    fn new(request: ReadRequest) -> Self {
+        let outcome = Err(FetchError::WouldBlock);
+        Self { request, outcome, parked: false, is_loading: false, meter: FetchMeter::default() }
+    }
+
     fn bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |read| read.batches.len())
     }
@@ -137,14 +159,7 @@ impl<'a> Fetch<'a> {
         let ready = Arc::new(ReadyQueue::default());
         let waker: Arc<dyn FetchWaker> = ready.clone();
         let FetchOnce { partitions: requests, bytes_max, bytes_min, wait_max } = params;
-        let entry = |request| PartitionFetch {
-            request,
-            outcome: Err(FetchError::WouldBlock),
-            parked: false,
-            is_loading: false,
-            meter: FetchMeter::default(),
-        };
-        let entries = requests.into_iter().map(entry).collect();
+        let entries = requests.into_iter().map(PartitionFetch::new).collect();
         let bytes_max = bytes_max.min(partitions.base.limits().fetch_response_bytes_max).max(1);
         let bytes_min = bytes_min.min(bytes_max);
         Self {
@@ -153,6 +168,8 @@ impl<'a> Fetch<'a> {
             ready,
             waker,
             entries,
+            idle: None,
+            woken: Vec::new(),
             bytes_max,
             bytes_min,
             wait_max,
@@ -242,9 +259,16 @@ impl<'a> Fetch<'a> {
     fn next_ready(&mut self) -> Option<usize> {
         let woken = self.ready.pop().and_then(|token| usize::try_from(token).ok());
         let RemoteReads { loading, served, deferred, .. } = &mut self.remote;
-        woken.or_else(|| {
-            deferred.pop_front_if(|_| *served == 0 && *loading < self.partitions.remote_loads_max())
-        })
+        woken
+            .or_else(|| {
+                deferred.pop_front_if(|_| *served == 0 && *loading < self.partitions.remote_loads_max())
+            })
+            .or_else(|| {
+                let (token, request) = self.idle.as_mut()?.pop_woken()?;
+                self.woken.push((token, request));
+                self.entries.push(PartitionFetch::new(request));
+                Some(self.entries.len() - 1)
+            })
     }
 
     fn bytes(&self) -> usize {
@@ -254,10 +278,11 @@ impl<'a> Fetch<'a> {
     /// Whether to respond now, because waiting would be wrong or useless.
     fn is_satisfied(&self) -> bool {
         let has_error = self.entries.iter().any(PartitionFetch::has_failed);
-        let can_progress = self
-            .entries
-            .iter()
-            .any(|entry| entry.wait_offset().is_some() || entry.is_blocked() || entry.needs_store());
+        let can_progress = self.idle.is_some()
+            || self
+                .entries
+                .iter()
+                .any(|entry| entry.wait_offset().is_some() || entry.is_blocked() || entry.needs_store());
         // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
         let has_more = self.entries.iter().any(|entry| entry.bytes() > 0 && entry.wait_offset().is_none());
         let has_remote = self.remote.served > 0;
@@ -288,9 +313,11 @@ impl<'a> Fetch<'a> {
                 }
             }
             let ready = Arc::clone(&self.ready);
+            let idle_ready = Arc::clone(self.idle.as_ref().map_or(&ready, |idle| &idle.ready));
             tokio::select! {
                 biased;
                 () = ready.pushed() => {}
+                () = idle_ready.pushed(), if self.idle.is_some() => {}
                 () = &mut end => return,
                 () = base.admission.draining().cancelled() => return,
                 _ = access_changes.changed() => return,
@@ -298,14 +325,14 @@ impl<'a> Fetch<'a> {
                     self.retry_blocked();
                 }
             }
+            let mut bytes = self.bytes();
             while !self.is_full
                 && let Some(index) = self.next_ready()
             {
                 let Some(entry) = self.entries.get_mut(index) else { continue };
                 entry.parked = false;
-                let other_bytes =
-                    self.bytes().saturating_sub(self.entries.get(index).map_or(0, PartitionFetch::bytes));
-                self.read(index, other_bytes).await;
+                bytes -= entry.bytes();
+                bytes += self.read(index, bytes).await;
                 self.park(index);
             }
         }
