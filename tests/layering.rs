@@ -63,6 +63,7 @@ const CRATES: &[Layers] = &[
                 "call",
                 "close_reason",
                 "config_resource",
+                "data_path",
                 "dispatch",
                 "error_code",
                 "fetch_sessions",
@@ -96,7 +97,7 @@ const CRATES: &[Layers] = &[
             &["admission"],
             &["security"],
             &["connection_memory", "image_cache", "response_memory", "topic_patterns"],
-            &["host", "part", "planted", "re2"],
+            &["admin_threads", "host", "part", "planted", "re2"],
         ],
     },
     Layers {

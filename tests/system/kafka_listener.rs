@@ -20,6 +20,7 @@ mod share_members;
 mod topics;
 mod transactions;
 mod traps;
+mod wide_fetches;
 
 use anyhow::Result;
 use bytes::Bytes;

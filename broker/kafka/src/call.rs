@@ -1,7 +1,7 @@
 //! What a handler receives and returns.
 
 use super::{Shared, metadata_refresh::AssignmentMode};
-use cairn_base::clock::Monotonic;
+use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use cairn_proto::kafka::{
     ApiKey, DecodeError, EarlierRequest, EarlierResponse, EncodeError, ExtendedApi, ExtendedRequest,
     ExtendedResponse, Frame, RequestBody, ResponseBody,
@@ -87,11 +87,14 @@ pub(super) struct Call {
     pub(super) connection: u64,
     pub(super) correlation_id: i32,
     pub(super) api: i16,
+    pub(super) request_bytes: usize,
     /// The request's memory permit, unless a handler has taken it.
     pub(super) memory: Mutex<Option<MemoryPermit>>,
     pub(super) is_stale: AtomicBool,
     /// The response may hold memory of the remote cache until it is sent.
     pub(super) reads_remote: AtomicBool,
+    /// The partition that the connection's next sessionless fetch reads first, because the last one had no room for it.
+    pub(super) starved: Mutex<Option<TopicPartition>>,
     /// Applies only to the heartbeat of a share group.
     pub(super) assignment: AssignmentMode,
 }

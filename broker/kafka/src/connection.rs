@@ -5,6 +5,7 @@ use super::{
     Shared,
     call::{Body, Call, DispatchError},
     close_reason::CloseReason,
+    data_path,
     dispatch::{Reply, Request, Throttle, context},
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
@@ -12,10 +13,10 @@ use super::{
     timer::LazyTimer,
 };
 use bytes::{BufMut as _, BytesMut};
-use cairn_base::clock::Monotonic;
-use cairn_proto::kafka::ExtendedRequest;
+use cairn_base::{clock::Monotonic, ids::TopicPartition};
+use cairn_proto::kafka::{ExtendedRequest, Frame};
 use cairn_service::{
-    AdmissionError, Context, Principal,
+    AdmissionError, Context, Principal, admin_threads,
     response_memory::SendProgress,
     security::Client,
     socket::{Socket, accept_client},
@@ -61,6 +62,8 @@ pub(super) struct Connection {
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
     refresh: RefreshTracker,
+    /// See [`Call::starved`].
+    starved: Option<TopicPartition>,
 }
 
 /// The part of a request's handling that waits. Boxed to keep an idle connection's future small.
@@ -77,6 +80,7 @@ enum Event {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.shared.fetch_sessions.end_connection(self.number);
         self.shared.share_sessions.end_connection(self.number);
     }
 }
@@ -108,6 +112,7 @@ impl Connection {
             draining,
             consumer: None,
             refresh: RefreshTracker::default(),
+            starved: None,
         }
     }
 
@@ -300,15 +305,16 @@ impl Connection {
         if is_stuck { Err(CloseReason::CutOff) } else { Ok(()) }
     }
 
-    async fn respond(&mut self, call: Call, body: Body) -> Result<(), CloseReason> {
+    async fn respond(&mut self, mut call: Call, body: Body) -> Result<(), CloseReason> {
         self.flush_pending().await?;
-        let (frame, throttle) = tokio::select! {
-            biased;
-            response = call.respond(body) => response?,
-            () = self.frames.disconnected(&mut self.stream) => return Err(CloseReason::Disconnected),
+        *call.starved.get_mut() = self.starved;
+        let disconnected = self.frames.disconnected(&mut self.stream);
+        let Handled { frame, throttle, reads_remote, starved } = if data_path::includes(&call, &body) {
+            handle(call, body, disconnected).await?
+        } else {
+            handle_on_admin_threads(call, body, disconnected).await?
         };
-        let reads_remote = call.reads_remote.load(Ordering::Relaxed);
-        drop(call);
+        self.starved = starved;
         self.apply_throttle(throttle).await;
         if reads_remote { Box::pin(self.write_remote(frame)).await } else { self.write(frame).await }
     }
@@ -394,4 +400,48 @@ impl Connection {
         }
         Ok(timeout(limit, self.stream.flush()).await.map_err(|_elapsed| CloseReason::WriteTimeout)??)
     }
+}
+
+/// A response, and its effects on the connection.
+struct Handled {
+    frame: Frame,
+    throttle: Option<Box<Throttle>>,
+    reads_remote: bool,
+    starved: Option<TopicPartition>,
+}
+
+/// Runs a request's handler. A disconnection ends only its waits.
+async fn handle(
+    call: Call,
+    body: Body,
+    disconnected: impl Future<Output = ()>,
+) -> Result<Handled, CloseReason> {
+    let (frame, throttle) = tokio::select! {
+        biased;
+        response = call.respond(body) => response?,
+        () = disconnected => return Err(CloseReason::Disconnected),
+    };
+    Ok(Handled {
+        frame,
+        throttle,
+        reads_remote: call.reads_remote.into_inner(),
+        starved: call.starved.into_inner(),
+    })
+}
+
+/// Like [`handle`]. Waits for the handler to stop, so that it cannot store a session after its connection has ended.
+async fn handle_on_admin_threads(
+    call: Call,
+    body: Body,
+    disconnected: impl Future<Output = ()>,
+) -> Result<Handled, CloseReason> {
+    let cancel = CancellationToken::new();
+    let mut handler =
+        pin!(admin_threads::run(Box::pin(handle(call, body, cancel.clone().cancelled_owned()))));
+    tokio::select! {
+        biased;
+        handled = &mut handler => return handled,
+        () = disconnected => cancel.cancel(),
+    }
+    handler.await
 }

@@ -189,6 +189,8 @@ impl Request {
                     correlation_id: header.correlation_id,
                     connection,
                     api,
+                    request_bytes: bytes,
+                    starved: Mutex::default(),
                     memory,
                     reads_remote: false.into(),
                     is_stale: AtomicBool::new(false),

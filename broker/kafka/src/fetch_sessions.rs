@@ -1,246 +1,237 @@
-//! Fetch sessions (KIP-227). A client lists its partitions once and then sends only changes, and responses contain only
-//! the partitions with updates. Does no I/O and holds its one lock only briefly.
+//! The table of fetch sessions (KIP-227). A client lists its partitions once and then sends only changes, and responses contain
+//! only the partitions with updates.
 //!
-//! Invariants: one request at a time uses a session, because it removes the session and puts it back. A session that is
-//! not put back costs its client one full request. The numbers of sessions and partitions never exceed the limits;
-//! beyond them a client is served without a session.
+//! Invariants: one request at a time uses a session, because it removes the session and puts it back. A session ends with the
+//! connection that has used it last, which costs its client one full request. A client beyond the memory budget is served
+//! without a session. Sessions are dropped outside the table's lock, because dropping one locks its partitions.
 
-use cairn_base::clock::Monotonic;
-use cairn_metadata::TOPIC_NAME_LENGTH_MAX;
-use cairn_proto::kafka::{
-    ErrorCode,
-    fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
+mod partitions;
+#[cfg(test)]
+mod tests;
+
+pub(super) use partitions::{Entry, SessionPartitions, entries};
+
+use cairn_base::{
+    budget::{Budget, Charge, Client},
+    clock::Monotonic,
 };
+use cairn_metadata::TOPIC_NAME_LENGTH_MAX;
+use cairn_proto::kafka::{ErrorCode, fetch::FetchRequest};
+use cairn_service::IdleReads;
 use parking_lot::Mutex;
 use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
+    collections::{BTreeSet, HashMap},
     time::Duration,
 };
 use uuid::Uuid;
 
-/// Maximum number of sessions.
-const SESSIONS_MAX: usize = 1000;
-/// Maximum number of partitions across all sessions.
-const PARTITIONS_MAX: usize = 200_000;
-/// A session that is unused for this long may be evicted for a new one.
+/// A connection's further sessions replace its least recently used one. A client needs one, but some open one per request.
+const CONNECTION_SESSIONS_MAX: usize = 8;
+/// A session that is unused for this long is evicted when the budget is full. Its client's host may have failed silently.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 /// The session id that means "no session".
-const NO_SESSION: i32 = 0;
+pub(super) const NO_SESSION: i32 = 0;
 /// The epoch of a sessionless request, which also closes the session that it names.
 const FINAL_EPOCH: i32 = -1;
 /// The epoch of a request that wants a new session.
 const INITIAL_EPOCH: i32 = 0;
+/// The estimated memory of a session, and of each of its topics and partitions.
+const SESSION_BYTES: usize = 2048;
+const TOPIC_BYTES: usize = 384;
+const PARTITION_BYTES: usize = 448;
 
-/// One partition of a client's fetch.
-#[derive(Clone, Debug)]
-pub(super) struct Entry {
-    /// Empty if topics are named by id. Shared by all partitions of a topic, because a request can combine very many
-    /// partitions with one long name.
-    pub(super) topic: Arc<str>,
-    /// Zero where topics are named by name.
-    pub(super) topic_id: Uuid,
-    pub(super) params: FetchPartition,
-    last_sent: Option<SentOffsets>,
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub(super) struct Caller<'a> {
+    pub(super) principal: &'a str,
+    pub(super) connection: u64,
+    /// Whether the request names topics by id.
+    pub(super) by_id: bool,
 }
 
-/// The offsets last sent to the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SentOffsets {
-    high_watermark: i64,
-    log_start_offset: i64,
-}
-
-type EntryKey<'a> = (&'a str, Uuid, i32);
-
-impl Entry {
-    fn key(&self) -> EntryKey<'_> {
-        (&self.topic, self.topic_id, self.params.partition)
-    }
-}
-
-/// The partitions and session of one request.
+/// One client's session.
 #[derive(Debug)]
-pub(super) struct FetchContext {
-    pub(super) entries: Vec<Entry>,
-    kind: Kind,
-    owner: Arc<str>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Sessionless,
-    /// The client requests a new session.
-    Full,
-    /// The session id and this request's epoch.
-    Incremental(i32, i32),
-}
-
-#[derive(Debug)]
-struct Session {
-    /// The expected epoch of the next request.
+pub(super) struct Session {
+    pub(super) partitions: SessionPartitions,
+    /// The reads of the partitions that are not due. `None` before the first incremental request.
+    pub(super) idle: Option<IdleReads>,
+    id: i32,
+    /// The epoch of the current request, or in the table that of the next.
     epoch: i32,
     by_id: bool,
     /// The only principal that can use or close the session.
-    owner: Arc<str>,
-    entries: Vec<Entry>,
+    owner: Box<str>,
+    connection: u64,
     last_used: Monotonic,
+    /// `None` if the session must end after the current request.
+    charge: Option<Charge>,
+}
+
+impl Session {
+    pub(super) fn is_incremental(&self) -> bool {
+        self.epoch != INITIAL_EPOCH
+    }
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    sessions: HashMap<i32, Box<Session>>,
+    /// The connection, last use and id of each session.
+    by_connection: BTreeSet<(u64, Monotonic, i32)>,
+}
+
+impl Table {
+    fn remove(&mut self, id: i32) -> Option<Box<Session>> {
+        let session = self.sessions.remove(&id)?;
+        self.by_connection.remove(&(session.connection, session.last_used, id));
+        Some(session)
+    }
+
+    /// The ids of a connection's sessions, the most recently used first.
+    fn of_connection(&self, connection: u64) -> impl Iterator<Item = i32> {
+        let first = |connection| (connection, Monotonic::default(), NO_SESSION);
+        self.by_connection.range(first(connection)..first(connection + 1)).rev().map(|(_, _, id)| *id)
+    }
 }
 
 /// The sessions of all clients.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct FetchSessions {
-    sessions: Mutex<HashMap<i32, Session>>,
+    table: Mutex<Table>,
+    budget: Budget,
 }
 
 impl FetchSessions {
-    /// Returns the partitions to fetch, from the request alone or merged with its session.
+    pub(super) fn new(budget: Budget) -> Self {
+        Self { table: Mutex::default(), budget }
+    }
+
+    /// Takes or creates the request's session, and applies the request's changes. Returns `None` for a sessionless fetch.
     ///
     /// # Errors
     /// The session does not exist, or its epoch or topic naming does not match the request.
     pub(super) fn begin(
         &self,
         request: &FetchRequest,
-        owner: &str,
-        by_id: bool,
-    ) -> Result<FetchContext, ErrorCode> {
+        caller: Caller<'_>,
+        client: impl FnOnce() -> Client,
+        now: Monotonic,
+    ) -> Result<Option<Box<Session>>, ErrorCode> {
+        let Some(mut session) = self.take(request, caller)? else { return Ok(None) };
+        session.connection = caller.connection;
+        for token in session.partitions.apply(request) {
+            if let Some(idle) = &mut session.idle {
+                idle.remove(token);
+            }
+        }
+        let (topics, partitions) = session.partitions.counts();
+        let bytes = SESSION_BYTES + topics * TOPIC_BYTES + partitions * PARTITION_BYTES;
+        // No topic has a longer name. Such entries get a response but are not stored.
+        let is_too_long = request.topics.iter().any(|topic| topic.topic.len() > TOPIC_NAME_LENGTH_MAX);
+        session
+            .charge
+            .take_if(|charge| partitions == 0 || is_too_long || !self.reserve(charge, bytes, client, now));
+        Ok(Some(session))
+    }
+
+    fn take(&self, request: &FetchRequest, caller: Caller<'_>) -> Result<Option<Box<Session>>, ErrorCode> {
         let id = request.session_id;
         let epoch = request.session_epoch;
-        let mut sessions = self.sessions.lock();
-        let own = sessions.get(&id).filter(|session| *session.owner == *owner);
+        let mut table = self.table.lock();
+        let own = table.sessions.get(&id).filter(|session| *session.owner == *caller.principal);
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            let closed = own.is_some().then(|| sessions.remove(&id));
-            drop((sessions, closed));
-            let kind = if epoch == INITIAL_EPOCH { Kind::Full } else { Kind::Sessionless };
-            return Ok(FetchContext { entries: entries(request).collect(), kind, owner: owner.into() });
+            let closed = own.is_some().then(|| table.remove(id));
+            drop((table, closed));
+            return Ok((epoch == INITIAL_EPOCH).then(|| {
+                Box::new(Session {
+                    partitions: SessionPartitions::default(),
+                    idle: None,
+                    id: NO_SESSION,
+                    epoch,
+                    by_id: caller.by_id,
+                    owner: caller.principal.into(),
+                    connection: caller.connection,
+                    last_used: Monotonic::default(),
+                    charge: Some(self.budget.charge(0)),
+                })
+            }));
         }
         let session = own.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         if session.epoch != epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }
-        if session.by_id != by_id {
+        if session.by_id != caller.by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let session = sessions.remove(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
-        drop(sessions);
-        let mut cached = session.entries;
-        apply_changes(&mut cached, request);
-        Ok(FetchContext { entries: cached, kind: Kind::Incremental(id, epoch), owner: session.owner })
+        Ok(table.remove(id))
     }
 
-    /// Stores the session for its next request. Returns the session id and the partitions to send, in read order.
-    pub(super) fn finish(
+    /// Resizes a session's charge, evicting unused sessions if necessary. Returns whether there was room.
+    fn reserve(
         &self,
-        context: FetchContext,
-        results: Vec<PartitionData>,
-        by_id: bool,
+        charge: &mut Charge,
+        bytes: usize,
+        client: impl FnOnce() -> Client,
         now: Monotonic,
-    ) -> (i32, Vec<(Entry, PartitionData)>) {
-        let FetchContext { mut entries, kind, owner } = context;
-        let is_incremental = matches!(kind, Kind::Incremental(..));
-        let mut responses = Vec::new();
-        let mut with_records = Vec::new();
-        let mut without = Vec::new();
-        for (mut entry, data) in entries.drain(..).zip(results) {
-            let offsets =
-                SentOffsets { high_watermark: data.high_watermark, log_start_offset: data.log_start_offset };
-            let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
-            let failed = !data.error_code.is_none() || data.diverging_epoch.end_offset >= 0;
-            let is_redirected = data.preferred_read_replica >= 0;
-            let has_changed = entry.last_sent.replace(offsets) != Some(offsets);
-            // Errors and redirects are repeated in every response until the client acts on them.
-            if !is_incremental || has_records || failed || is_redirected || has_changed {
-                responses.push((entry.clone(), data));
-            }
-            if has_records { with_records.push(entry) } else { without.push(entry) }
+    ) -> bool {
+        if bytes <= charge.bytes() {
+            charge.resize(bytes);
+            return true;
         }
-        // For fairness, partitions that returned records are read last next time.
-        without.append(&mut with_records);
-        let session = |epoch| Session { epoch, by_id, owner, entries: without, last_used: now };
-        let id = match kind {
-            Kind::Sessionless => NO_SESSION,
-            Kind::Full => self.store(None, session(1)),
-            Kind::Incremental(id, epoch) => self.store(Some(id), session(epoch.checked_add(1).unwrap_or(1))),
+        let client = client();
+        let unused = |table: &Table| {
+            let unused = table.by_connection.iter().filter(|(_, used, _)| now.since(*used) >= EVICTION_AGE);
+            unused.map(|(_, _, id)| *id).collect()
         };
-        (id, responses)
+        charge.try_resize(&client, bytes).is_ok()
+            || (self.end(unused) > 0 && charge.try_resize(&client, bytes).is_ok())
     }
 
-    /// Stores the session and returns its id, or 0 if it is empty or there is no room.
-    fn store(&self, id: Option<i32>, session: Session) -> i32 {
-        let mut sessions = self.sessions.lock();
-        if sessions.len() >= SESSIONS_MAX {
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.last_used);
-            let unused = oldest
-                .filter(|(_, other)| session.last_used.since(other.last_used) >= EVICTION_AGE)
-                .map(|(id, _)| *id);
-            let Some(unused) = unused else { return NO_SESSION };
-            sessions.remove(&unused);
-        }
-        let partitions: usize = sessions.values().map(|session| session.entries.len()).sum();
-        let is_empty = session.entries.is_empty();
-        // No topic has a longer name. Such entries get a response but are not stored.
-        let too_long = session.entries.iter().any(|entry| entry.topic.len() > TOPIC_NAME_LENGTH_MAX);
-        if is_empty || too_long || partitions.saturating_add(session.entries.len()) > PARTITIONS_MAX {
+    /// Stores the session for its next request. Returns its id, or 0 if it has ended.
+    pub(super) fn finish(&self, mut session: Box<Session>, now: Monotonic) -> i32 {
+        if session.charge.is_none() {
             return NO_SESSION;
         }
-        let id = id.unwrap_or_else(|| unused_id(&sessions));
-        sessions.insert(id, session);
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        session.last_used = now;
+        let mut table = self.table.lock();
+        if session.id == NO_SESSION {
+            session.id = unused_id(&table);
+        }
+        let id = session.id;
+        // A new session may have drawn this id while this one was in use.
+        if table.sessions.contains_key(&id) {
+            return NO_SESSION;
+        }
+        let oldest = table.of_connection(session.connection).nth(CONNECTION_SESSIONS_MAX - 1);
+        let replaced = oldest.and_then(|oldest| table.remove(oldest));
+        table.by_connection.insert((session.connection, now, id));
+        table.sessions.insert(id, session);
+        drop((table, replaced));
         id
     }
-}
 
-fn entries(request: &FetchRequest) -> impl Iterator<Item = Entry> + '_ {
-    request.topics.iter().flat_map(|FetchTopic { topic, topic_id, partitions }| {
-        let topic: Arc<str> = topic.as_str().into();
-        let topic_id: Uuid = *topic_id;
-        let entry = move |params: &FetchPartition| {
-            let topic = Arc::clone(&topic);
-            let params = params.clone();
-            Entry { topic, topic_id, params, last_sent: None }
-        };
-        partitions.iter().map(entry)
-    })
-}
+    /// Ends the sessions that this connection has used last.
+    pub(super) fn end_connection(&self, connection: u64) {
+        self.end(|table| table.of_connection(connection).collect());
+    }
 
-/// Applies a request's added, updated and forgotten partitions to its session.
-fn apply_changes(cached: &mut Vec<Entry>, request: &FetchRequest) {
-    let forgotten = request.forgotten_topics_data.iter();
-    let forgotten: HashSet<EntryKey<'_>> = forgotten
-        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.as_str(), topic.topic_id, *index)))
-        .collect();
-    if !forgotten.is_empty() {
-        cached.retain(|entry| !forgotten.contains(&entry.key()));
+    /// Ends the selected sessions, and returns their number.
+    fn end(&self, select: impl FnOnce(&Table) -> Vec<i32>) -> usize {
+        let mut table = self.table.lock();
+        let ended: Vec<_> = select(&table).into_iter().filter_map(|id| table.remove(id)).collect();
+        drop(table);
+        ended.len()
     }
-    if request.topics.is_empty() {
-        return;
-    }
-    let mut added = Vec::new();
-    let positions: HashMap<(Arc<str>, Uuid, i32), usize> = (0..)
-        .zip(cached.iter())
-        .map(|(position, entry)| {
-            ((Arc::clone(&entry.topic), entry.topic_id, entry.params.partition), position)
-        })
-        .collect();
-    for entry in entries(request) {
-        let key = (Arc::clone(&entry.topic), entry.topic_id, entry.params.partition);
-        match positions.get(&key).and_then(|position| cached.get_mut(*position)) {
-            Some(existing) => existing.params = entry.params,
-            None => added.push(entry),
-        }
-    }
-    cached.append(&mut added);
 }
 
 /// Picks a random id, so that a client cannot guess another client's.
-fn unused_id(sessions: &HashMap<i32, Session>) -> i32 {
+fn unused_id(table: &Table) -> i32 {
     loop {
         let [a, b, c, d, ..] = *Uuid::new_v4().as_bytes();
         let id = i32::from_be_bytes([a, b, c, d]) & i32::MAX;
-        if id != NO_SESSION && !sessions.contains_key(&id) {
+        if id != NO_SESSION && !table.sessions.contains_key(&id) {
             return id;
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -13,6 +13,7 @@ mod call;
 mod close_reason;
 mod config_resource;
 mod connection;
+mod data_path;
 mod dispatch;
 mod error_code;
 mod fetch_sessions;
@@ -116,7 +117,7 @@ async fn run_server(
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
     let mut accepted =
         accept_clients(listeners, &options.connections, &[], &[], broker.metrics(), broker.security());
-    let fetch_sessions = FetchSessions::default();
+    let fetch_sessions = FetchSessions::new(broker.admission().budgets().sessions.clone());
     let warned_at = Mutex::default();
     let shared = Arc::new(Shared {
         meters: ApiMeters::new(&broker),

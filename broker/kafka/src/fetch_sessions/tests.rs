@@ -1,10 +1,12 @@
 //! Tests fetch sessions with the request sequences that clients send.
 
-use super::*;
+use super::{partitions::SWEEP_PARTITIONS, *};
 use bytes::Bytes;
-use cairn_proto::kafka::fetch::ForgottenTopic;
+use cairn_base::ids::MetadataIndex;
+use cairn_proto::kafka::fetch::{FetchPartition, FetchTopic, ForgottenTopic, PartitionData};
 
 const NOW: Monotonic = Monotonic(Duration::ZERO);
+const CALLER: Caller<'_> = Caller { principal: "a", connection: 1, by_id: false };
 
 fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
     let build = |(partition, fetch_offset): &(i32, i64)| FetchPartition {
@@ -25,130 +27,140 @@ fn empty(partition_index: i32, high_watermark: i64) -> PartitionData {
     PartitionData { partition_index, high_watermark, records: Some(Bytes::new()), ..Default::default() }
 }
 
-/// Completes a fetch with high watermark `end` and records for one partition. Returns the session id and the partitions
-/// in the response.
-fn respond(
-    sessions: &FetchSessions,
-    context: FetchContext,
-    end: i64,
-    records: Option<i32>,
-) -> (i32, Vec<i32>) {
-    let build = |entry: &Entry| {
-        let partition = entry.params.partition;
-        let mut data = empty(partition, end);
-        if records == Some(partition) {
+fn begin(sessions: &FetchSessions, request: &FetchRequest) -> Result<Box<Session>, ErrorCode> {
+    sessions.begin(request, CALLER, Client::default, NOW).map(Option::unwrap)
+}
+
+/// Completes a fetch with high watermark `end` and records for one partition. Returns the partitions in the response.
+fn respond(session: &mut Session, end: i64, records: Option<i32>) -> Vec<i32> {
+    let mut due = session.partitions.take_due(std::iter::empty());
+    due.retain(|entry| {
+        let mut data = empty(entry.params.partition, end);
+        if records == Some(entry.params.partition) {
             data.records = Some(Bytes::from_static(b"records"));
         }
-        data
-    };
-    let results = context.entries.iter().map(build).collect();
-    let (id, sent) = sessions.finish(context, results, false, NOW);
-    (id, sent.into_iter().map(|(_, data)| data.partition_index).collect())
+        session.partitions.complete(entry.token, &data, || true)
+    });
+    due.iter().map(|entry| entry.params.partition).collect()
+}
+
+/// Opens a session of empty partitions, and returns its id.
+fn open(sessions: &FetchSessions, partitions: i32, connection: u64, now: Monotonic) -> i32 {
+    let all: Vec<_> = (0..partitions).map(|index| (index, 0)).collect();
+    let caller = Caller { connection, ..CALLER };
+    let mut session =
+        sessions.begin(&request(0, INITIAL_EPOCH, &all), caller, Client::default, now).unwrap().unwrap();
+    assert_eq!(respond(&mut session, 0, None).len(), all.len());
+    sessions.finish(session, now)
+}
+
+fn one_session(partitions: i32) -> (FetchSessions, i32) {
+    let sessions = FetchSessions::new(Budget::default());
+    let id = open(&sessions, partitions, CALLER.connection, NOW);
+    (sessions, id)
 }
 
 #[test]
 fn session_keeps_its_partitions_and_returns_only_changes() {
-    let sessions = FetchSessions::default();
-    let context =
-        sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0), (1, 0), (2, 0)]), "a", false).expect("new");
-    let (id, sent) = respond(&sessions, context, 5, None);
-    assert!(id > 0);
-    assert_eq!(sent, [0, 1, 2]);
-
-    let context = sessions.begin(&request(id, 1, &[]), "a", false).expect("known");
-    assert_eq!(respond(&sessions, context, 5, Some(0)), (id, vec![0]));
+    let (sessions, id) = one_session(3);
+    let fetch = |request: FetchRequest, end, records| {
+        let mut session = begin(&sessions, &request).unwrap();
+        let sent = respond(&mut session, end, records);
+        assert_eq!(sessions.finish(session, NOW), id);
+        sent
+    };
+    assert_eq!(fetch(request(id, 1, &[]), 0, Some(0)), [0]);
     // Partition 0 returned records, so it is now read last.
-    let context = sessions.begin(&request(id, 2, &[(0, 7)]), "a", false).expect("known");
-    let order: Vec<_> =
-        context.entries.iter().map(|entry| (entry.params.partition, entry.params.fetch_offset)).collect();
-    assert_eq!(order, [(1, 0), (2, 0), (0, 7)]);
-    assert_eq!(respond(&sessions, context, 6, None), (id, vec![1, 2, 0]));
-
+    assert_eq!(fetch(request(id, 2, &[(0, 7)]), 6, None), [1, 2, 0]);
     let mut changed = request(id, 3, &[(9, 0)]);
     let forgotten = ForgottenTopic { topic: "t".into(), partitions: vec![1, 2], ..Default::default() };
     changed.forgotten_topics_data = vec![forgotten];
-    let context = sessions.begin(&changed, "a", false).expect("known");
-    assert_eq!(respond(&sessions, context, 6, None), (id, vec![9]));
+    assert_eq!(fetch(changed, 7, None), [0, 9]);
+}
+
+#[test]
+fn fetch_reads_only_changed_partitions_and_sweeps_the_others() {
+    let (sessions, id) = one_session(100);
+    let mut session = begin(&sessions, &request(id, 1, &[(7, 1)])).unwrap();
+    let mut reported = BTreeSet::new();
+    for _ in 0..100 / SWEEP_PARTITIONS {
+        let sent = respond(&mut session, 1, Some(7));
+        assert!(sent.contains(&7) && sent.len() <= SWEEP_PARTITIONS + 1, "{sent:?}");
+        reported.extend(sent);
+    }
+    assert_eq!(reported.len(), 100);
+}
+
+#[test]
+fn new_isolation_level_or_lost_topic_makes_all_partitions_due() {
+    let (sessions, id) = one_session(100);
+    let mut session = begin(&sessions, &FetchRequest { isolation_level: 1, ..request(id, 1, &[]) }).unwrap();
+    assert_eq!(respond(&mut session, 1, None).len(), 100);
+    session.partitions.check_topics(MetadataIndex(1), |_, _| None);
+    assert_eq!(respond(&mut session, 2, None).len(), 100);
 }
 
 #[test]
 fn unknown_or_mismatched_session_is_rejected() {
-    let sessions = FetchSessions::default();
-    let rejection = |request: &FetchRequest, by_id| sessions.begin(request, "a", by_id).expect_err("refused");
-    assert_eq!(rejection(&request(7, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let (id, _) = respond(&sessions, context, 0, None);
-    assert_eq!(rejection(&request(id, 2, &[]), false), ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-    assert_eq!(rejection(&request(id, 1, &[]), true), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+    let (sessions, id) = one_session(1);
+    let rejection = |id, epoch, by_id| {
+        sessions
+            .begin(&request(id, epoch, &[]), Caller { by_id, ..CALLER }, Client::default, NOW)
+            .unwrap_err()
+    };
+    assert_eq!(rejection(id ^ 1, 1, false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    assert_eq!(rejection(id, 2, false), ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+    assert_eq!(rejection(id, 1, true), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
     // A session that one request has taken is unavailable to others, and is lost unless it is put back.
-    let _taken = sessions.begin(&request(id, 1, &[]), "a", false).expect("known");
-    assert_eq!(rejection(&request(id, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    let _taken = begin(&sessions, &request(id, 1, &[])).unwrap();
+    assert_eq!(rejection(id, 1, false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]
-fn sessionless_request_closes_the_named_session() {
-    let sessions = FetchSessions::default();
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let (id, _) = respond(&sessions, context, 0, None);
-    let context = sessions.begin(&request(id, FINAL_EPOCH, &[(0, 0)]), "a", false).expect("outside");
-    assert_eq!(respond(&sessions, context, 0, None), (NO_SESSION, vec![0]));
-    assert!(sessions.sessions.lock().is_empty());
-}
-
-#[test]
-fn no_session_is_created_beyond_the_limits() {
-    let sessions = FetchSessions::default();
-    for _ in 0..SESSIONS_MAX {
-        let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-        assert!(respond(&sessions, context, 0, None).0 > 0);
-    }
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    assert_eq!(respond(&sessions, context, 0, None), (NO_SESSION, vec![0]));
-    // A long-unused session is evicted.
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let (id, _) = sessions.finish(context, vec![empty(0, 0)], false, Monotonic(EVICTION_AGE));
-    assert!(id > 0);
-    assert_eq!(sessions.sessions.lock().len(), SESSIONS_MAX);
-
-    let sessions = FetchSessions::default();
-    let many: Vec<_> = (0..).map(|index| (index, 0)).take(PARTITIONS_MAX + 1).collect();
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &many), "a", false).expect("new");
-    assert_eq!(respond(&sessions, context, 0, None).0, NO_SESSION);
-}
-
-#[test]
-fn partition_error_is_repeated_in_every_response() {
-    let sessions = FetchSessions::default();
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let (id, _) = respond(&sessions, context, 0, None);
-    for epoch in 1..4 {
-        let context = sessions.begin(&request(id, epoch, &[]), "a", false).expect("known");
-        let data = PartitionData { error_code: ErrorCode::OFFSET_OUT_OF_RANGE, ..empty(0, -1) };
-        assert_eq!(sessions.finish(context, vec![data], false, NOW).1.len(), 1);
+fn only_its_owner_can_use_or_close_a_session() {
+    let (sessions, id) = one_session(1);
+    let send = |principal, epoch| {
+        sessions.begin(&request(id, epoch, &[]), Caller { principal, ..CALLER }, Client::default, NOW)
+    };
+    assert_eq!(send("b", 1).unwrap_err(), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    for (principal, remaining) in [("b", 1), ("a", 0)] {
+        assert!(send(principal, FINAL_EPOCH).unwrap().is_none());
+        assert_eq!(sessions.table.lock().sessions.len(), remaining);
     }
 }
 
 #[test]
-fn redirect_is_repeated_in_every_response() {
-    let sessions = FetchSessions::default();
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let redirect = || PartitionData { preferred_read_replica: 3, ..empty(0, -1) };
-    let (id, _) = sessions.finish(context, vec![redirect()], false, NOW);
-    for epoch in 1..4 {
-        let context = sessions.begin(&request(id, epoch, &[]), "a", false).expect("known");
-        assert_eq!(sessions.finish(context, vec![redirect()], false, NOW).1.len(), 1);
-    }
+fn dead_sessions_make_room_in_a_full_budget() {
+    let sessions = FetchSessions::new(Budget::new("sessions", 1 << 20));
+    let rejected = (0..100).find(|connection| open(&sessions, 100, *connection, NOW) == NO_SESSION).unwrap();
+    sessions.end_connection(0);
+    assert!(open(&sessions, 100, rejected, NOW) > 0);
+    assert_eq!(open(&sessions, 100, rejected, NOW), NO_SESSION);
+    assert!(open(&sessions, 100, rejected, Monotonic(EVICTION_AGE)) > 0);
+    sessions.end_connection(rejected);
+    assert_eq!(sessions.budget.usage().bytes, 0);
 }
 
 #[test]
-fn another_principal_can_neither_use_nor_close_a_session() {
-    let sessions = FetchSessions::default();
-    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), "a", false).expect("new");
-    let (id, _) = sessions.finish(context, vec![empty(0, 0)], false, NOW);
-    assert_eq!(
-        sessions.begin(&request(id, 1, &[]), "b", false).unwrap_err(),
-        ErrorCode::FETCH_SESSION_ID_NOT_FOUND
-    );
-    sessions.begin(&request(id, FINAL_EPOCH, &[]), "b", false).expect("sessionless");
-    assert_eq!(sessions.begin(&request(id, 1, &[]), "a", false).expect("known").entries.len(), 1);
+fn connection_keeps_only_its_latest_sessions() {
+    let (sessions, first) = one_session(1);
+    for _ in 0..CONNECTION_SESSIONS_MAX {
+        assert!(open(&sessions, 1, CALLER.connection, Monotonic(Duration::from_secs(1))) > 0);
+    }
+    assert_eq!(sessions.table.lock().sessions.len(), CONNECTION_SESSIONS_MAX);
+    assert!(begin(&sessions, &request(first, 1, &[])).is_err());
+}
+
+#[test]
+fn errors_and_redirects_are_repeated_in_every_response() {
+    let error = PartitionData { error_code: ErrorCode::OFFSET_OUT_OF_RANGE, ..empty(0, -1) };
+    for data in [error, PartitionData { preferred_read_replica: 3, ..empty(0, -1) }] {
+        let (sessions, id) = one_session(100);
+        let mut session = begin(&sessions, &request(id, 1, &[(0, 5)])).unwrap();
+        for _ in 0..3 {
+            let first = session.partitions.take_due(std::iter::empty()).remove(0);
+            assert_eq!((first.params.partition, first.params.fetch_offset), (0, 5));
+            assert!(session.partitions.complete(first.token, &data, || true));
+        }
+    }
 }

@@ -4,13 +4,13 @@
 use super::Call;
 use crate::{
     error_code::ToErrorCode as _,
-    fetch_sessions::Entry,
+    fetch_sessions::{Caller, Entry, NO_SESSION, Session, entries},
     leader_hint::LeaderHints,
     names::{TopicKey, broker_number, isolation, known_epoch, partition},
 };
 use bytes::Bytes;
 use cairn_access::{Operation, QuotaKey};
-use cairn_base::ids::{BrokerId, Offset, TopicPartition};
+use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::Topic;
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,11 +18,14 @@ use cairn_proto::kafka::{
         AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
         PartitionData,
     },
-    leader::NodeEndpoint,
 };
 use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
-use cairn_service::{AdmissionError, ClusterView, FetchOnce, NotLeader as _};
-use std::{sync::atomic::Ordering, time::Duration};
+use cairn_service::{AdmissionError, ClusterView, FetchOnce, IdleReads, NotLeader as _};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use uuid::Uuid;
 
 /// The first version that names topics by id.
 const BY_ID_SINCE: i16 = 13;
@@ -32,6 +35,16 @@ const DIVERGING_SINCE: i16 = 12;
 const RACKS_SINCE: i16 = 11;
 /// The first version in which clients understand `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR_SINCE: i16 = 6;
+/// If a response leaves this much of the client's limit unused, one of the broker's own limits has ended it.
+const UNUSED_BYTES_MIN: usize = 1 << 20;
+
+/// One partition's part of a fetch.
+struct Outcome {
+    entry: Entry,
+    /// `None` if the partition is not read, because of an error or a redirect.
+    request: Option<ReadRequest>,
+    data: PartitionData,
+}
 
 pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, AdmissionError> {
     let sessions = &call.shared.fetch_sessions;
@@ -44,117 +57,202 @@ pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchRe
         .draining()
         .run_until_cancelled(security.await_quota(&call.context, QuotaKey::ConsumerByteRate))
         .await;
-    let context = match sessions.begin(&request, call.context.principal.name(), by_id) {
-        Ok(context) => context,
+    let caller = Caller { principal: call.context.principal.name(), connection: call.connection, by_id };
+    let session = match sessions.begin(&request, caller, || call.context.client(), broker.clock().now()) {
+        Ok(session) => session,
         Err(error_code) => return Ok(FetchResponse { error_code, ..Default::default() }),
     };
-    let (results, node_endpoints) = read(call, &request, &context.entries).await?;
-    let now = broker.clock().now();
-    let (session_id, changed) = sessions.finish(context, results, by_id, now);
-    let responses = by_topic(changed);
+    let view = call.view()?;
+    let mut fetch = Fetch { call, request: &request, hints: LeaderHints::new(view.listener), view };
+    let (outcomes, session_id) = match session {
+        Some(mut session) if session.is_incremental() => {
+            (fetch.read_changes(&mut session).await?, sessions.finish(session, broker.clock().now()))
+        }
+        Some(mut session) => {
+            let outcomes = fetch.read_all(session.partitions.take_due(std::iter::empty())).await?;
+            // Nothing waits yet, because some clients never use the session that they open.
+            for Outcome { entry, data, .. } in &outcomes {
+                session.partitions.complete(entry.token, data, || false);
+            }
+            (outcomes, sessions.finish(session, broker.clock().now()))
+        }
+        None => (fetch.read_all(entries(&request).collect()).await?, NO_SESSION),
+    };
+    let responses = by_topic(outcomes);
+    let node_endpoints = fetch.hints.endpoints;
     let response = FetchResponse { session_id, responses, node_endpoints, ..Default::default() };
     security.charge_bytes(&call.context, QuotaKey::ConsumerByteRate, record_metrics(call, &response));
     Ok(response)
 }
 
-/// Returns a result for each partition, and the endpoints of the leaders that the results name.
-async fn read(
-    call: &Call,
-    request: &FetchRequest,
-    entries: &[Entry],
-) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), AdmissionError> {
-    let broker = &call.shared.broker;
-    let mut view = call.view()?;
-    let isolation = isolation(request.isolation_level);
-    let mut requests = Vec::with_capacity(entries.len());
-    let mut resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
-        Vec::with_capacity(entries.len());
-    for same_topic in
-        entries.chunk_by(|left, right| (&left.topic, left.topic_id) == (&right.topic, right.topic_id))
-    {
-        let mut topic = None;
-        for entry in same_topic {
-            let topic =
-                *topic.get_or_insert_with(|| topic_key(entry, call.version).find(&view, Operation::Read));
-            resolved.push(topic.and_then(|topic| read_request(topic, entry, call.version, isolation)).map(
-                |query| {
-                    let preferred = view.replica_in_rack(
-                        broker.partitions(),
-                        query.partition,
-                        query.offset,
-                        &request.rack_id,
-                    );
-                    if preferred.is_none() {
-                        requests.push(query);
-                    }
-                    (query.partition, preferred)
-                },
-            ));
-        }
-    }
-    call.reads_remote
-        .store(requests.iter().any(|request| broker.partitions().is_remote(request)), Ordering::Relaxed);
-    let quota_bytes_max = broker.security().fetch_bytes_max(&call.context);
-    let fetch = FetchOnce {
-        bytes_max: size(request.max_bytes).min(quota_bytes_max),
-        bytes_min: size(request.min_bytes).min(quota_bytes_max),
-        wait_max: max_wait(call, request, &resolved),
-        partitions: requests,
-    };
-    let mut reads = broker.partitions().fetch_once(&call.context, fetch).await?.into_iter();
-    let mut hints = LeaderHints::new(view.listener);
-    let mut encode = |(entry, resolved): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
-        let index = entry.params.partition;
-        let data = match resolved {
-            // Read nothing here. The client immediately fetches from the preferred replica.
-            Ok((_, Some(preferred))) => {
-                let preferred_read_replica = broker_number(preferred);
-                PartitionData { preferred_read_replica, ..failed(index, ErrorCode::NONE) }
-            }
-            Ok((partition, None)) => match reads.next() {
-                Some(Err(error)) if error.is_not_leader() => {
-                    let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
-                    PartitionData { current_leader, ..failed(index, code) }
-                }
-                Some(read) => partition_data(index, read, call.version),
-                None => failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
-            },
-            Err(code) => failed(index, code),
-        };
-        let aborted = data.aborted_transactions.filter(|_| isolation == Isolation::ReadCommitted);
-        PartitionData { aborted_transactions: aborted, ..data }
-    };
-    let mut results: Vec<_> = entries.iter().zip(resolved).map(&mut encode).collect();
-    withhold_revoked(call, &mut view, entries, &mut results);
-    Ok((results, hints.endpoints))
+struct Fetch<'a> {
+    call: &'a Call,
+    request: &'a FetchRequest,
+    view: ClusterView<'a>,
+    hints: LeaderHints<'a>,
 }
 
-/// Removes the records that the client has lost access to since its request arrived. The end of a session causes no error code,
-/// because the client may still authenticate again and repeat the fetch.
-fn withhold_revoked(
-    call: &Call,
-    view: &mut ClusterView<'_>,
-    entries: &[Entry],
-    results: &mut [PartitionData],
-) {
-    let has_ended = call.shared.broker.security().check_caller(&call.context).is_err();
-    if !view.permissions.refresh() && !has_ended {
-        return;
+impl Fetch<'_> {
+    /// Reads the partitions of a full request. The client may list them in the same order each time, so the read begins where
+    /// the broker's limits ended the last one.
+    async fn read_all(&mut self, entries: Vec<Entry>) -> Result<Vec<Outcome>, AdmissionError> {
+        let mut outcomes = self.resolve(entries);
+        let first = self.call.starved.lock().and_then(|starved| {
+            outcomes.iter().position(|outcome| outcome.request.is_some_and(|read| read.partition == starved))
+        });
+        outcomes.rotate_left(first.unwrap_or(0));
+        self.read(&mut outcomes, None).await?;
+        *self.call.starved.lock() = first_starved(&outcomes, size(self.request.max_bytes));
+        outcomes.rotate_right(first.unwrap_or(0));
+        Ok(outcomes)
     }
-    for (entry, data) in entries.iter().zip(results) {
-        if let Err(code) = topic_key(entry, call.version).find(view, Operation::Read) {
-            *data = failed(data.partition_index, code);
-        } else if has_ended {
-            data.records = Some(Bytes::new());
-            data.aborted_transactions.iter_mut().for_each(Vec::clear);
+
+    /// Reads the session's due partitions, and those that wake during the wait. Returns the results that the client needs.
+    async fn read_changes(&mut self, session: &mut Session) -> Result<Vec<Outcome>, AdmissionError> {
+        let idle = session.idle.get_or_insert_with(|| IdleReads::new(self.call.shared.broker.partitions()));
+        let partitions = &mut session.partitions;
+        partitions.check_topics(self.view.index(), |name, id| self.find(name, id).ok().map(Arc::downgrade));
+        let due = partitions.take_due(std::iter::from_fn(|| Some(idle.pop_woken()?.0)));
+        for entry in &due {
+            idle.remove(entry.token);
+        }
+        let mut outcomes = self.resolve(due);
+        self.read(&mut outcomes, Some(session)).await?;
+        outcomes.retain(|Outcome { entry, request, data }| {
+            let park = || {
+                session.idle.as_mut().zip(*request).is_some_and(|(idle, read)| idle.park(entry.token, read))
+            };
+            session.partitions.complete(entry.token, data, park)
+        });
+        Ok(outcomes)
+    }
+
+    fn find(&self, name: &str, id: Uuid) -> Result<&Arc<Topic>, ErrorCode> {
+        let key = if self.call.version >= BY_ID_SINCE { TopicKey::Id(id) } else { TopicKey::Name(name) };
+        key.find(&self.view, Operation::Read)
+    }
+
+    /// Gives each partition a read request, an error or a redirect.
+    fn resolve(&self, entries: Vec<Entry>) -> Vec<Outcome> {
+        let partitions = self.call.shared.broker.partitions();
+        let isolation = isolation(self.request.isolation_level);
+        let mut outcomes: Vec<Outcome> = Vec::with_capacity(entries.len());
+        let mut topic = Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+        for entry in entries {
+            if outcomes
+                .last()
+                .is_none_or(|last| last.entry.topic != entry.topic || last.entry.topic_id != entry.topic_id)
+            {
+                topic = self.find(&entry.topic, entry.topic_id);
+            }
+            let request = topic.and_then(|topic| read_request(topic, &entry, self.call.version, isolation));
+            let mut data = failed(entry.params.partition, request.err().unwrap_or(ErrorCode::NONE));
+            let mut request = request.ok();
+            if let Some(ReadRequest { partition, offset, .. }) = request
+                && let Some(preferred) =
+                    self.view.replica_in_rack(partitions, partition, offset, &self.request.rack_id)
+            {
+                // Read nothing here. The client immediately fetches from the preferred replica.
+                data.preferred_read_replica = broker_number(preferred);
+                request = None;
+            }
+            outcomes.push(Outcome { entry, request, data });
+        }
+        outcomes
+    }
+
+    /// Fills in the results, and adds those of the session's partitions that wake during the wait.
+    async fn read(
+        &mut self,
+        outcomes: &mut Vec<Outcome>,
+        mut session: Option<&mut Session>,
+    ) -> Result<(), AdmissionError> {
+        let Self { call, request, .. } = *self;
+        let broker = &call.shared.broker;
+        let requests: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.request).collect();
+        call.reads_remote
+            .store(requests.iter().any(|request| broker.partitions().is_remote(request)), Ordering::Relaxed);
+        let quota_bytes_max = broker.security().fetch_bytes_max(&call.context);
+        let resolved = outcomes.len();
+        let fetch = FetchOnce {
+            bytes_max: size(request.max_bytes).min(quota_bytes_max),
+            bytes_min: size(request.min_bytes).min(quota_bytes_max),
+            // An error or a redirect is sent at once.
+            wait_max: if requests.len() < resolved { Duration::ZERO } else { max_wait(call, request) },
+            partitions: requests,
+        };
+        let idle = session.as_mut().and_then(|session| session.idle.as_mut());
+        let (reads, woken) = broker.partitions().fetch_or_wake(&call.context, fetch, idle).await?;
+        let mut reads = reads.into_iter();
+        for Outcome { request, data, .. } in outcomes.iter_mut() {
+            if let Some(request) = request
+                && let Some(read) = reads.next()
+            {
+                *data = self.encode(request, read);
+            }
+        }
+        for ((token, request), read) in woken.into_iter().zip(reads) {
+            let Some(entry) = session.as_ref().and_then(|session| session.partitions.get(token)) else {
+                continue;
+            };
+            outcomes.push(Outcome { entry, request: Some(request), data: self.encode(&request, read) });
+        }
+        if isolation(request.isolation_level) != Isolation::ReadCommitted {
+            outcomes.iter_mut().for_each(|outcome| outcome.data.aborted_transactions = None);
+        }
+        self.withhold_revoked(outcomes, resolved);
+        Ok(())
+    }
+
+    fn encode(&mut self, request: &ReadRequest, read: Result<Read, FetchError>) -> PartitionData {
+        let index = request.partition.partition.get().cast_signed();
+        match read {
+            Err(error) if error.is_not_leader() => {
+                let (code, current_leader) =
+                    self.hints.code_and_hint(&self.call.shared.broker, request.partition, &error);
+                PartitionData { current_leader, ..failed(index, code) }
+            }
+            read => partition_data(index, read, self.call.version),
         }
     }
+
+    /// Removes the records that the client has lost access to. The first `resolved` partitions were authorized when the request
+    /// arrived. The end of a login causes no error code, because the client may still authenticate again and repeat the fetch.
+    fn withhold_revoked(&mut self, outcomes: &mut [Outcome], resolved: usize) {
+        let has_ended = self.call.shared.broker.security().check_caller(&self.call.context).is_err();
+        let authorized = if self.view.permissions.refresh() || has_ended { 0 } else { resolved };
+        for Outcome { entry, data, .. } in outcomes.iter_mut().skip(authorized) {
+            if let Err(code) = self.find(&entry.topic, entry.topic_id) {
+                *data = failed(data.partition_index, code);
+            } else if has_ended {
+                data.records = Some(Bytes::new());
+                data.aborted_transactions.iter_mut().for_each(Vec::clear);
+            }
+        }
+    }
+}
+
+/// Returns the first partition whose records were left out after those of another, although the client had room for them.
+fn first_starved(outcomes: &[Outcome], bytes_max: usize) -> Option<TopicPartition> {
+    let bytes = |outcome: &Outcome| outcome.data.records.as_ref().map_or(0, Bytes::len);
+    if outcomes.iter().map(bytes).sum::<usize>() + UNUSED_BYTES_MIN > bytes_max {
+        return None;
+    }
+    let is_empty = |outcome: &&Outcome| bytes(outcome) == 0;
+    outcomes.iter().skip_while(is_empty).filter(is_empty).find_map(|Outcome { request, data, .. }| {
+        let request = request.as_ref()?;
+        let end = match request.isolation {
+            Isolation::ReadUncommitted => data.high_watermark,
+            Isolation::ReadCommitted => data.last_stable_offset,
+        };
+        (request.offset.get() < end).then_some(request.partition)
+    })
 }
 
 /// Groups consecutive partitions of the same topic.
-fn by_topic(changed: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse> {
+fn by_topic(outcomes: Vec<Outcome>) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
-    for (Entry { topic, topic_id, .. }, data) in changed {
+    for Outcome { entry: Entry { topic, topic_id, .. }, data, .. } in outcomes {
         match topics.last_mut() {
             Some(last) if last.topic == *topic && last.topic_id == topic_id => last.partitions.push(data),
             _ => {
@@ -188,25 +286,13 @@ fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// The maximum wait: zero if any partition has an error or a redirect, and never more than the idle timeout or the session.
-fn max_wait<T>(
-    call: &Call,
-    request: &FetchRequest,
-    partitions: &[Result<(T, Option<BrokerId>), ErrorCode>],
-) -> Duration {
-    let is_immediate = |entry: &Result<(T, Option<BrokerId>), ErrorCode>| !matches!(entry, Ok((_, None)));
-    if partitions.iter().any(is_immediate) {
-        return Duration::ZERO;
-    }
+/// The client's maximum wait, within the idle timeout and its login.
+fn max_wait(call: &Call, request: &FetchRequest) -> Duration {
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     call.shared
         .broker
         .security()
         .wait_within_session(&call.context, max_wait.min(call.shared.options.idle_timeout))
-}
-
-fn topic_key(entry: &Entry, version: i16) -> TopicKey<'_> {
-    if version >= BY_ID_SINCE { TopicKey::Id(entry.topic_id) } else { TopicKey::Name(&entry.topic) }
 }
 
 fn read_request(
