@@ -323,7 +323,8 @@ async fn dormant_partitions_wake_for_new_and_released_records() {
     }
     for partition in all {
         assert!(session.fetch(&broker.root, limits(9), Duration::ZERO).await.unwrap().is_empty());
-        let released = session.acknowledge(&broker.root, partition, None, &[ack(0, 0, AckKind::Release)]);
+        let released =
+            session.acknowledge(&broker.root, partition, None, &[ack(0, 0, AckKind::Release(None))]);
         released.unwrap().wait().await.unwrap();
         assert_eq!(acquire(&mut session, &broker.root, limits(9)).await.0, partition);
     }
