@@ -43,6 +43,7 @@ pub use log::{
     CompactionPause, Log, MissingRange, Repair, Residency, SegmentSummary, TransactionalProducer,
     UploadRange, Urgency,
 };
+pub use maintenance::MaintenanceJob;
 pub use options::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
     WriteBufferOptions,

@@ -130,6 +130,8 @@ pub struct StoreOptions {
     pub journal: JournalOptions,
     /// A checkpoint begins when the journal holds this much that no checkpoint covers.
     pub checkpoint_after_bytes: u64,
+    /// The logs whose files a checkpoint syncs together.
+    pub checkpoint_step_logs: usize,
     /// Minimum number of segment bytes between index entries.
     pub index_interval_bytes: u64,
     /// The smallest preallocation step. Steps double up to `allocate_bytes_max`.
@@ -167,6 +169,7 @@ impl Default for StoreOptions {
         Self {
             journal: JournalOptions::default(),
             checkpoint_after_bytes: 64 << 20,
+            checkpoint_step_logs: 8,
             index_interval_bytes: 16 << 10,
             allocate_bytes_min: 64 << 10,
             allocate_bytes_max: 16 << 20,

@@ -5,7 +5,7 @@ use crate::{
     StoreFailure, StoreSetup, StoreStatus, SyncStats, TruncateError,
     engine::{Engine, LogCore},
     journal::frame::FrameBody,
-    maintenance::Maintenance,
+    maintenance::{Maintenance, MaintenanceJob},
     state::LogState,
 };
 use cairn_base::{
@@ -146,11 +146,21 @@ impl Store {
         self.engine.driver == CommitDriver::Stepped && self.engine.journal.step()
     }
 
-    /// Runs one blocking maintenance round: write-back, journal file preparation, a checkpoint if one is due, journal
-    /// recycling, and removal of deleted files. If another thread is already removing files, waits for it. Returns the
+    /// Runs one blocking round of each [`MaintenanceJob`]. If another thread is already removing files, waits for it. Returns the
     /// maximum delay until the next call, or `None` if none is needed before the next append.
     pub fn maintain(&self) -> Option<Duration> {
-        self.maintenance.maintain(&self.engine)
+        MaintenanceJob::ALL.into_iter().filter_map(|job| self.run_maintenance(job)).min()
+    }
+
+    /// Like [`Store::maintain`] for one job, so that each can have its own thread.
+    pub fn run_maintenance(&self, job: MaintenanceJob) -> Option<Duration> {
+        self.maintenance.run(&self.engine, job)
+    }
+
+    /// Registers the function that schedules a round of each job. The store calls it for all new work but that of appends. Only
+    /// the first call counts.
+    pub fn set_maintenance_waker(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.engine.work.set_waker(wake);
     }
 
     /// Writes a checkpoint now, if anything changed since the last one.
@@ -173,7 +183,7 @@ impl Store {
         let mut state = core.state.lock();
         if std::mem::replace(&mut state.suspect, is_suspect) != is_suspect {
             engine.mark_dirty(log, &mut state);
-            engine.work.request_checkpoint();
+            engine.work.request_checkpoint_of(log);
         }
     }
 

@@ -1,81 +1,75 @@
-//! Writes checkpoints. The order of the steps matters:
+//! Writes checkpoints, a few logs at a time (decision 106). The order of the steps matters:
 //!
-//! 1. Read the frame sequence that the journal has already synced.
-//! 2. For each changed log, encode its state as an entry and list the files that the entry depends on.
-//! 3. Make those files durable.
-//! 4. Replace the checkpoint file.
-//! 5. Only then allow the journal to recycle its files.
+//! 1. Read the frame sequence that the journal has already synced, and then list the changed logs. This begins a *pass*.
+//! 2. *Stage* each of those logs: encode its state as an entry, and make the files that the entry depends on durable.
+//! 3. Replace the checkpoint file.
+//! 4. Only then allow the journal to recycle its files, and remove the files that the entries no longer list.
 //!
-//! An entry may include frames that are not synced yet. That is safe because the data it depends on is durable, and
-//! recovery never reuses those sequence numbers.
+//! Invariants:
+//! * Each entry records which frames it includes, so entries of different ages can share a file. The file may be written at any
+//!   time, but only a complete pass raises the sequence that it covers.
+//! * A log may change in any way after it was staged, exactly as after a complete checkpoint. Obsolete files stay listed in its
+//!   state until step 4, so that a truncation or a repair finds them.
+//! * An entry may include frames that are not synced yet. That is safe because the data it depends on is durable, and
+//!   recovery never reuses those sequence numbers.
 
 mod files;
-mod rollback;
+mod pass;
+mod plan;
+mod staging;
 
-use super::{Engine, LogCore};
-use crate::{
-    CommitDriver, StoreFailure,
-    options::StoreBug,
-    segment::{
-        Segment,
-        files::OpenSegment,
-        layout::{LogFile, SegmentId, TEMPORARY_SUFFIX},
-    },
-    state::{LogState, checkpoint::CHECKPOINT_FILE},
-};
-use cairn_base::ids::{LogId, Offset};
-use cairn_disk::{Caching, DiskResult, OpenMode, replace_file};
+use super::Engine;
+use crate::{CommitDriver, StoreFailure, state::checkpoint::Checkpoint};
+use cairn_base::ids::LogId;
+use cairn_disk::{DiskError, DiskResult};
+use parking_lot::MutexGuard;
+use pass::Pass;
+use plan::CheckpointPlan;
 use std::{
-    collections::BTreeSet,
-    sync::{Weak, atomic::Ordering},
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
     time::Duration,
 };
 
-/// Maximum bytes of a log's producer state stored inline in the checkpoint. More goes to a producer snapshot.
-const PRODUCERS_BYTES_MAX: usize = 4096;
-/// Number of most recent producer snapshots kept per log, in addition to those that are still needed.
-const SNAPSHOTS_KEPT: usize = 2;
-
 /// Interval at which a checkpoint polls whether the frames it includes are synced.
 const SYNC_POLL: Duration = Duration::from_millis(1);
+/// The most logs in one step, if few of them have files to sync.
+const STEP_LOGS_MAX: usize = 256;
 
-/// One log's checkpoint entry and the files it depends on. With `now_ms`, it first expires idle producers.
-struct CheckpointPlan {
-    log: LogId,
-    entry: Box<[u8]>,
-    /// Segments with unsynced bytes.
-    dirty: Vec<DirtySegment>,
-    /// Complete small files to write: indexes and producer snapshots.
-    small_files: Vec<(LogFile, Vec<u8>)>,
-    /// Producer snapshots to remove once the checkpoint is durable.
-    old_snapshots: Vec<Offset>,
-    /// Segments that the entry no longer lists because compaction replaced them.
-    replaced: Vec<SegmentId>,
-    dir_changes: u32,
+/// The checkpoint that is being prepared.
+pub(crate) struct Checkpointer {
+    /// The durable checkpoint, with the staged entries in place of its own.
+    next: Checkpoint,
+    /// The plans of the staged entries.
+    staged: BTreeMap<LogId, CheckpointPlan>,
+    /// A staged entry may depend on a directory whose own name is not durable yet.
     needs_dir_sync: bool,
-    /// The entry includes every frame of the log below this sequence.
-    covers: u64,
-    /// Sequence of a pending truncate frame that the entry does not include yet.
-    truncating: Option<u64>,
-    /// Sealed segments whose index entries can be dropped from memory: base offset, generation, entry count.
-    indexed: Vec<(Offset, u32, usize)>,
+    pass: Option<Pass>,
 }
 
-struct DirtySegment {
-    id: SegmentId,
-    generation: u32,
-    bytes: u64,
-    /// The bytes that were not known to be synced.
-    unsynced_bytes: u64,
-    /// Weak, so that a checkpoint keeps no file open that the cache has evicted.
-    open: Weak<OpenSegment>,
-    /// The segment receives no more appends, so the space allocated after its end is released.
-    sealed: bool,
+impl Checkpointer {
+    pub(super) fn new(durable: Checkpoint) -> Self {
+        Self { next: durable, staged: BTreeMap::new(), needs_dir_sync: false, pass: None }
+    }
+}
+
+/// The result of one step of a pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointStep {
+    /// No checkpoint is needed.
+    Idle,
+    /// The pass is on schedule, so the step did nothing.
+    Waiting,
+    /// More steps follow.
+    Staged,
+    Written,
+    /// The disk is full. A later step repeats this one.
+    Rejected,
 }
 
 impl Engine {
-    /// Writes a checkpoint if anything changed since the last one. A full disk is not fatal: the call returns `false`
-    /// and the next maintenance round retries.
+    /// Writes a checkpoint at full speed, if anything changed since the last one. A full disk is not fatal: the call returns
+    /// `false` and the next maintenance round retries.
     pub(crate) fn write_checkpoint(&self) -> Result<bool, StoreFailure> {
         self.write_checkpoint_if(false)
     }
@@ -87,67 +81,172 @@ impl Engine {
     }
 
     fn write_checkpoint_if(&self, force: bool) -> Result<bool, StoreFailure> {
-        let mut latest = self.checkpoint.lock();
-        if let Some(failure) = self.journal.failure() {
-            return Err(failure);
-        }
-        // Read before the changed logs are taken. Otherwise the checkpoint could cover a frame that its
-        // entries lack, and recovery would not replay it.
-        let mut covers = self.journal.synced();
-        let touched = std::mem::take(&mut *self.dirty_logs.lock());
-        // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
-        let more_covered = covers > latest.covers && self.checkpoint_is_urgent();
-        if !force && touched.is_empty() && !more_covered && *self.deleted.lock() == latest.deleted {
-            return Ok(false);
-        }
-        // A producer's idle time counts from when the store was opened or the wall time last jumped. The time elapsed before
-        // that is unknown, and if a producer expires too early its retries are treated as new batches.
-        let ages = self.clock.ages().filter(|ages| self.steady_ms(ages) >= self.options.producer_expiry_ms);
-        let now_ms = ages.map(|ages| ages.now_ms);
-        let mut plans = Vec::with_capacity(touched.len());
-        for log in &touched {
-            let core = self.logs.read().get(log).cloned();
-            plans.extend(core.map(|core| self.plan(&core, now_ms)));
-        }
-        match self.make_durable(&plans) {
-            Ok(()) => {}
-            Err(error) => return self.handle_checkpoint_error(&touched, plans, error),
-        }
-        self.wait_for_included_frames(&plans)?;
-        // Read in this order, so that a log missing from `existing` is found in `deleted`.
-        let existing: BTreeSet<LogId> = self.logs.read().keys().copied().collect();
-        let deleted = self.deleted.lock().clone();
-        latest.logs.retain(|log, _| existing.contains(log));
-        for plan in &mut plans {
-            covers = plan.truncating.map_or(covers, |sequence| covers.min(sequence));
-            if existing.contains(&plan.log) {
-                latest.logs.insert(plan.log, std::mem::take(&mut plan.entry));
+        let mut checkpointer = self.lock_checkpointer()?;
+        self.begin_pass(&mut checkpointer, force);
+        loop {
+            match self.step(&mut checkpointer)? {
+                CheckpointStep::Staged => {}
+                step => return Ok(step == CheckpointStep::Written),
             }
         }
-        let written_before = (latest.covers, std::mem::replace(&mut latest.deleted, deleted));
-        latest.covers = latest.covers.max(covers);
-        let written = latest.check_size(&self.files.path).and_then(|()| {
-            let file = latest.encode_file();
-            let replace = || replace_file(&*self.files.disk, &self.files.path, CHECKPOINT_FILE, &file);
-            self.reserve.with_space(replace)
-        });
-        if let Err(error) = written {
-            // Roll back. Otherwise, if no log is left to mark as changed, the next attempt would see nothing to write.
-            (latest.covers, latest.deleted) = written_before;
-            return self.handle_checkpoint_error(&touched, plans, error);
+    }
+
+    /// Makes the state of these logs durable, and syncs no other log. Returns `false` if the disk is full.
+    pub(crate) fn checkpoint_logs(&self, mut logs: BTreeSet<LogId>) -> Result<bool, StoreFailure> {
+        let mut checkpointer = self.lock_checkpointer()?;
+        while !logs.is_empty() {
+            if let Err(error) = self.stage_next(&mut checkpointer, &mut logs) {
+                return self.reject_checkpoint(error);
+            }
         }
+        self.commit_checkpoint(&mut checkpointer, 0)
+    }
+
+    /// Begins a pass if a checkpoint is needed, and runs its next step if that is due.
+    pub(crate) fn continue_checkpoint(&self) -> Result<CheckpointStep, StoreFailure> {
+        let mut checkpointer = self.lock_checkpointer()?;
+        if checkpointer.pass.is_none() && (self.work.take_checkpoint_request() || self.needs_checkpoint()) {
+            self.begin_pass(&mut checkpointer, false);
+        }
+        let is_early = |pass: &Pass| !pass.is_due(self.journal.uncheckpointed_bytes(), self.clock.now());
+        if checkpointer.pass.as_ref().is_some_and(is_early) && !self.journal.is_ring_full() {
+            return Ok(CheckpointStep::Waiting);
+        }
+        let step = self.step(&mut checkpointer);
+        // An unfair unlock would let this thread take the next step too, while a truncation waits.
+        MutexGuard::unlock_fair(checkpointer);
+        step
+    }
+
+    /// Whether the pass has fallen so far behind that appends must wait for its next step.
+    pub(super) fn is_checkpoint_overdue(&self) -> bool {
+        self.journal.uncheckpointed_bytes() >= self.checkpoint_overdue_at.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the ring needs a file freed, or the journal holds too much data that no checkpoint covers.
+    fn needs_checkpoint(&self) -> bool {
+        let bytes_max = self.options.checkpoint_after_bytes.min(self.journal.ring_bytes_max() / 2);
+        self.journal.is_ring_full()
+            || self.journal.prefers_checkpoint()
+            || self.journal.uncheckpointed_bytes() >= bytes_max
+    }
+
+    fn lock_checkpointer(&self) -> Result<MutexGuard<'_, Checkpointer>, StoreFailure> {
+        let checkpointer = self.checkpoint.lock();
+        self.journal.failure().map_or(Ok(checkpointer), Err)
+    }
+
+    /// Begins a pass if there is something to write. It takes over the remaining logs of an unfinished pass.
+    fn begin_pass(&self, checkpointer: &mut Checkpointer, force: bool) {
+        // Read before the changed logs are taken. Otherwise the checkpoint could cover a frame that its
+        // entries lack, and recovery would not replay it.
+        let covers = self.journal.synced();
+        let mut logs = std::mem::take(&mut *self.dirty_logs.lock());
+        // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
+        let covers_more = covers > checkpointer.next.covers && (self.is_closed() || self.needs_checkpoint());
+        let is_unfinished = checkpointer.pass.is_some() || !checkpointer.staged.is_empty();
+        let is_changed = !logs.is_empty() || *self.deleted.lock() != checkpointer.next.deleted;
+        if force || covers_more || is_unfinished || is_changed {
+            logs.extend(checkpointer.pass.take().into_iter().flat_map(|unfinished| unfinished.logs));
+            let position = self.journal.uncheckpointed_bytes();
+            checkpointer.pass =
+                Some(Pass::new(covers, logs, position, self.journal.ring_bytes_max(), self.clock.now()));
+        }
+    }
+
+    /// Stages the next logs of the pass, and writes the file after the last one.
+    fn step(&self, checkpointer: &mut Checkpointer) -> Result<CheckpointStep, StoreFailure> {
+        let Some(mut pass) = checkpointer.pass.take() else { return Ok(CheckpointStep::Idle) };
+        let step = match self.stage_next(checkpointer, &mut pass.logs) {
+            Ok(truncating) => {
+                pass.record_step(truncating, self.clock.now());
+                if !pass.logs.is_empty() {
+                    CheckpointStep::Staged
+                } else if self.commit_checkpoint(checkpointer, pass.covers)? {
+                    CheckpointStep::Written
+                } else {
+                    CheckpointStep::Rejected
+                }
+            }
+            Err(error) => self.reject_checkpoint(error).map(|_| CheckpointStep::Rejected)?,
+        };
+        let overdue_at = if step == CheckpointStep::Staged { pass.overdue_at() } else { u64::MAX };
+        self.checkpoint_overdue_at.store(overdue_at, Ordering::Relaxed);
+        checkpointer.pass = (step != CheckpointStep::Written).then_some(pass);
+        Ok(step)
+    }
+
+    /// Stages the first few of `logs`, and removes them from it unless that fails. Returns the lowest sequence of a truncate frame
+    /// that their entries lack.
+    fn stage_next(
+        &self,
+        checkpointer: &mut Checkpointer,
+        logs: &mut BTreeSet<LogId>,
+    ) -> DiskResult<Option<u64>> {
+        let mut plans = Vec::new();
+        let mut syncs = 0;
+        while syncs < self.options.checkpoint_step_logs
+            && plans.len() < STEP_LOGS_MAX
+            && let Some(log) = logs.pop_first()
+        {
+            // The new plan lists all obsolete files of the earlier one.
+            checkpointer.staged.remove(&log);
+            let Some(plan) = self.plan(log) else {
+                // The id may be in use again by the time the file is written.
+                checkpointer.next.logs.remove(&log);
+                continue;
+            };
+            syncs += usize::from(plan.has_files());
+            plans.push(plan);
+        }
+        if let Err(error) = self.make_durable(&plans) {
+            logs.extend(plans.iter().map(|plan| plan.log));
+            plans.into_iter().for_each(|plan| self.roll_back(plan));
+            return Err(error);
+        }
+        let truncating = plans.iter().filter_map(|plan| plan.truncating).min();
+        for mut plan in plans {
+            staging::record_synced_files(&mut plan);
+            checkpointer.needs_dir_sync |= plan.needs_dir_sync;
+            checkpointer.next.logs.insert(plan.log, std::mem::take(&mut plan.entry));
+            checkpointer.staged.insert(plan.log, plan);
+        }
+        Ok(truncating)
+    }
+
+    /// Replaces the checkpoint file with one that covers at least the frames below `covers`. Returns `false` if the disk is full.
+    fn commit_checkpoint(&self, checkpointer: &mut Checkpointer, covers: u64) -> Result<bool, StoreFailure> {
+        let Checkpointer { next, staged, needs_dir_sync, .. } = checkpointer;
+        // Read in this order, so that a log that is missing from the table is found in `deleted`.
+        let existing = self.logs.read();
+        next.logs.retain(|log, _| existing.contains_key(log));
+        drop(existing);
+        let deleted = self.deleted.lock().clone();
+        let included_below = match deleted.is_empty() {
+            true => staged.values().map(|plan| plan.covers).max().unwrap_or(0),
+            false => self.journal.next_sequence(),
+        };
+        self.wait_for_included_frames(included_below)?;
+        let durable = (next.covers, std::mem::replace(&mut next.deleted, deleted));
+        next.covers = next.covers.max(covers);
+        if let Err(error) = self.write_checkpoint_file(next, *needs_dir_sync) {
+            (next.covers, next.deleted) = durable;
+            return self.reject_checkpoint(error);
+        }
+        *needs_dir_sync = false;
         self.checkpoints_written.fetch_add(1, Ordering::Relaxed);
         *self.checkpoint_failed_at.lock() = None;
-        self.journal.recycle(latest.covers);
-        self.complete_checkpoint(&plans).map_err(|error| self.fail(error))?;
+        self.journal.recycle(next.covers);
+        for plan in std::mem::take(staged).into_values() {
+            self.complete_checkpoint(plan).map_err(|error| self.fail(error))?;
+        }
         Ok(true)
     }
 
     /// Waits until the frames that the entries include are synced, unless those frames are waiting for this checkpoint.
     /// If the broker crashes before they are synced, recovery has to write the entries again, which is slow but
     /// correct.
-    fn wait_for_included_frames(&self, plans: &[CheckpointPlan]) -> Result<(), StoreFailure> {
-        let included_below = plans.iter().map(|plan| plan.covers).max().unwrap_or(0);
+    fn wait_for_included_frames(&self, included_below: u64) -> Result<(), StoreFailure> {
         while self.journal.synced() < included_below {
             self.journal.request_sync();
             if let Some(failure) = self.journal.failure() {
@@ -163,194 +262,16 @@ impl Engine {
         Ok(())
     }
 
-    /// Captures the log's current state and the files it depends on.
-    fn plan(&self, core: &LogCore, now_ms: Option<i64>) -> CheckpointPlan {
-        let mut state = core.state.lock();
-        state.dirty = false;
-        if state.truncating.is_some() {
-            // The truncation is still pending, so the next checkpoint must not skip this log and cover its truncate
-            // frame.
-            self.mark_dirty(core.id, &mut state);
+    /// Handles a failed write. A full disk or an oversized file returns `false`. Any other error, and any failed sync, fences the
+    /// directory.
+    fn reject_checkpoint(&self, error: DiskError) -> Result<bool, StoreFailure> {
+        if !files::is_retryable(&error) {
+            return Err(self.fail(error));
         }
-        if let Some(now_ms) = now_ms {
-            state.producers.expire(now_ms, self.options.producer_expiry_ms);
-            state.producers.limit_to(self.level.get());
-        }
-        let mut plan = CheckpointPlan {
-            log: core.id,
-            entry: Box::default(),
-            dirty: dirty_segments(&state),
-            small_files: Vec::new(),
-            old_snapshots: Vec::new(),
-            replaced: std::mem::take(&mut state.replaced),
-            dir_changes: state.dir_changes,
-            needs_dir_sync: state.has_directory && state.dir_changes != state.dir_changes_synced,
-            covers: state.covers,
-            truncating: state.truncating,
-            indexed: Vec::new(),
-        };
-        self.plan_indexes(&mut state, &mut plan);
-        self.plan_snapshot(&mut state, &mut plan);
-        plan.needs_dir_sync |= !plan.small_files.is_empty();
-        state.plan_cleaning();
-        plan.entry = state.encode();
-        if self.has_bug(StoreBug::AbortedNotCheckpointed) {
-            let producers = state.producers.clone();
-            let end = state.end;
-            state.producers.transactions.forget_aborted_below(end);
-            plan.entry = state.encode();
-            state.producers = producers;
-        }
-        plan
+        tracing::warn!(%error, "cannot write a checkpoint, will retry");
+        *self.checkpoint_failed_at.lock() = Some(self.clock.now());
+        Ok(false)
     }
-
-    /// Plans index files. A sealed segment's index is written in full. The active segment's is written once enough
-    /// entries have accumulated in the checkpoint.
-    fn plan_indexes(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
-        let active = state.segments.last().map(|segment| segment.base);
-        for segment in &mut state.segments {
-            let sealed = Some(segment.base) != active;
-            let tail = segment.index_tail_entries();
-            let full = tail >= index_tail_max(segment.index_on_disk);
-            if tail > 0 && (sealed || full) {
-                if !segment.index_complete && !segment.load_index(&self.files, plan.log) {
-                    continue;
-                }
-                plan.small_files.push((segment.index_name(), segment.index.encode_file(segment.bytes)));
-                segment.index_on_disk = segment.index.len();
-            }
-            if sealed && segment.index_complete && segment.index_on_disk > 0 {
-                plan.indexed.push((segment.base, segment.generation, segment.index.len()));
-            }
-        }
-    }
-
-    /// Plans the producer snapshots taken at segment rolls, plus a current one if many producers changed since the
-    /// last.
-    fn plan_snapshot(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
-        if state.truncating.is_some() {
-            return;
-        }
-        for (end, snapshot) in std::mem::take(&mut state.snapshots_due) {
-            plan.small_files.push((LogFile::Producers(end), snapshot));
-            state.snapshots.push(end);
-        }
-        let mut changed = Vec::new();
-        state.producers.encode_since(state.snapshot_base.unwrap_or(Offset::ZERO), &mut changed);
-        // A snapshot repeats the whole aborted index, so a long one is rewritten only after it has grown by a thirty-second.
-        let bytes_max = PRODUCERS_BYTES_MAX.max(state.producers.transactions.aborted_count());
-        if changed.len() > bytes_max || self.is_closed() && !state.producers.is_empty() {
-            let end = state.end;
-            plan.small_files.push((LogFile::Producers(end), state.producers.encode_snapshot(end)));
-            state.snapshot_base = Some(end);
-            state.snapshots.push(end);
-        }
-        state.snapshots.sort();
-        state.snapshots.dedup();
-        let kept_from = state.snapshots.len().saturating_sub(SNAPSHOTS_KEPT);
-        // Producer state is rebuilt from this snapshot if the log is truncated as far as possible, to the high
-        // watermark.
-        let committed = state.snapshots.iter().rev().find(|end| **end <= state.high_watermark);
-        let needed = [state.snapshot_base, committed.copied()];
-        let old = state.snapshots.iter().take(kept_from).copied();
-        plan.old_snapshots = old.filter(|end| !needed.contains(&Some(*end))).collect();
-        state.snapshots.retain(|end| !plan.old_snapshots.contains(end));
-    }
-
-    /// Creates a log's directory: a log that was reset has producer state before it has a record. If the log was
-    /// deleted concurrently, none of its files are removed before this checkpoint is written.
-    fn make_directory(&self, log: LogId) -> DiskResult<()> {
-        let Some(core) = self.logs.read().get(&log).cloned() else {
-            return self.reserve.with_space(|| self.files.create_directory(log));
-        };
-        let mut state = core.state.lock();
-        self.reserve.with_space(|| self.files.ensure_directory(log, &mut state.has_directory))
-    }
-
-    /// Replaces an index or snapshot file. The caller syncs the directory once for all files.
-    fn write_small_file(&self, log: LogId, file: LogFile, content: &[u8]) -> DiskResult<()> {
-        let directory = self.files.directory(log);
-        let temporary = directory.join(format!("{}{TEMPORARY_SUFFIX}", file.name()));
-        let opened = self.files.disk.open(&temporary, OpenMode::CreateOrTruncate, Caching::Buffered)?;
-        opened.allocate(0, content.len() as u64)?;
-        opened.write_at(0, &[content])?;
-        // Sync before the rename, or a power failure could replace a file that the last checkpoint needs with a torn one.
-        opened.sync_data()?;
-        self.files.disk.rename(&temporary, &directory.join(file.name()))
-    }
-
-    /// Runs once the checkpoint is durable: records in each log what is synced, and removes obsolete files.
-    fn complete_checkpoint(&self, plans: &[CheckpointPlan]) -> DiskResult<()> {
-        for plan in plans {
-            let core = self.logs.read().get(&plan.log).cloned();
-            let Some(core) = core else { continue };
-            let mut state = core.state.lock();
-            state.dir_changes_synced = plan.dir_changes;
-            state.reused_by.take_if(|sequence| *sequence < plan.covers);
-            for dirty in &plan.dirty {
-                let segment = state.segment_of_base(dirty.id.base);
-                if let Some(segment) = segment.filter(|segment| segment.generation == dirty.generation) {
-                    segment.synced_bytes = segment.synced_bytes.max(dirty.bytes);
-                    segment.allocated = if dirty.sealed { dirty.bytes } else { segment.allocated };
-                }
-            }
-            for (base, generation, entries) in &plan.indexed {
-                let is_unchanged = |segment: &&mut Segment| {
-                    segment.generation == *generation && segment.index.len() == *entries
-                };
-                if let Some(segment) = state.segment_of_base(*base).filter(is_unchanged) {
-                    segment.index = segment.index.without_entries();
-                    segment.index_complete = false;
-                }
-            }
-            if !plan.replaced.is_empty() {
-                state.dir_changes += 1;
-                self.mark_dirty(plan.log, &mut state);
-            }
-            let is_cleaning_changed = state.commit_cleaning();
-            core.cleaning.publish(&state);
-            drop(state);
-            if is_cleaning_changed {
-                self.commits.notify_cleaning(plan.log);
-            }
-            for id in &plan.replaced {
-                self.files.remove(plan.log, LogFile::Segment(*id))?;
-                self.files.remove(plan.log, LogFile::Index(*id))?;
-            }
-            for snapshot in &plan.old_snapshots {
-                self.files.remove(plan.log, LogFile::Producers(*snapshot))?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns how many index entries of an active segment the checkpoint holds inline before all entries are written to
-/// the index file, which already has `index_on_disk` of them.
-///
-/// Every checkpoint is written in full, for all logs, so a log's share of it must not grow with the log's data. The
-/// index file is also rewritten in full. That costs at most a sixteenth of the bytes appended to the segment and, while
-/// the index is short, a small multiple of its size.
-fn index_tail_max(index_on_disk: usize) -> usize {
-    (index_on_disk / 4).clamp(64, 256).max(index_on_disk / 64)
-}
-
-fn dirty_segments(state: &LogState) -> Vec<DirtySegment> {
-    let active = state.segments.last().map(|segment| segment.base);
-    let dirty = state.segments.iter().filter(|segment| {
-        let to_trim = Some(segment.base) != active && segment.allocated > segment.bytes;
-        segment.synced_bytes < segment.bytes || to_trim
-    });
-    dirty
-        .map(|segment| DirtySegment {
-            id: segment.id(),
-            generation: segment.generation,
-            bytes: segment.bytes,
-            unsynced_bytes: segment.bytes.saturating_sub(segment.synced_bytes),
-            open: Weak::clone(&segment.open),
-            sealed: Some(segment.base) != active,
-        })
-        .collect()
 }
 
 #[cfg(test)]

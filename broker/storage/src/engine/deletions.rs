@@ -28,11 +28,14 @@ impl Engine {
             pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.name()) });
             pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.index_name()) });
         }
+        drop(pending_deletions);
+        self.work.wake();
     }
 
     /// Schedules all files of a log for deletion once frame `sequence` is durable.
     pub(crate) fn schedule_log_deletion(&self, log: LogId, sequence: u64) {
         self.pending_deletions.lock().push(PendingDeletion { sequence, log, file: None });
+        self.work.wake();
     }
 
     pub(crate) fn has_pending_deletions(&self) -> bool {

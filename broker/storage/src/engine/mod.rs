@@ -33,6 +33,7 @@ use cairn_base::{
     levels::AtomicLevel,
 };
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
+use checkpointer::{CheckpointStep, Checkpointer};
 use deletions::PendingDeletion;
 use full_disk_warnings::DiskFullTracker;
 use parking_lot::{Mutex, RwLock};
@@ -67,10 +68,12 @@ pub(crate) struct Engine {
     pub(crate) reserve: Reserve,
     pub(crate) work: PendingWork,
     pub(crate) logs: RwLock<BTreeMap<LogId, Arc<LogCore>>>,
-    /// The latest checkpoint. Its lock serializes checkpoint writes.
-    pub(crate) checkpoint: Mutex<Checkpoint>,
+    /// Locked while a checkpoint reads, writes or removes files.
+    pub(crate) checkpoint: Mutex<Checkpointer>,
+    /// The journal's uncovered bytes from which appends wait for the checkpoint's next step.
+    checkpoint_overdue_at: AtomicU64,
     checkpoints_written: AtomicU64,
-    /// Logs that changed since a checkpoint last captured their state.
+    /// Logs that changed since a checkpoint last captured their state, except those that the current pass still lists.
     dirty_logs: Mutex<BTreeSet<LogId>>,
     /// Deleted logs whose files may still exist.
     deleted: Mutex<BTreeMap<LogId, DeletionCause>>,
@@ -116,7 +119,8 @@ impl Engine {
             work: PendingWork::default(),
             logs: RwLock::default(),
             deleted: Mutex::new(checkpoint.deleted.clone()),
-            checkpoint: Mutex::new(checkpoint),
+            checkpoint: Mutex::new(Checkpointer::new(checkpoint)),
+            checkpoint_overdue_at: AtomicU64::new(u64::MAX),
             checkpoints_written: AtomicU64::new(0),
             dirty_logs: Mutex::default(),
             pending_deletions: Mutex::default(),
@@ -227,9 +231,11 @@ impl Engine {
     /// has just failed for lack of space.
     pub(crate) fn wait_for_room(&self, batch_bytes: usize) -> Result<(), AppendError> {
         self.wait_for_file(batch_bytes)?;
+        if self.is_checkpoint_overdue() {
+            self.continue_checkpoint()?;
+        }
         while let Room::RingFull = self.journal.wait_for_room()? {
-            let made_progress =
-                !self.in_checkpoint_backoff() && (self.write_checkpoint()? | self.prepare()?);
+            let made_progress = !self.in_checkpoint_backoff() && self.make_room()?;
             let must_give_up = self.driver == CommitDriver::Stepped || self.in_checkpoint_backoff();
             if !made_progress && must_give_up && matches!(self.journal.wait_for_room()?, Room::RingFull) {
                 let cause =
@@ -259,11 +265,18 @@ impl Engine {
         }
     }
 
-    /// Returns whether the ring needs a file freed, or the journal holds too much data that no checkpoint covers.
-    pub(crate) fn checkpoint_is_urgent(&self) -> bool {
-        self.journal.is_ring_full()
-            || self.journal.prefers_checkpoint()
-            || self.journal.uncheckpointed_bytes() >= self.options.checkpoint_after_bytes
+    /// Continues the checkpoint and the journal's next file until one of them frees space in the ring. Returns `false` if neither
+    /// can continue.
+    fn make_room(&self) -> Result<bool, StoreFailure> {
+        loop {
+            let step = self.continue_checkpoint()?;
+            let is_preparing = self.prepare()?;
+            match step {
+                CheckpointStep::Staged if self.journal.is_ring_full() => {}
+                CheckpointStep::Idle | CheckpointStep::Rejected => return Ok(is_preparing),
+                _ => return Ok(true),
+            }
+        }
     }
 
     /// Returns the number of checkpoints written since the store was opened.
@@ -286,13 +299,12 @@ impl Engine {
                 return Err(failure);
             }
             if self.journal.is_ring_full() && !self.in_checkpoint_backoff() {
-                self.write_checkpoint()?;
-                self.prepare()?;
+                self.make_room()?;
             }
             self.clock.sleep(SYNC_POLL);
         }
         while !self.journal.wait_synced(below)? {
-            if !self.write_checkpoint()? && !self.prepare()? {
+            if !self.make_room()? {
                 // The disk is full. The journal resumes when space is available.
                 self.clock.sleep(SYNC_POLL);
             }
@@ -322,7 +334,10 @@ impl Engine {
         state: &mut LogState,
         body: FrameBody,
     ) -> Result<u64, StoreFailure> {
-        self.enqueue_frame(log, state, Frame { log, body }.into())
+        let sequence = self.enqueue_frame(log, state, Frame { log, body }.into())?;
+        // The frame may find the ring full. After an append, the caller schedules maintenance.
+        self.work.wake();
+        Ok(sequence)
     }
 
     /// Queues the frame of a batch that was written to its segment.

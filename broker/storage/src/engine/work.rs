@@ -5,13 +5,18 @@ use cairn_base::ids::LogId;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeSet,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 /// The maintenance requests of one store.
 #[derive(Default)]
 pub(crate) struct PendingWork {
     compaction_candidates: Mutex<BTreeSet<LogId>>,
+    waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    logs_to_checkpoint: Mutex<BTreeSet<LogId>>,
     is_checkpoint_requested: AtomicBool,
     /// Whether any log has a segment.
     has_data: AtomicBool,
@@ -19,10 +24,24 @@ pub(crate) struct PendingWork {
 }
 
 impl PendingWork {
+    pub(crate) fn set_waker(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.waker.get_or_init(|| Box::new(wake));
+    }
+
+    /// Schedules a round of each maintenance job.
+    pub(crate) fn wake(&self) {
+        if let Some(wake) = self.waker.get() {
+            wake();
+        }
+    }
+
     /// Marks a compacted log as possibly due. Call it after adding a segment or changing the log's options, floor or
     /// target.
     pub(crate) fn schedule_compaction(&self, log: LogId) {
-        self.compaction_candidates.lock().insert(log);
+        let is_new = self.compaction_candidates.lock().insert(log);
+        if is_new {
+            self.wake();
+        }
     }
 
     /// Locks the set of logs that may be due for compaction. The compactor removes a log that cannot become due without
@@ -31,8 +50,17 @@ impl PendingWork {
         self.compaction_candidates.lock()
     }
 
-    /// Requests a checkpoint in the next round: to remove the files that compaction replaced, or so that the next
-    /// startup need not replay the same frames or report a log as suspect again.
+    /// Requests that the next round stores a log's state, after a change that the journal does not record.
+    pub(crate) fn request_checkpoint_of(&self, log: LogId) {
+        self.logs_to_checkpoint.lock().insert(log);
+        self.wake();
+    }
+
+    pub(crate) fn take_logs_to_checkpoint(&self) -> BTreeSet<LogId> {
+        std::mem::take(&mut self.logs_to_checkpoint.lock())
+    }
+
+    /// Requests a checkpoint of all changed logs, so that the next startup need not replay the same frames.
     pub(crate) fn request_checkpoint(&self) {
         self.is_checkpoint_requested.store(true, Ordering::Release);
     }

@@ -94,6 +94,7 @@ impl Committer {
         let now = shared.clock.now();
         let options = &shared.options;
         let commit = self.commit;
+        self.group.write_back.resize_pieces(now);
         let is_delayed = self.cost.is_delayed(&commit);
         self.cost.record(&commit, options, now);
         let plan = self.cost.plan(options, now);

@@ -122,6 +122,11 @@ impl UnfinishedFile {
         self.number
     }
 
+    /// The zeros that are still to be written.
+    pub(super) fn missing_bytes(&self) -> u64 {
+        self.bytes - self.written
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }

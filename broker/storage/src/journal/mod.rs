@@ -240,6 +240,11 @@ impl Journal {
         self.0.shared.bytes_uncovered.load(std::sync::atomic::Ordering::Acquire)
     }
 
+    /// The size to which the ring may grow.
+    pub(crate) fn ring_bytes_max(&self) -> u64 {
+        self.0.shared.ring_bytes_max
+    }
+
     pub(crate) fn monitor(&self) -> &DiskMonitor {
         &self.0.shared.monitor
     }

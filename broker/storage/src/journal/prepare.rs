@@ -3,15 +3,11 @@
 //! nothing else. Any other error fences the directory.
 
 use super::{file::UnfinishedFile, ring::Ring, shared::Shared};
-use crate::StoreFailure;
+use crate::{StoreFailure, load::PIECE_BYTES};
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 
-/// Bytes of zeros per call.
-const CHUNK_BYTES: u64 = 1 << 20;
-/// The same while producers write, but slowly enough that there is no hurry. It delays them less.
-const SMALL_CHUNK_BYTES: u64 = 256 << 10;
-/// Maximum pieces per round, enough for the largest file.
-const CHUNKS_MAX: u64 = 64;
+/// Bytes of zeros per call, on a disk that is idle or fast. Otherwise a call writes [`PIECE_BYTES`].
+pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 /// Free files to keep ready: one for the next generation, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
 
@@ -24,8 +20,8 @@ pub(super) struct Preparation {
     pub(super) last_bytes: u64,
     /// The ring's journal bytes at the last round that wrote zeros.
     pub(super) bytes_seen: u64,
-    /// How many of the next chunks are small.
-    pub(super) small_chunks: u64,
+    /// The size of the next pieces.
+    pub(super) chunk_bytes: u64,
 }
 
 impl Shared {
@@ -68,30 +64,32 @@ impl Shared {
         }
     }
 
-    /// Returns the number of pieces to write in this round. At the append rate since the last round, the largest file
-    /// is ready before appends have used half of their remaining room.
+    /// Returns the number of pieces to write in this round.
     pub(super) fn chunks_due(&self) -> u64 {
         let mut preparation = self.preparation.lock();
         let ring = self.ring.lock();
-        let written_since = ring.journal_bytes() - preparation.bytes_seen;
-        // In-place groups need little of the ring. Zeros would compete with them, so they are written only as fast as needed.
-        let is_busy = self.monitor.is_busy_in_place();
-        let is_short = ring.free_count() == 0 || ring.needed_bytes().is_some();
-        let (room, next_bytes) = match (is_short, is_busy) {
-            (true, _) => (0, CHUNKS_MAX * CHUNK_BYTES),
-            (false, false) => (ring.append_room(), CHUNKS_MAX * CHUNK_BYTES),
-            (false, true) => (
-                self.spare_room(&ring),
-                preparation.last_bytes.saturating_mul(2).min(self.options.file_bytes_max),
-            ),
+        let written = ring.journal_bytes() - preparation.bytes_seen;
+        let file_bytes = preparation.last_bytes.saturating_mul(2).min(self.options.file_bytes_max);
+        let missing = preparation.unfinished.as_ref().map_or(file_bytes, UnfinishedFile::missing_bytes);
+        let room = match ring.free_count() == 0 || ring.needed_bytes().is_some() {
+            true => 0,
+            // In-place groups fill the queue, but need little of the ring.
+            false if self.monitor.is_busy_in_place() => self.spare_room(&ring),
+            false => ring.append_room().saturating_sub(file_bytes / 8),
         };
-        if is_busy && written_since.saturating_mul(2 * next_bytes) < SMALL_CHUNK_BYTES * room {
+        let due = zeros_due(written, room, missing);
+        let piece_bytes = PIECE_BYTES as u64;
+        if self.is_prepare_wanted(&ring)
+            && due < piece_bytes.min(missing)
+            && self.monitor.has_delayed_commits()
+        {
             return 0;
         }
         preparation.bytes_seen = ring.journal_bytes();
-        let (chunks, are_small) = pace(written_since, room, next_bytes);
-        preparation.small_chunks = if are_small { chunks } else { 0 };
-        chunks
+        let is_fast = written > 2 * CHUNK_BYTES && !self.monitor.lacks_bytes();
+        preparation.chunk_bytes = if written == 0 || is_fast { CHUNK_BYTES } else { piece_bytes };
+        // The first call only creates the file.
+        (due / preparation.chunk_bytes).max(1) + u64::from(preparation.unfinished.is_none())
     }
 
     fn prepare_chunk(&self, preparation: &mut Preparation) -> DiskResult<bool> {
@@ -104,8 +102,7 @@ impl Shared {
                 Some(created.map_err(|error| DiskError { kind: DiskErrorKind::NoSpace, ..error })?);
             return Ok(true);
         };
-        let chunk_bytes = if preparation.small_chunks > 0 { SMALL_CHUNK_BYTES } else { CHUNK_BYTES };
-        preparation.small_chunks = preparation.small_chunks.saturating_sub(1);
+        let chunk_bytes = preparation.chunk_bytes;
         self.monitor.record_transfer(chunk_bytes);
         if unfinished.write_zeros(chunk_bytes)? {
             return Ok(true);
@@ -137,12 +134,10 @@ impl Shared {
     }
 }
 
-/// Returns a round's number of chunks and whether they are small, from the bytes `written` since the last round and the ring's `room`.
-/// The next file has at most `bytes_max`.
-fn pace(written: u64, room: u64, bytes_max: u64) -> (u64, bool) {
-    let due = written.saturating_mul(2 * bytes_max).checked_div(room).unwrap_or(bytes_max).min(bytes_max);
-    let are_small = written > 0 && due <= 2 * CHUNK_BYTES;
-    ((due / if are_small { SMALL_CHUNK_BYTES } else { CHUNK_BYTES }).max(1), are_small)
+/// Returns the zeros to write after `written` bytes of appends, so that the `missing` ones are complete well before appends have used
+/// their `room`.
+fn zeros_due(written: u64, room: u64, missing: u64) -> u64 {
+    written.saturating_mul(missing + missing / 4).checked_div(room).unwrap_or(missing).min(missing)
 }
 
 /// A generous allowance for the header and the control frame reserve: [`super::kept_bytes`] for a file of this size,
@@ -156,13 +151,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_are_small_only_beside_slow_appends() {
-        let room = 64 << 20;
-        let pace = |written, room| pace(written, room, CHUNKS_MAX * CHUNK_BYTES);
-        assert_eq!(pace(0, room), (1, false));
-        assert_eq!(pace(4096, room), (1, true));
-        assert_eq!(pace(512 << 10, room), (4, true));
-        assert_eq!(pace(4 << 20, room), (8, false));
-        assert_eq!(pace(4096, 0), (CHUNKS_MAX, false));
+    fn file_is_filled_evenly_before_the_room_is_used() {
+        let written = 256 << 10;
+        let mut missing = 64 << 20;
+        for rounds_left in (1..=256).rev() {
+            let due = zeros_due(written, rounds_left * written, missing);
+            assert!(due <= written + written / 4, "a burst of {due} bytes");
+            missing -= due;
+        }
+        assert_eq!(missing, 0);
+        assert_eq!(zeros_due(0, 0, 1_000), 1_000, "appends are waiting");
     }
 }

@@ -3,10 +3,15 @@
 //!
 //! Durability does not depend on this module: a checkpoint syncs the segments.
 
-use std::{collections::VecDeque, ops::Range};
+use cairn_base::clock::Monotonic;
+use std::{collections::VecDeque, ops::Range, time::Duration};
 
-/// Segments are written back in aligned pieces of this size. A piece is complete, so no append dirties it again.
+/// Segments are written back in aligned pieces of at most this size. A piece is complete, so no append dirties it again.
 const PIECE_BYTES: u64 = 256 << 10;
+/// The kernel writes the incomplete pieces of all logs in one burst about every 30 s. Pieces are therefore halved, up to
+/// [`HALVINGS_MAX`] times, as long as there are at most this many per second.
+const PIECES_PER_SECOND: u64 = 512;
+const HALVINGS_MAX: u32 = 3;
 
 /// The ranges of files `F` that wait for write-back. Does no I/O.
 #[derive(Default)]
@@ -14,12 +19,17 @@ pub(super) struct WriteBack<F> {
     pending: VecDeque<(F, Range<u64>)>,
     /// The bytes that may be started now.
     credit: u64,
+    halvings: u32,
+    /// When the size of a piece was last chosen, and the bytes recorded since.
+    sized_at: Monotonic,
+    recorded_bytes: u64,
 }
 
 impl<F: Clone> WriteBack<F> {
     /// Records a batch that was appended to `file` and copied into the journal.
     pub(super) fn record(&mut self, file: &F, position: u64, bytes: u64) {
-        let [from, to] = [position, position + bytes].map(|at| at - at % PIECE_BYTES);
+        self.recorded_bytes += bytes;
+        let [from, to] = [position, position + bytes].map(|at| at - at % self.piece_bytes());
         if from < to {
             self.pending.push_back((file.clone(), from..to));
         }
@@ -27,10 +37,24 @@ impl<F: Clone> WriteBack<F> {
         self.credit += bytes + bytes / 8;
     }
 
+    /// Chooses the size of the next pieces from the rate of appends, about once a second.
+    pub(super) fn resize_pieces(&mut self, now: Monotonic) {
+        let elapsed = now.since(self.sized_at);
+        if elapsed >= Duration::from_secs(1) {
+            let bytes_min = std::mem::take(&mut self.recorded_bytes) / elapsed.as_secs() / PIECES_PER_SECOND;
+            self.halvings = (PIECE_BYTES / bytes_min.clamp(1, PIECE_BYTES)).ilog2().min(HALVINGS_MAX);
+            self.sized_at = now;
+        }
+    }
+
+    fn piece_bytes(&self) -> u64 {
+        PIECE_BYTES >> self.halvings
+    }
+
     /// Returns the next range to write back, if it is due.
     pub(super) fn next_due(&mut self) -> Option<(F, Range<u64>)> {
         let Some((_, range)) = self.pending.front() else {
-            self.credit = self.credit.min(PIECE_BYTES);
+            self.credit = self.credit.min(self.piece_bytes());
             return None;
         };
         self.credit = self.credit.checked_sub(range.end - range.start)?;
@@ -41,6 +65,16 @@ impl<F: Clone> WriteBack<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pieces_follow_the_rate_of_appends() {
+        let mut write_back = WriteBack::<usize>::default();
+        for (second, megabytes, piece_kib) in [(1, 1, 32), (2, 500, 256), (3, 25, 64), (4, 0, 32)] {
+            write_back.record(&0, 0, megabytes * 1_000_000);
+            write_back.resize_pieces(Monotonic(Duration::from_secs(second)));
+            assert_eq!(write_back.piece_bytes(), piece_kib << 10, "{megabytes} MB/s");
+        }
+    }
 
     #[test]
     fn logs_that_fill_together_are_written_back_one_piece_at_a_time() {

@@ -5,21 +5,21 @@ mod byte_cost;
 mod cost;
 mod meter;
 mod pressure;
+mod scheduler;
 
 pub(crate) use cost::{Commit, CommitPlan, DiskCost};
 pub use meter::{DiskLimit, DiskLoad};
+pub(crate) use scheduler::{PIECE_BYTES, Work};
 
 use cairn_base::clock::{Monotonic, SharedClock};
 use meter::Meter;
 use parking_lot::Mutex;
-use pressure::Pressure;
+use scheduler::Scheduler;
 use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
-/// While background work yields, one operation has at most this many bytes. A commit may have to wait for it.
-const PIECE_BYTES: u64 = 256 << 10;
 /// A disk without a commit for this long is idle, whatever limited its last commits.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -27,9 +27,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct DiskMonitor {
     clock: SharedClock,
     meter: Mutex<Meter>,
-    pressure: Mutex<Pressure>,
-    /// When the next yielding operation may start. Locked during that operation, so that only one runs at a time.
-    next_slot_at: Mutex<Monotonic>,
+    pub(crate) scheduler: Scheduler,
     committed_at: Mutex<Monotonic>,
     group_bytes: AtomicUsize,
     lacks_bytes: AtomicBool,
@@ -39,10 +37,9 @@ pub(crate) struct DiskMonitor {
 impl DiskMonitor {
     pub(crate) fn new(clock: SharedClock, group_bytes: usize) -> Self {
         Self {
+            scheduler: Scheduler::new(clock.clone()),
             clock,
             meter: Mutex::default(),
-            pressure: Mutex::default(),
-            next_slot_at: Mutex::default(),
             committed_at: Mutex::default(),
             group_bytes: AtomicUsize::new(group_bytes),
             lacks_bytes: AtomicBool::new(false),
@@ -55,7 +52,7 @@ impl DiskMonitor {
         self.meter.lock().record_commit(commit, now);
         *self.committed_at.lock() = now;
         if is_delayed {
-            self.pressure.lock().record_delay(now);
+            self.scheduler.record_delay(now);
         }
         self.group_bytes.store(plan.group_bytes, Ordering::Relaxed);
         self.lacks_bytes.store(plan.lacks_bytes, Ordering::Relaxed);
@@ -97,34 +94,19 @@ impl DiskMonitor {
 
     /// Whether commits have recently taken longer than on an idle broker, so that background work should yield.
     pub(crate) fn has_delayed_commits(&self) -> bool {
-        self.pressure.lock().is_active(self.clock.now())
+        self.scheduler.has_delayed_commits()
     }
 
     /// Returns the most bytes that one background operation should have now.
     pub(crate) fn piece_bytes(&self) -> u64 {
-        if self.has_delayed_commits() { PIECE_BYTES } else { u64::MAX }
+        if self.has_delayed_commits() { PIECE_BYTES as u64 } else { u64::MAX }
     }
 
-    /// Returns the time that background work leaves to commits after an operation that took `duration`.
-    pub(crate) fn pause_after(&self, duration: Duration) -> Duration {
-        self.pressure.lock().pause_after(duration, self.clock.now())
-    }
-
-    /// Runs a background operation of `bytes`. While commits are delayed, such operations run one at a time, with pauses.
-    pub(crate) fn run_yielding<T>(&self, bytes: u64, operation: impl FnOnce() -> T) -> T {
+    /// Runs a background operation of `bytes` in a slot of the [`Scheduler`].
+    pub(crate) fn run_yielding<T>(&self, work: Work, bytes: u64, operation: impl FnOnce() -> T) -> T {
         self.record_transfer(bytes);
-        if !self.has_delayed_commits() {
-            return operation();
-        }
-        let mut next_slot_at = self.next_slot_at.lock();
-        self.clock.sleep(next_slot_at.since(self.clock.now()));
-        let started = self.clock.now();
-        let result = operation();
-        let ended = self.clock.now();
-        *next_slot_at = Monotonic(ended.0 + self.pause_after(ended.since(started)));
-        // An unfair unlock would let this thread take the next slot too.
-        parking_lot::MutexGuard::unlock_fair(next_slot_at);
-        result
+        let _slot = self.scheduler.wait_for_slot(work);
+        operation()
     }
 }
 

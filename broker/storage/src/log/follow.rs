@@ -9,7 +9,8 @@ use super::{
     append::{check_open, marker_claim, segment_room_bytes},
 };
 use crate::{
-    AppendError, Appended, engine::reserve::Claim, journal::BatchLocation, options::StoreBug, state::LogState,
+    AppendError, Appended, engine::reserve::Claim, journal::BatchLocation, load::Work, options::StoreBug,
+    state::LogState,
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::{Batch, BatchHeader, StampedBatch};
@@ -181,7 +182,7 @@ impl Log {
             open.append(lease, position, &parts)?;
             if syncs && !engine.has_bug(StoreBug::BacklogNotSynced) {
                 let sync = || open.sync_with_directory(&*engine.files.disk);
-                engine.journal.monitor().run_yielding(bytes as u64, sync)
+                engine.journal.monitor().run_yielding(Work::CatchUp, bytes as u64, sync)
             } else {
                 Ok(())
             }

@@ -215,10 +215,10 @@ impl Log {
     }
 
     /// Queues the recorded high watermark for the journal, so that it survives a crash without a checkpoint. Returns `false` if
-    /// the caller must try again, because the journal is full or the log is being truncated. Needs feature level 5.
+    /// the caller must try again, because the journal is full or the log is blocked or being truncated. Needs feature level 5.
     pub fn try_journal_high_watermark(&self) -> bool {
         let engine = &*self.engine;
-        let mut state = self.core.state.lock();
+        let Some(mut state) = self.core.try_lock_state() else { return false };
         if state.closed || self.failure().is_some() || !self.level().allows(Feature::ComparedLogs) {
             return true;
         }

@@ -103,17 +103,10 @@ impl Log {
     /// that still found the older files would truncate them at another position, and later appends would not fit.
     fn checkpoint_replaced(&self) -> Result<(), TruncateError> {
         let engine = &*self.engine;
-        let is_pending = || {
-            // A checkpoint in progress has already collected them, and may still be rejected.
-            drop(engine.checkpoint.lock());
-            !self.core.state.lock().replaced.is_empty()
-        };
-        if is_pending() {
-            engine.write_checkpoint()?;
-            if is_pending() {
-                let detail = "a checkpoint has to come before the truncation";
-                return Err(TruncateError::NoSpace(std::sync::Arc::new(engine.no_space(detail))));
-            }
+        let is_pending = !self.core.state.lock().replaced.is_empty();
+        if is_pending && !engine.checkpoint_logs([self.core.id].into())? {
+            let detail = "a checkpoint has to come before the truncation";
+            return Err(TruncateError::NoSpace(std::sync::Arc::new(engine.no_space(detail))));
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
-//! Background maintenance. Each round flushes write buffers, prepares the journal's next file, writes a checkpoint if one
-//! is due, removes files made obsolete by durable frames, and runs one step each of compaction and scrubbing. If
-//! nothing changed, a round does nothing and schedules no further round.
+//! Background maintenance, as three jobs that do not wait for each other. If nothing changed, a round of a job does nothing and
+//! schedules no further round.
 
 mod compact;
 mod rate_limiter;
@@ -8,7 +7,7 @@ mod scrub;
 
 use crate::{
     CommitDriver, StoreFailure,
-    engine::{Engine, NO_SPACE_BACKOFF, deletions::PendingDeletion},
+    engine::{Engine, NO_SPACE_BACKOFF, checkpointer::CheckpointStep, deletions::PendingDeletion},
     segment::layout::{LOGS_DIRECTORY, LogFile},
 };
 use cairn_base::ids::LogId;
@@ -20,6 +19,31 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Interval between rounds while appends continue.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A part of a store's background work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MaintenanceJob {
+    /// Syncs changed logs and writes the checkpoint, which frees journal files.
+    Checkpoint,
+    /// Prepares the journal's next file, and flushes write buffers.
+    Journal,
+    /// Removes obsolete files, and runs one step each of compaction and scrubbing.
+    Cleanup,
+}
+
+impl MaintenanceJob {
+    /// All jobs.
+    pub const ALL: [Self; 3] = [Self::Checkpoint, Self::Journal, Self::Cleanup];
+
+    /// The name of a thread that runs this job.
+    pub fn thread_name(self) -> &'static str {
+        match self {
+            Self::Checkpoint => "cairn-checkpoint",
+            Self::Journal => "cairn-prepare",
+            Self::Cleanup => "cairn-cleanup",
+        }
+    }
+}
 
 /// The state that a store keeps between maintenance rounds.
 pub(crate) struct Maintenance {
@@ -39,51 +63,27 @@ impl Maintenance {
         }
     }
 
-    /// Runs one round. Returns the maximum delay until the next one, or `None` if none is needed before the next
+    /// Runs one round of a job. Returns the maximum delay until the next one, or `None` if none is needed before the next
     /// append.
-    pub(crate) fn maintain(&self, engine: &Arc<Engine>) -> Option<Duration> {
-        match self.round(engine) {
-            Ok(next) => next,
-            Err(failure) => {
-                tracing::debug!(%failure, "skipping maintenance: the directory is fenced");
-                None
-            }
-        }
+    pub(crate) fn run(&self, engine: &Arc<Engine>, job: MaintenanceJob) -> Option<Duration> {
+        let round = match (engine.journal.failure(), job) {
+            (Some(failure), _) => Err(failure),
+            (None, MaintenanceJob::Checkpoint) => checkpoint(engine),
+            (None, MaintenanceJob::Journal) => prepare_journal(engine),
+            (None, MaintenanceJob::Cleanup) => self.clean_up(engine),
+        };
+        round.unwrap_or_else(|failure| {
+            tracing::debug!(%failure, "skipping maintenance: the directory is fenced");
+            None
+        })
     }
 
-    fn round(&self, engine: &Arc<Engine>) -> Result<Option<Duration>, StoreFailure> {
-        if let Some(failure) = engine.journal.failure() {
-            return Err(failure);
-        }
-        let mut busy =
-            engine.files.write_buffers.maintain(engine.clock.now()).map_err(|error| engine.fail(error))?;
-        let mut out_of_space = false;
-        if engine.work.take_checkpoint_request() || engine.checkpoint_is_urgent() {
-            let written = engine.write_checkpoint()?;
-            busy = busy || written;
-            out_of_space = !written;
-        }
-        let mut chunks = engine.journal.chunks_due();
-        let mut more = true;
-        while more && engine.journal.wants_prepare() && chunks > 0 {
-            chunks -= 1;
-            // Only a blocked writer checkpoints now. Each of its many syncs would wait for a chunk.
-            drop(engine.checkpoint.lock());
-            more = engine.prepare()?;
-        }
-        // If the journal still needs a file and preparation cannot continue, the disk is full.
-        busy |= more && engine.journal.wants_prepare();
-        out_of_space |= !more && engine.journal.wants_prepare();
-        busy |= self.run_pending_deletions(engine).map_err(|error| engine.fail(error))?;
-        // The journal's writer does not report a frame that found no room. It has tried all frames only once none is in
-        // flight.
-        busy |=
-            engine.driver == CommitDriver::Thread && engine.journal.synced() < engine.journal.next_sequence();
+    fn clean_up(&self, engine: &Arc<Engine>) -> Result<Option<Duration>, StoreFailure> {
+        let has_deletions = self.run_pending_deletions(engine).map_err(|error| engine.fail(error))?;
         engine.reserve.restore().map_err(|error| engine.fail(error))?;
         let compaction = self.compactor.step(engine)?;
         let scrub = self.scrubber.step(engine);
-        let own_delay = if busy { Some(BUSY_INTERVAL) } else { out_of_space.then_some(NO_SPACE_BACKOFF) };
-        Ok([own_delay, compaction, scrub].into_iter().flatten().min())
+        Ok([has_deletions.then_some(BUSY_INTERVAL), compaction, scrub].into_iter().flatten().min())
     }
 
     /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.
@@ -116,6 +116,42 @@ impl Maintenance {
         }
         Ok(engine.has_pending_deletions())
     }
+}
+
+fn checkpoint(engine: &Engine) -> Result<Option<Duration>, StoreFailure> {
+    let logs = engine.work.take_logs_to_checkpoint();
+    if !logs.is_empty() && !engine.checkpoint_logs(logs)? {
+        // A pass is retried until it succeeds.
+        engine.work.request_checkpoint();
+        return Ok(Some(NO_SPACE_BACKOFF));
+    }
+    let is_committing = has_frames_in_flight(engine);
+    Ok(match engine.continue_checkpoint()? {
+        CheckpointStep::Staged => Some(Duration::ZERO),
+        CheckpointStep::Waiting | CheckpointStep::Written => Some(BUSY_INTERVAL),
+        CheckpointStep::Rejected => Some(NO_SPACE_BACKOFF),
+        CheckpointStep::Idle => is_committing.then_some(BUSY_INTERVAL),
+    })
+}
+
+fn prepare_journal(engine: &Engine) -> Result<Option<Duration>, StoreFailure> {
+    let is_committing = has_frames_in_flight(engine);
+    let has_buffers =
+        engine.files.write_buffers.maintain(engine.clock.now()).map_err(|error| engine.fail(error))?;
+    let mut chunks = engine.journal.chunks_due();
+    let mut has_space = true;
+    while has_space && engine.journal.wants_prepare() && chunks > 0 {
+        chunks -= 1;
+        has_space = engine.prepare()?;
+    }
+    let wants_file = engine.journal.wants_prepare();
+    let is_busy = is_committing || has_buffers || (wants_file && has_space);
+    Ok(if is_busy { Some(BUSY_INTERVAL) } else { wants_file.then_some(NO_SPACE_BACKOFF) })
+}
+
+/// The journal's writer does not report a frame that found no room. It has tried all frames only once none is in flight.
+fn has_frames_in_flight(engine: &Engine) -> bool {
+    engine.driver == CommitDriver::Thread && engine.journal.synced() < engine.journal.next_sequence()
 }
 
 /// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created

@@ -1,4 +1,4 @@
-//! A token bucket that limits the rate of background reads and writes, leaving disk time for other work.
+//! A token bucket for the configured rates of compaction and scrubbing. Below them, the disk's scheduler decides.
 
 use crate::engine::Engine;
 use cairn_base::clock::Monotonic;
@@ -18,43 +18,27 @@ pub(crate) struct RateLimiter {
     bytes: u64,
     /// Bytes used beyond the budget, because a step always finishes its last batch.
     owed_bytes: u64,
-    /// When the budget was last computed.
-    started_at: Monotonic,
-    /// The end of the pause that leaves the disk to commits.
-    paused_until: Monotonic,
 }
 
 impl RateLimiter {
     /// Creates a full bucket.
     pub(crate) fn new(bytes_per_second: u64, now: Monotonic) -> Self {
-        Self {
-            bytes_per_second: bytes_per_second.max(1),
-            at: now,
-            bytes: STEP_BYTES_MAX,
-            owed_bytes: 0,
-            started_at: now,
-            paused_until: now,
-        }
+        Self { bytes_per_second: bytes_per_second.max(1), at: now, bytes: STEP_BYTES_MAX, owed_bytes: 0 }
     }
 
     /// Returns the bytes for a step that starts now. 0 means that the caller must wait.
     pub(crate) fn begin_step(&mut self, engine: &Engine, now: Monotonic) -> u64 {
-        let bytes = self.budget_bytes(now).min(engine.journal.monitor().piece_bytes());
-        if now < self.paused_until { 0 } else { bytes }
+        self.budget_bytes(now).min(engine.journal.monitor().piece_bytes())
     }
 
     /// Records that this step used `bytes`.
     pub(crate) fn end_step(&mut self, engine: &Engine, bytes: u64) {
-        let monitor = engine.journal.monitor();
-        let now = engine.clock.now();
-        monitor.record_transfer(bytes);
-        self.paused_until = Monotonic(now.0 + monitor.pause_after(now.since(self.started_at)));
+        engine.journal.monitor().record_transfer(bytes);
         self.consume(bytes);
     }
 
     /// Returns the bytes that the rate allows now.
     fn budget_bytes(&mut self, now: Monotonic) -> u64 {
-        self.started_at = now;
         let nanos = now.since(self.at).as_nanos();
         let earned = nanos.saturating_mul(u128::from(self.bytes_per_second)) / 1_000_000_000;
         let earned = u64::try_from(earned).unwrap_or(u64::MAX);
@@ -77,8 +61,8 @@ impl RateLimiter {
     /// Returns the time until budget is available.
     pub(crate) fn delay(&self) -> Duration {
         let missing = self.owed_bytes.saturating_add(STEP_BYTES_MIN.saturating_sub(self.bytes));
-        let millis = missing.saturating_mul(1_000) / self.bytes_per_second;
-        Duration::from_millis(millis).min(WAIT_MAX).max(self.paused_until.since(self.started_at))
+        let millis = missing.saturating_mul(1_000).div_ceil(self.bytes_per_second);
+        Duration::from_millis(millis).min(WAIT_MAX)
     }
 }
 

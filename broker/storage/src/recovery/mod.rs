@@ -40,9 +40,9 @@ use truncations::PendingRemovals;
 
 /// A snapshot of a million producers is smaller than this.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
-/// If more journal files than this are in use, recovery writes a checkpoint itself. Normally the first maintenance run
+/// If more journal files than this are partly used, recovery writes a checkpoint itself. Normally the first maintenance run
 /// does, but each startup takes a file, and many consecutive runs of the broker may end before maintenance.
-const FILES_IN_USE_MAX: usize = 8;
+const FILES_IN_USE_MAX: u64 = 8;
 
 /// The logs as reconstructed from the checkpoint and the journal.
 pub(crate) struct Recovered {
@@ -101,7 +101,8 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     // marker or a deleted log's frames is released only by a checkpoint that covers those frames.
     let is_damaged = !scan.damage.is_empty();
     let unchanged = report.frames_replayed == 0;
-    let many_files = scan.files_in_use() > FILES_IN_USE_MAX;
+    let full_files = scan.bytes_read / engine.options.journal.file_bytes_max;
+    let many_files = scan.files_in_use() as u64 > full_files + FILES_IN_USE_MAX;
     if ahead || is_damaged || many_files || (unchanged && !is_new) {
         // Or a checkpoint covered frames that were lost with the journal's tail. Their sequence numbers will be reused,
         // so no entry may claim to include them.

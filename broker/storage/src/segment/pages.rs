@@ -2,7 +2,7 @@
 //!
 //! A scan loads up to the next multiple of its window, so that the next scan of a sequential reader starts a whole request.
 
-use crate::load::DiskMonitor;
+use crate::load::{DiskMonitor, Work};
 use bytes::Bytes;
 use cairn_disk::{DiskFile, DiskResult};
 use std::ops::Range;
@@ -97,7 +97,7 @@ impl Pacing<'_> {
         while from < needed.end.min(limit) {
             let to = (from + 1).next_multiple_of(step).min(limit);
             from = match is_cold(from..to) {
-                true => monitor.run_yielding(to - from, || read(from, to))?,
+                true => monitor.run_yielding(Work::ColdRead, to - from, || read(from, to))?,
                 false => read(from, to)?,
             };
         }

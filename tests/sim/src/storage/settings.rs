@@ -42,6 +42,7 @@ pub fn small_store_options() -> StoreOptions {
             random_plans: true,
         },
         checkpoint_after_bytes: 48 << 10,
+        checkpoint_step_logs: 1,
         index_interval_bytes: 512,
         allocate_bytes_min: 4 << 10,
         allocate_bytes_max: 16 << 10,

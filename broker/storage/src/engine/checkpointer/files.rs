@@ -1,38 +1,76 @@
-//! Syncs the files that a checkpoint depends on.
+//! Writes the checkpoint file, and syncs the files that it depends on.
 
-use super::{CheckpointPlan, DirtySegment, rollback::is_retryable};
-use crate::{engine::Engine, segment::layout::LOGS_DIRECTORY};
+use super::plan::{CheckpointPlan, DirtySegment};
+use crate::{
+    engine::Engine,
+    load::PIECE_BYTES,
+    segment::layout::{LOGS_DIRECTORY, TEMPORARY_SUFFIX},
+    state::checkpoint::{CHECKPOINT_FILE, Checkpoint},
+};
 use cairn_base::ids::LogId;
-use cairn_disk::{DiskCall, DiskError, DiskErrorKind, DiskResult};
+use cairn_disk::{Caching, DiskCall, DiskError, DiskErrorKind, DiskResult, OpenMode};
+use std::path::Path;
 
-/// Logs whose files are synced together on a disk that lacks bandwidth, where each sync waits for a whole commit group. On
-/// other disks, larger rounds would only delay commits.
-const LOGS_PER_ROUND: usize = 8;
 /// The committer has started the write-back of all but about this many bytes of a segment.
-const UNSTARTED_BYTES: u64 = 256 << 10;
+const UNSTARTED_BYTES: u64 = 64 << 10;
+
+/// Whether a later checkpoint may repeat what failed.
+pub(super) fn is_retryable(error: &DiskError) -> bool {
+    matches!(error.kind, DiskErrorKind::NoSpace | DiskErrorKind::TooLarge) && error.operation != "sync"
+}
 
 impl Engine {
-    /// Makes every file that the entries depend on durable.
+    /// Makes the files in the logs' directories durable. The syncs run together, so that they share the file system's commits.
     pub(super) fn make_durable(&self, plans: &[CheckpointPlan]) -> DiskResult<()> {
-        let has_files = |plan: &&CheckpointPlan| !plan.dirty.is_empty() || plan.needs_dir_sync;
-        let monitor = self.journal.monitor();
-        let round_logs = if monitor.lacks_bytes() || monitor.is_busy_in_place() { LOGS_PER_ROUND } else { 1 };
-        for round in plans.iter().filter(has_files).collect::<Vec<_>>().chunks(round_logs) {
-            // Fence at once, because the round may return another log's error, which may be retryable.
-            let fence = |error: &DiskError| {
-                if !is_retryable(error) {
-                    self.fail(error.clone());
-                }
-            };
-            let calls = round
-                .iter()
-                .map(|plan| -> DiskCall<'_> { Box::new(move || self.sync_log(plan).inspect_err(fence)) });
-            self.files.disk.together(&calls.collect::<Vec<_>>())?;
+        // Fence at once, because the call may return another log's error, which may be retryable.
+        let fence = |error: &DiskError| {
+            if !is_retryable(error) {
+                self.fail(error.clone());
+            }
+        };
+        let calls = plans
+            .iter()
+            .filter(|plan| plan.has_files())
+            .map(|plan| -> DiskCall<'_> { Box::new(move || self.sync_log(plan).inspect_err(fence)) });
+        self.files.disk.together(&calls.collect::<Vec<_>>())
+    }
+
+    /// Replaces the checkpoint file. With `needs_dir_sync`, first makes the names of the logs' directories durable.
+    pub(super) fn write_checkpoint_file(
+        &self,
+        checkpoint: &Checkpoint,
+        needs_dir_sync: bool,
+    ) -> DiskResult<()> {
+        let store = &self.files.path;
+        checkpoint.check_size(store)?;
+        if needs_dir_sync {
+            self.files.disk.sync_dir(&store.join(LOGS_DIRECTORY))?;
         }
-        if plans.iter().any(|plan| plan.needs_dir_sync) {
-            self.files.disk.sync_dir(&self.files.path.join(LOGS_DIRECTORY))?;
+        let content = checkpoint.encode_file();
+        self.reserve.with_space(|| {
+            self.replace_file(store, CHECKPOINT_FILE, &content)?;
+            self.files.disk.sync_dir(store)
+        })
+    }
+
+    /// Replaces a file atomically. The caller syncs the directory.
+    fn replace_file(&self, directory: &Path, name: &str, content: &[u8]) -> DiskResult<()> {
+        let temporary = directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
+        let file = self.files.disk.open(&temporary, OpenMode::CreateOrTruncate, Caching::Buffered)?;
+        file.allocate(0, content.len() as u64)?;
+        // A commit waits for all that the disk has accepted, so the disk gets one piece at a time.
+        for (index, piece) in content.chunks(PIECE_BYTES).enumerate() {
+            let position = (index * PIECE_BYTES) as u64;
+            file.write_at(position, &[piece])?;
+            if piece.len() == PIECE_BYTES {
+                file.start_writeback(position, piece.len() as u64)?;
+                file.finish_writeback(position, piece.len() as u64)?;
+            }
         }
-        Ok(())
+        self.journal.monitor().record_transfer(content.len() as u64);
+        // Sync before the rename, or a power failure could replace a file that the last checkpoint needs with a torn one.
+        file.sync_data()?;
+        self.files.disk.rename(&temporary, &directory.join(name))
     }
 
     fn sync_log(&self, plan: &CheckpointPlan) -> DiskResult<()> {
@@ -40,13 +78,16 @@ impl Engine {
             self.sync_segment(plan.log, dirty)?;
         }
         if !plan.small_files.is_empty() {
-            self.make_directory(plan.log)?;
+            // A log that was reset has producer state before it has a record.
+            let mut state = plan.core.state.lock();
+            self.reserve.with_space(|| self.files.ensure_directory(plan.log, &mut state.has_directory))?;
         }
+        let directory = self.files.directory(plan.log);
         for (file, content) in &plan.small_files {
-            self.reserve.with_space(|| self.write_small_file(plan.log, *file, content))?;
+            self.reserve.with_space(|| self.replace_file(&directory, &file.name(), content))?;
         }
         if plan.needs_dir_sync {
-            self.files.disk.sync_dir(&self.files.directory(plan.log))?;
+            self.files.disk.sync_dir(&directory)?;
         }
         Ok(())
     }

@@ -3,10 +3,12 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test copies the directory, as a kill would leave it")]
 
-use super::{CHECKPOINT_FILE, LogFile};
+use super::CheckpointStep;
 use crate::{
     CommitDriver, DeletionCause, Log, LogOptions, Store, StoreSetup,
     engine::{Engine, LogCore},
+    segment::{Segment, layout::LogFile},
+    state::checkpoint::CHECKPOINT_FILE,
     tests::{
         DurableRecorder, EPOCH, LOG, batch, check_all, fill, idempotent, open, small_log, small_options,
     },
@@ -17,7 +19,7 @@ use cairn_base::{
 };
 use cairn_disk::{DiskError, OsDisk};
 use parking_lot::{Condvar, Mutex};
-use std::{collections::BTreeSet, path::Path, sync::Arc, thread, time::Duration};
+use std::{path::Path, sync::Arc, thread, time::Duration};
 
 const TRUNCATE_THREAD: &str = "truncates";
 
@@ -163,7 +165,7 @@ fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
     // checkpoints must still not cover the truncate frame.
     for number in 0..3 {
         assert!(fixture.engine.write_checkpoint().expect("written"));
-        let covers = fixture.engine.checkpoint.lock().covers;
+        let covers = fixture.engine.checkpoint.lock().next.covers;
         assert!(covers <= sequence, "checkpoint {number} covers {covers}, the truncate frame is {sequence}");
         fixture.log(other).append(&batch(number, 100), EPOCH).expect("appended");
         fixture.sync();
@@ -177,7 +179,7 @@ fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
     fixture.open_gate();
     thread.join().expect("the truncation finishes");
     assert!(fixture.engine.write_checkpoint().expect("written"));
-    assert!(fixture.engine.checkpoint.lock().covers > sequence);
+    assert!(fixture.engine.checkpoint.lock().next.covers > sequence);
     let killed = fixture.open_crash_copy("killed after the truncation");
     assert_eq!(killed.log(LOG).expect("the log exists").end(), Offset(end.get() - 1));
 }
@@ -193,19 +195,14 @@ fn checkpoint_after_a_failed_one_lists_only_written_files() {
     let engine = &fixture.engine;
     let core = fixture.core(LOG);
     for _ in 0..2 {
-        let plan = engine.plan(&core, None);
+        let plan = engine.plan(LOG).expect("the log exists");
         assert!(plan.small_files.len() > 3, "indexes and snapshots");
-        let result = engine.handle_checkpoint_error(
-            &BTreeSet::from([LOG]),
-            vec![plan],
-            engine.no_space("injected by the test"),
-        );
-        assert!(!result.expect("the directory is not fenced"));
+        engine.roll_back(plan);
     }
     assert!(fixture.engine.write_checkpoint().expect("written"));
     let state = core.state.lock();
     let indexes = state.segments.iter().filter(|segment| segment.index_on_disk > 0);
-    let mut listed: Vec<LogFile> = indexes.map(super::Segment::index_name).collect();
+    let mut listed: Vec<LogFile> = indexes.map(Segment::index_name).collect();
     assert!(listed.len() > 1 && state.snapshot_base.is_some() && state.snapshots.len() > 1);
     listed.extend(state.snapshots.iter().chain(&state.snapshot_base).map(|end| LogFile::Producers(*end)));
     for file in listed {
@@ -220,7 +217,7 @@ fn failed_checkpoint_is_retried_even_if_no_log_is_left() {
     fill(&log, 5);
     fixture.sync();
     assert!(fixture.engine.write_checkpoint().expect("written"));
-    let covers = || fixture.engine.checkpoint.lock().covers;
+    let covers = || fixture.engine.checkpoint.lock().next.covers;
     let covered = covers();
     fixture.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
     fixture.sync();
@@ -242,15 +239,10 @@ fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
     fixture.sync();
     let engine = &fixture.engine;
     let core = fixture.core(LOG);
-    let plan = engine.plan(&core, None);
+    let plan = engine.plan(LOG).expect("the log exists");
     // Closed segments are trimmed here.
     engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
-    let result = engine.handle_checkpoint_error(
-        &BTreeSet::from([LOG]),
-        vec![plan],
-        engine.no_space("injected by the test"),
-    );
-    assert!(!result.expect("the directory is not fenced"));
+    engine.roll_back(plan);
     let end = core.state.lock().segments[0].end;
     log.truncate(end).expect("truncated");
     // With the default segment size, the first segment is no longer full.
@@ -266,12 +258,7 @@ fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
 fn oversized_checkpoint_fails_without_fencing_the_directory() {
     let fixture = Fixture::new();
     let error = DiskError::too_large(Path::new(CHECKPOINT_FILE), 2, 1);
-    assert!(
-        !fixture
-            .engine
-            .handle_checkpoint_error(&BTreeSet::new(), Vec::new(), error)
-            .expect("the directory is not fenced")
-    );
+    assert!(!fixture.engine.reject_checkpoint(error).expect("the directory is not fenced"));
 }
 
 #[test]
@@ -285,7 +272,7 @@ fn checkpoint_entry_stays_small_as_the_segment_grows() {
         if number % 125 == 124 {
             fixture.sync();
             assert!(fixture.engine.write_checkpoint().expect("written"));
-            entry_bytes = entry_bytes.max(fixture.engine.checkpoint.lock().logs[&LOG].len());
+            entry_bytes = entry_bytes.max(fixture.engine.checkpoint.lock().next.logs[&LOG].len());
         }
     }
     assert!(entry_bytes < 256 * 16 + 200, "{entry_bytes} bytes");
@@ -307,7 +294,7 @@ fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes
     assert!(fixture.engine.write_checkpoint().expect("written"));
     append_more(&log);
     fixture.sync();
-    let plan = fixture.engine.plan(&fixture.core(LOG), None);
+    let plan = fixture.engine.plan(LOG).expect("the log exists");
     assert!(!plan.small_files.is_empty(), "a longer index");
     fixture.engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
     let store = fixture.open_crash_copy("killed before the checkpoint file was replaced");
@@ -315,8 +302,52 @@ fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes
     for _ in 0..5 {
         append_more(&log);
         store.checkpoint().expect("written");
-        let entry_bytes = store.engine().checkpoint.lock().logs[&LOG].len();
+        let entry_bytes = store.engine().checkpoint.lock().next.logs[&LOG].len();
         assert!(entry_bytes < 256 * 16 + 200, "{entry_bytes} bytes");
     }
     assert_eq!(check_all(&log), 700);
+}
+
+/// Fills 20 logs, and runs the first of their pass's three steps.
+fn begin_pass_of_20_logs(fixture: &Fixture) {
+    for id in 0..20 {
+        fill(&fixture.store.create_log(LogId(id), Offset(0), small_log()).expect("created"), 30);
+    }
+    fixture.sync();
+    fixture.engine.work.request_checkpoint();
+    assert_eq!(fixture.engine.continue_checkpoint().expect("a step"), CheckpointStep::Staged);
+}
+
+#[test]
+fn changes_between_the_steps_of_a_pass_survive_a_kill() {
+    let fixture = Fixture::new();
+    begin_pass_of_20_logs(&fixture);
+    // The first three logs are staged, and the last three are not.
+    for first in [0, 17] {
+        fill(&fixture.log(LogId(first)), 5);
+        fixture.log(LogId(first + 1)).truncate(Offset(3)).expect("truncated");
+        fixture.store.delete_log(LogId(first + 2), DeletionCause::Moved).expect("deleted");
+        fixture.store.remove_deleted_files().expect("removed");
+        fill(&fixture.store.create_log(LogId(first + 2), Offset(0), small_log()).expect("created"), 2);
+    }
+    fixture.sync();
+    while fixture.engine.continue_checkpoint().expect("a step") != CheckpointStep::Written {
+        fixture.clock.sleep(Duration::from_millis(20));
+    }
+    let killed = fixture.open_crash_copy("killed");
+    let ends = [0, 1, 2, 3, 17, 18, 19].map(|id| check_all(&killed.log(LogId(id)).expect("recovered")));
+    assert_eq!(ends, [35, 3, 2, 30, 35, 3, 2]);
+}
+
+#[test]
+fn checkpoint_of_one_log_syncs_and_covers_no_other() {
+    let fixture = Fixture::new();
+    begin_pass_of_20_logs(&fixture);
+    assert!(fixture.engine.checkpoint_logs([LogId(19)].into()).expect("written"));
+    let is_synced = |id| fixture.core(LogId(id)).state.lock().segments[0].synced_bytes > 0;
+    assert_eq!([18, 19].map(is_synced), [false, true]);
+    let killed = fixture.open_crash_copy("killed");
+    for id in 0..20 {
+        assert_eq!(check_all(&killed.log(LogId(id)).expect("recovered")), 30);
+    }
 }

@@ -15,9 +15,6 @@ use cairn_base::ids::Offset;
 use cairn_disk::DiskResult;
 use std::{ops::Range, sync::Arc};
 
-/// Checkpoint attempts for one repaired part before the repair is abandoned for now.
-const CHECKPOINTS_MAX: usize = 3;
-
 /// The swap that a checkpoint must record before the corrupt ranges are cleared.
 struct Swapped {
     ranges: Vec<DamagedRange>,
@@ -178,17 +175,9 @@ impl Log {
     /// Waits until a checkpoint lists the new files.
     fn checkpoint_repair(&self, swapped: &Swapped) -> Result<(), RepairError> {
         let engine = &*self.engine;
-        for _ in 0..CHECKPOINTS_MAX {
-            // Wait for a checkpoint in progress: it may already have taken the replaced segments, and may still fail.
-            drop(engine.checkpoint.lock());
-            let is_pending = {
-                let state = self.core.state.lock();
-                state.replaced.iter().any(|id| swapped.replaced.contains(id))
-            };
-            if !is_pending {
-                return Ok(());
-            }
-            engine.write_checkpoint()?;
+        let is_pending = self.core.state.lock().replaced.iter().any(|id| swapped.replaced.contains(id));
+        if !is_pending || engine.checkpoint_logs([self.core.id].into())? {
+            return Ok(());
         }
         let detail = "cannot write the checkpoint that records the repaired segment";
         Err(RepairError::NoSpace(Arc::new(engine.no_space(detail))))

@@ -37,6 +37,7 @@ use super::rate_limiter::RateLimiter;
 use crate::{
     CompactionStatus, CompactorOptions, StoreFailure,
     engine::{Engine, LogCore},
+    load::Work,
 };
 use backoff::Backoff;
 use cairn_base::{clock::Monotonic, ids::LogId};
@@ -137,6 +138,7 @@ impl Compactor {
         }
         let budget_bytes = state.limiter.begin_step(engine, now);
         if budget_bytes > 0 {
+            let _slot = engine.journal.monitor().scheduler.wait_for_slot(Work::Cleanup);
             let used_bytes = self.step_next_job(engine, &mut state, budget_bytes.min(STEP_BYTES))?;
             state.limiter.end_step(engine, used_bytes);
         }
@@ -165,7 +167,7 @@ impl Compactor {
             Progress::Finished => {
                 self.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 // The next checkpoint removes the replaced files.
-                engine.work.request_checkpoint();
+                engine.work.request_checkpoint_of(job.log());
                 self.enqueue_if_due(engine, state, job.log());
             }
             Progress::Surveyed => self.enqueue_if_due(engine, state, job.log()),

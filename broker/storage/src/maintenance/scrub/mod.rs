@@ -13,7 +13,7 @@ mod recheck;
 mod uncached;
 
 use super::rate_limiter::RateLimiter;
-use crate::{ScrubOptions, ScrubStatus, engine::Engine, state::load};
+use crate::{ScrubOptions, ScrubStatus, engine::Engine, load::Work, state::load};
 use cairn_base::{
     clock::Monotonic,
     ids::{LogId, Offset},
@@ -114,6 +114,7 @@ impl Scrubber {
             *pass = Some(Pass::default());
         }
         let Some(running) = pass.as_mut().filter(|_| budget_bytes > 0) else { return Some(limiter.delay()) };
+        let _slot = engine.journal.monitor().scheduler.wait_for_slot(Work::Cleanup);
         let (read_bytes, is_done) = running.step(engine, budget_bytes, &self.damage_found);
         limiter.end_step(engine, read_bytes);
         self.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);

@@ -66,9 +66,7 @@ impl ScrubReader {
         core: &Arc<LogCore>,
         range: DamagedRange,
     ) -> Option<Self> {
-        let checkpoint_guard = engine.checkpoint.lock();
         let state = core.state.lock();
-        drop(checkpoint_guard);
         let at = state.segment_index(range.from)?;
         let contains_range = state
             .segments
