@@ -73,7 +73,7 @@ pub use broker::Broker;
 pub use directories::{Directories, DirectoryInfo, DirectoryUsage};
 pub use groups::{GroupCallError, Groups};
 pub use host::Host;
-pub use maintenance::{Maintenance, MaintenanceThread};
+pub use maintenance::{Maintenance, MaintenanceThreads};
 pub use partitions::Partitions;
 pub use partitions::deletions::{DeleteError, Deletion};
 pub use partitions::fetch::idle::IdleReads;

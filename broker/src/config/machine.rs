@@ -16,7 +16,7 @@ const COLD_READS_MIN: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
     pub(super) cores: u64,
-    pub(super) memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// The hard limit, to which the broker raises its soft limit.
     pub(super) open_files: u64,
 }

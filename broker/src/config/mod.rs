@@ -7,7 +7,7 @@ mod host_name;
 mod kafka_properties;
 mod keys;
 mod listeners;
-mod machine;
+pub(crate) mod machine;
 mod restore;
 mod sources;
 mod topic_defaults;

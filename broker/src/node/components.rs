@@ -18,7 +18,7 @@ use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use cairn_service::{
     Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
-    MaintenanceThread, PeerRouter, Planted, Readiness, Security, accept::ConnectionLimits,
+    MaintenanceThreads, PeerRouter, Planted, Readiness, Security, accept::ConnectionLimits,
     connection_memory::ConnectionMemory,
 };
 use cairn_telemetry::{metrics::Metrics, spans::Tracer};
@@ -74,10 +74,10 @@ impl CoordinatorTasks {
     }
 }
 
-/// The broker, its background thread, and the tasks of its coordinators.
+/// The broker, its background threads, and the tasks of its coordinators.
 pub(super) fn broker(
     setup: BrokerSetup<'_>,
-) -> Result<(Broker, MaintenanceThread, CoordinatorTasks), StartError> {
+) -> Result<(Broker, MaintenanceThreads, CoordinatorTasks), StartError> {
     let meta = setup.directory.meta();
     let maintenance = Maintenance::default();
     let admission = Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone());
@@ -85,12 +85,12 @@ pub(super) fn broker(
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
     let schemas = SchemaRegistry::new(&parts, proposer(setup.metadata.clone()));
     let (coordinator, groups) = Coordinator::new(parts);
-    let replicas = setup.replicas.clone();
+    let replicas = &setup.replicas;
     let waker = maintenance.clone();
     replicas.set_maintenance_waker(move || waker.wake());
     let thread = maintenance
-        .start(move || replicas.maintain())
-        .map_err(|error| StartError::Process(format!("cannot start the maintenance thread: {error}")))?;
+        .start(replicas.maintenance_jobs())
+        .map_err(|error| StartError::Process(format!("cannot start a maintenance thread: {error}")))?;
     // Tracing is optional, so a wrong setting does not stop the broker.
     let tracer =
         Tracer::from_environment(meta.broker.get(), Arc::clone(&setup.clock)).unwrap_or_else(|problem| {

@@ -32,7 +32,7 @@ use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk, dir::ExtraDir
 use cairn_metadata::Endpoints;
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
-use cairn_service::{Broker, ListenerKind, ListenerPolicy, MaintenanceThread, Phase};
+use cairn_service::{Broker, ListenerKind, ListenerPolicy, MaintenanceThreads, Phase};
 use cluster_tasks::ClusterTasks;
 use error::{listener_failure, metadata_failure};
 use sockets::Addresses;
@@ -56,7 +56,7 @@ pub struct Node {
     addresses: Addresses,
     /// The URL of the console on the first listener that serves it.
     console_url: Option<String>,
-    maintenance: MaintenanceThread,
+    maintenance: MaintenanceThreads,
     tier: TierThreads,
     cluster_tasks: ClusterTasks,
     heartbeats: Heartbeats,

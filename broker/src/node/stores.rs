@@ -1,7 +1,7 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
 use super::{StartError, data_directory, descriptors::FileBudget};
-use crate::config::{CacheBypass, Config};
+use crate::config::{CacheBypass, Config, machine::Machine};
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerEpoch, BrokerId, DirectoryId, LogId},
@@ -203,10 +203,14 @@ fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureL
     let stores = 1 + config.extra_directories().len();
     let write_buffers =
         WriteBufferOptions { files_max: budget.write_buffers / stores, ..WriteBufferOptions::default() };
+    // Recovery reads the used part of a journal into memory.
+    let ring_memory = Machine::detect().memory_bytes / 2 / stores as u64;
     ReplicasOptions {
         store: StoreOptions {
             journal: JournalOptions {
-                ring_bytes_max: config.journal_ring_bytes_max,
+                ring_bytes_max: config
+                    .journal_ring_bytes_max
+                    .min(ring_memory.max(4 * config.journal_file_bytes_max)),
                 file_bytes_max: config.journal_file_bytes_max,
                 group_bytes_max: config.journal_group_bytes_max,
                 in_place_bytes_min: config.journal_in_place_bytes_min,

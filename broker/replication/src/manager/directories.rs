@@ -60,13 +60,28 @@ impl Replicas {
     /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
     /// the next call, or `None` if none is needed until something is appended.
     pub fn maintain(&self) -> Option<Duration> {
+        [self.maintain_partitions(), self.inner.stores.maintain()].into_iter().flatten().min()
+    }
+
+    /// Returns the parts of [`Self::maintain`], each with the name for its thread. A slow disk or job then delays no other.
+    pub fn maintenance_jobs(&self) -> Vec<(&'static str, impl Fn() -> Option<Duration> + Send + use<>)> {
+        let replicas = self.clone();
+        let retention: Box<dyn Fn() -> Option<Duration> + Send> =
+            Box::new(move || replicas.maintain_partitions());
+        let mut jobs = vec![("cairn-retention", retention)];
+        for job in cairn_storage::MaintenanceJob::ALL {
+            for store in self.inner.stores.all().cloned() {
+                jobs.push((job.thread_name(), Box::new(move || store.run_maintenance(job))));
+            }
+        }
+        jobs
+    }
+
+    fn maintain_partitions(&self) -> Option<Duration> {
         let retention = self.apply_retention();
         let local_retention = tier::retention::maintain(&self.inner.shared, &self.inner.stores);
         let high_watermarks = self.inner.table.store_high_watermarks();
-        [retention, local_retention, high_watermarks, self.inner.stores.maintain()]
-            .into_iter()
-            .flatten()
-            .min()
+        [retention, local_retention, high_watermarks].into_iter().flatten().min()
     }
 
     /// Applies retention to every log with records, once per interval.

@@ -82,7 +82,8 @@ impl Drop for ReplicaReceiver {
 impl Replicas {
     /// Registers the function that schedules [`Replicas::maintain`] after a leader's pushes and after each image. Without it, a broker
     /// that no client writes to would neither compact nor remove deleted logs. Only the first call counts.
-    pub fn set_maintenance_waker(&self, wake: impl Fn() + Send + Sync + 'static) {
+    pub fn set_maintenance_waker(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
+        self.inner.stores.all().for_each(|store| store.set_maintenance_waker(wake.clone()));
         self.inner.table.maintenance_waker.get_or_init(|| Box::new(wake));
     }
 

@@ -311,7 +311,7 @@ impl Reconciler {
             if matches!(error, AppendError::Closed(_)) {
                 // The partition was just reassigned away and back. The old log must be removed first.
                 let _ = self.stores.sync_working();
-                self.stores.maintain();
+                let _ = self.stores.on_each(cairn_storage::Store::remove_deleted_files);
             }
             // After a failure, another directory may take the log.
             create()

@@ -4,7 +4,7 @@ use super::requests::{OPEN, SECRET, new_topic};
 use crate::{
     Admission, Applier, BalancerPeers, BalancerProgress, Broker, BrokerParts, Context, DefaultsReporter,
     Directories, DirectoryInfo, Exchanged, LagSource, LevelRecorder, Limits, ListenerKind, LoadReport,
-    Maintenance, MaintenanceThread, PeerRouter, Planted, Principal, Readiness, SchemaPeers, Security,
+    Maintenance, MaintenanceThreads, PeerRouter, Planted, Principal, Readiness, SchemaPeers, Security,
     Session, TransactionPeers, UnreadResults, fixture::registration, queues::DeadLetterPeers,
     security::SecurityOptions,
 };
@@ -53,7 +53,7 @@ pub(super) struct Fixture {
     pub(super) root: Context,
     tasks: JoinSet<()>,
     stop: CancellationToken,
-    maintenance: MaintenanceThread,
+    maintenance: MaintenanceThreads,
     directory: TempDir,
 }
 
@@ -161,7 +161,7 @@ impl Stores {
     }
 
     /// Builds the broker and starts the tasks that its parts need.
-    async fn serve(self, tasks: &mut JoinSet<()>, stop: &CancellationToken) -> (Broker, MaintenanceThread) {
+    async fn serve(self, tasks: &mut JoinSet<()>, stop: &CancellationToken) -> (Broker, MaintenanceThreads) {
         let Self { clock, data, metadata, replicas, epoch } = self;
         let level = LevelRecorder::new(BROKER, epoch, data.level_file());
         let defaults = DefaultsReporter::new(BROKER, epoch, BTreeMap::new());
@@ -183,7 +183,7 @@ impl Stores {
         let waker = maintenance.clone();
         replicas.set_maintenance_waker(move || waker.wake());
         let maintained = replicas.clone();
-        let thread = maintenance.start(move || maintained.maintain()).unwrap();
+        let thread = maintenance.start(maintained.maintenance_jobs()).unwrap();
 
         let waker = maintenance.clone();
         let parts = CoordinatorParts {
