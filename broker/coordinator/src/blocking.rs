@@ -1,7 +1,7 @@
 //! Keeps long work, and the waits for it, from stopping the other tasks of an async thread (decision 111).
 
 use parking_lot::{Mutex, MutexGuard};
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Work on this much state takes about a millisecond.
@@ -9,10 +9,19 @@ const LONG_WORK_BYTES: usize = 1 << 20;
 /// How long an async thread waits for a lock before it gives up its tasks.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
+thread_local! {
+    static ALLOWS_LONG_WORK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes [`run_long`] keep this thread's tasks, because none of them is urgent.
+pub fn allow_long_work() {
+    ALLOWS_LONG_WORK.set(true);
+}
+
 /// Runs `work` after another thread has taken over this thread's tasks. Without such a runtime, only runs `work`.
 pub fn run_long<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(RuntimeFlavor::MultiThread) if !ALLOWS_LONG_WORK.get() => tokio::task::block_in_place(work),
         _ => work(),
     }
 }

@@ -24,7 +24,12 @@ static THREADS: OnceLock<Handle> = OnceLock::new();
 pub fn start(async_threads: usize) -> io::Result<Runtime> {
     // At least two, so that one long request does not block all others.
     let threads = (async_threads / 2).clamp(2, 8);
-    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name("cairn-admin").build()?;
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("cairn-admin")
+        // A handover would move this runtime's worker to one of the caller's blocking threads, permanently.
+        .on_thread_start(cairn_coordinator::blocking::allow_long_work)
+        .build()?;
     THREADS.get_or_init(|| runtime.handle().clone());
     Ok(runtime)
 }
