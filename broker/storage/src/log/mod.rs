@@ -5,6 +5,7 @@ mod append;
 mod cleaning;
 mod damage;
 mod follow;
+mod producers;
 mod read;
 mod rebuild;
 mod repair;

@@ -169,6 +169,9 @@ impl Producers {
         if producer.batches.len() == BATCHES_MAX {
             producer.batches.pop_front();
         }
+        // Short-lived producers write one batch, and the default growth would allocate four or eight.
+        let cached = producer.batches.len();
+        producer.batches.reserve_exact(if cached == 0 { 1 } else { BATCHES_MAX - cached });
         let stamped = header.timestamp_type() == TimestampType::LogAppend;
         producer.batches.push_back(CachedBatch {
             base_sequence: header.base_sequence,
@@ -231,10 +234,14 @@ impl Producers {
 
     /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Returns their number.
     pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
+        self.expire_if(|recorded_ms| now_ms.saturating_sub(recorded_ms) > expiry_ms)
+    }
+
+    /// Forgets the producers without an open transaction whose time of the last write `is_expired`. Returns their number.
+    pub(crate) fn expire_if(&mut self, is_expired: impl Fn(i64) -> bool) -> usize {
         let before = self.by_id.len();
         self.by_id.retain(|id, producer| {
-            let is_kept = self.transactions.open(*id).is_some()
-                || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms;
+            let is_kept = self.transactions.open(*id).is_some() || !is_expired(producer.recorded_ms);
             if !is_kept {
                 self.forgotten_max = self.forgotten_max.max(Some(allocated(*id)));
             }
@@ -280,7 +287,6 @@ impl Producers {
     }
 
     /// Returns the number of known producers.
-    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }

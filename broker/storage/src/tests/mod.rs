@@ -13,6 +13,7 @@ mod in_place;
 mod journal_salvage;
 mod lifecycle;
 mod maintenance;
+mod producer_expiry;
 mod removing;
 mod repair;
 mod reset;
