@@ -43,10 +43,10 @@ impl Budgets {
     /// Divides `state-memory-bytes-max`.
     pub fn new(bytes_max: usize) -> Self {
         Self {
-            producers: Budget::new("producers", bytes_max / 2),
+            producers: Budget::new("producers", bytes_max / 8 * 3),
             groups: Budget::new("groups", bytes_max / 4),
             queues: Budget::new("queues", bytes_max / 16),
-            transactional_ids: Budget::new("transactional-ids", bytes_max / 16),
+            transactional_ids: Budget::new("transactional-ids", bytes_max / 16 * 3),
             sessions: Budget::new("sessions", bytes_max / 8),
         }
     }

@@ -112,6 +112,7 @@ impl ToErrorCode for ProduceError {
             Self::NotEnoughReplicas { .. }
             | Self::Overloaded { .. }
             | Self::SequenceUnconfirmed { .. }
+            | Self::OverBudget(_)
             | Self::SchemasUnavailable => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
             // The batch may have been appended, and every client retries with the same sequence.

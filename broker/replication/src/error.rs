@@ -58,6 +58,9 @@ pub enum ProduceError {
         "cannot check the batch's schema ids because the schema registry is unavailable: retry, or run `cairn doctor`"
     )]
     SchemasUnavailable,
+    /// The broker has no memory for another producer of this client. Nothing was appended.
+    #[error(transparent)]
+    OverBudget(cairn_base::budget::OverBudget),
     /// The batch exceeds the topic's size limit.
     #[error("batch of {bytes} bytes exceeds the topic's limit of {bytes_max} (max.message.bytes){note}", note = ceiling_note(*.bytes_max))]
     TooLarge {
@@ -222,6 +225,7 @@ impl ProduceError {
             | Self::Offline(_)
             | Self::Overloaded { .. }
             | Self::SequenceUnconfirmed { .. }
+            | Self::OverBudget(_)
             | Self::SchemasUnavailable
             | Self::ShuttingDown => true,
             Self::Invalid(_)

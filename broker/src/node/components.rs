@@ -44,12 +44,13 @@ pub(super) struct BrokerSetup<'a> {
     pub(super) metrics: Metrics,
 }
 
-/// The background work of the coordinators.
+/// The background work of the coordinators, and the expiry of producers.
 pub(super) struct CoordinatorTasks {
     groups: Worker,
     transactions: TransactionWorker,
     schemas: SchemaRegistry,
     calls: mpsc::UnboundedReceiver<Outgoing>,
+    producer_expiry_ms: i64,
 }
 
 impl CoordinatorTasks {
@@ -63,6 +64,7 @@ impl CoordinatorTasks {
     ) {
         tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
+        tasks.spawn(broker.partitions().clone().sweep_producers(self.producer_expiry_ms, stop.clone()));
         tasks.spawn(self.schemas.run(stop.clone()));
         // Transports of their own, so that these calls share no connection with the quorum.
         let peers =
@@ -129,7 +131,10 @@ pub(super) fn broker(
         directories: setup.directories,
         settings: broker_settings::from_config(setup.config),
     });
-    Ok((broker, thread, CoordinatorTasks { groups, transactions: transaction_worker, schemas, calls }))
+    let producer_expiry_ms = setup.config.producer_expiry_ms;
+    let tasks =
+        CoordinatorTasks { groups, transactions: transaction_worker, schemas, calls, producer_expiry_ms };
+    Ok((broker, thread, tasks))
 }
 
 fn proposer(metadata: Handle) -> Propose {

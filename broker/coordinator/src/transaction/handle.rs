@@ -1,8 +1,8 @@
 //! The transaction coordinator's API for the rest of the broker, and its background task.
 
 use super::{
-    ID_BYTES_MAX, Identity, Outgoing, Request, TIMEOUT_MAX, TRANSACTION_TOPIC, TransactionDescription,
-    TransactionError,
+    Allocation, ID_BYTES_MAX, Identity, Outgoing, Request, TIMEOUT_MAX, TRANSACTION_TOPIC,
+    TransactionDescription, TransactionError,
     calls::ReplyTo,
     resolver::{Resolver, SCAN_EVERY},
     shard::{Responder, Shard, ShardContext, ShardState, Shared},
@@ -66,7 +66,8 @@ impl TransactionCoordinator {
         let request_grant =
             move |call, ticket| drop(grants.send(Outgoing { call, reply_to: ReplyTo::Partition(ticket) }));
         parts.replicas.request_grants_with(Box::new(request_grant));
-        let shared = Shared { planted: parts.groups.planted, outgoing, decided: Default::default() };
+        let budget = parts.budgets.transactional_ids.clone();
+        let shared = Shared { budget, planted: parts.groups.planted, outgoing, decided: Default::default() };
         let shards = ShardWorker::new(parts.host(), shared);
         let context = Arc::clone(&shards.context);
         let scanner = Scanner {
@@ -100,17 +101,19 @@ impl TransactionCoordinator {
         &self,
         id: &str,
         request: Request,
-        allocated: Option<ProducerId>,
+        mut allocated: Option<Allocation>,
     ) -> Result<Identity, TransactionError> {
         if matches!(request, Request::Init { timeout, .. } if timeout.is_zero() || timeout > TIMEOUT_MAX) {
             return Err(TransactionError::InvalidTimeout);
         }
         let shard = self.shard(id)?;
         let (sender, receiver) = oneshot::channel();
-        let fresh = allocated.map(|allocated| allocated.for_transactions(shard.partition.partition));
+        if let Some(Allocation { producer_id, .. }) = &mut allocated {
+            *producer_id = producer_id.for_transactions(shard.partition.partition);
+        }
         self.update(&shard, true, |state, now, now_ms| {
             let waiter = state.register(Responder::Client(sender));
-            state.ids.request(waiter, id.into(), request, fresh, now, now_ms);
+            state.ids.request(waiter, id.into(), request, allocated.as_ref(), now, now_ms);
         })?;
         receiver.await.unwrap_or(Err(TransactionError::NotCoordinator))
     }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{CoordinatorBug, Planted, batch::Record, group::Waiter};
 use cairn_base::{
+    budget::{Budget, Charge},
     clock::Monotonic,
     ids::{ProducerId, TopicPartition},
 };
@@ -32,6 +33,9 @@ const RESEND_AFTER: (Duration, Duration) = (Duration::from_millis(10), Duration:
 const EXPIRY_MS: i64 = 7 * 24 * 3_600_000;
 /// Maximum number of ids that one call of [`Ids::expire`] deletes.
 const EXPIRED_MAX: usize = 10_000;
+/// The estimated size of an id without its name, and that of a partition in its open transaction.
+const ENTRY_BYTES: usize = 1024;
+const PARTITION_BYTES: usize = 48;
 
 /// An action for the caller to perform.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,10 +73,11 @@ struct Entry {
     resend_at: Option<Monotonic>,
     resend_after: Duration,
     record_at: Option<Monotonic>,
+    charge: Charge,
 }
 
 impl Entry {
-    fn new(state: State, updated_ms: i64, origin_epoch: i32) -> Self {
+    fn new(state: State, updated_ms: i64, origin_epoch: i32, charge: Charge) -> Self {
         let durably_decided = state.decided();
         let resend_after = RESEND_AFTER.0;
         let abort_at = None;
@@ -89,6 +94,7 @@ impl Entry {
             resend_at,
             resend_after,
             record_at,
+            charge,
         }
     }
 
@@ -127,6 +133,7 @@ struct Decision {
 pub(super) struct Ids {
     coordinator_epoch: i32,
     planted: Planted,
+    budget: Budget,
     entries: BTreeMap<Arc<str>, Entry>,
     by_producer: BTreeMap<ProducerId, Arc<str>>,
     deadlines: BTreeSet<(Monotonic, Arc<str>)>,
@@ -143,14 +150,17 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    pub(super) fn new(coordinator_epoch: i32, planted: Planted) -> Self {
-        Self { coordinator_epoch, planted, ..Self::default() }
+    pub(super) fn new(coordinator_epoch: i32, planted: Planted, budget: Budget) -> Self {
+        Self { coordinator_epoch, planted, budget, ..Self::default() }
     }
 
     /// Applies a stored record. It was written at the wall-clock time `updated_ms`, in the coordinator epoch `origin_epoch`.
     pub(super) fn replay(&mut self, id: &str, state: Option<State>, updated_ms: i64, origin_epoch: i32) {
         match state {
-            Some(state) => self.entries.insert(id.into(), Entry::new(state, updated_ms, origin_epoch)),
+            Some(state) => {
+                let charge = self.budget.charge(ENTRY_BYTES + id.len());
+                self.entries.insert(id.into(), Entry::new(state, updated_ms, origin_epoch, charge))
+            }
             None => self.entries.remove(id),
         };
     }
@@ -347,6 +357,8 @@ impl Ids {
         let deadline = entry.deadline();
         let producer_ids = entry.state.producer_ids().collect::<BTreeSet<_>>();
         let result = change(entry);
+        let partitions = entry.state.open.as_ref().map_or(0, |open| open.partitions.len());
+        entry.charge.resize(ENTRY_BYTES + id.len() + partitions * PARTITION_BYTES);
         if deadline != entry.deadline() {
             deadline.map(|deadline| self.deadlines.remove(&(deadline, Arc::clone(&id))));
             self.deadlines.extend(entry.deadline().map(|deadline| (deadline, Arc::clone(&id))));

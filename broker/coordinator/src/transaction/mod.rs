@@ -26,7 +26,10 @@ pub use handle::{TransactionCoordinator, TransactionCounts, TransactionWorker};
 #[doc(hidden)]
 pub use record::{StoredFacts, inspect};
 
-use cairn_base::ids::{ProducerId, TopicPartition};
+use cairn_base::{
+    budget::{Client, OverBudget},
+    ids::{ProducerId, TopicPartition},
+};
 use std::{collections::BTreeSet, time::Duration};
 
 /// The internal transaction topic. It has the same name as in Kafka, but its own record format.
@@ -45,6 +48,15 @@ pub struct Identity {
     pub producer_id: ProducerId,
     /// The producer epoch.
     pub epoch: i16,
+}
+
+/// What a request needs to create a transactional id, or to replace its producer id.
+#[derive(Clone, Debug)]
+pub struct Allocation {
+    /// An unused producer id.
+    pub producer_id: ProducerId,
+    /// The client that pays for a new transactional id.
+    pub client: Client,
 }
 
 /// A request about one transactional id. Each succeeds with the identity that the producer uses from then on.
@@ -120,6 +132,9 @@ pub enum TransactionError {
     /// The caller must repeat the request with a newly allocated producer id.
     #[error("the transactional id needs a new producer id: retry")]
     NeedsProducerId,
+    /// The broker has no memory for another id of this client.
+    #[error(transparent)]
+    OverBudget(#[from] OverBudget),
 }
 
 /// The state of a transactional id, for operators.

@@ -14,6 +14,7 @@ use crate::{
     partitioned::{self, Context, Machine},
 };
 use cairn_base::{
+    budget::Budget,
     clock::{Monotonic, SharedClock},
     ids::{LeaderEpoch, PartitionIndex},
 };
@@ -36,6 +37,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// What all shards share.
 pub(super) struct Shared {
+    pub(super) budget: Budget,
     pub(super) planted: Planted,
     pub(super) outgoing: UnboundedSender<Outgoing>,
     /// Durable decisions since the broker started, at the index of their [`Outcome`].
@@ -139,7 +141,7 @@ impl Machine for ShardState {
     type AfterWrite = Option<u64>;
 
     fn new(shared: &Shared, _: PartitionIndex, leader_epoch: LeaderEpoch) -> Self {
-        let ids = Ids::new(leader_epoch.get(), shared.planted);
+        let ids = Ids::new(leader_epoch.get(), shared.planted, shared.budget.clone());
         Self { ids, responders: BTreeMap::new(), next_waiter: 0, has_resigned: false }
     }
 

@@ -82,9 +82,10 @@ impl ToErrorCode for ProduceError {
             Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
             Self::StorageFull(_) => ErrorCode::StorageFull,
             Self::StorageFailed(_) => ErrorCode::StorageFailed,
-            Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } | Self::SchemasUnavailable => {
-                ErrorCode::Throttled
-            }
+            Self::Overloaded { .. }
+            | Self::SequenceUnconfirmed { .. }
+            | Self::OverBudget(_)
+            | Self::SchemasUnavailable => ErrorCode::Throttled,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
         }
     }

@@ -329,7 +329,11 @@ impl ToErrorCode for TransactionCallError {
             Self::Rejected(rejection) => rejection.code(),
             Self::NotAvailable(_)
             | Self::Coordinator(
-                Error::Loading | Error::Concurrent | Error::NeedsProducerId | Error::StaleConnection,
+                Error::Loading
+                | Error::Concurrent
+                | Error::NeedsProducerId
+                | Error::OverBudget(_)
+                | Error::StaleConnection,
             ) => ErrorCode::CoordinatorNotReady,
             Self::Coordinator(Error::UnknownProducer | Error::Fenced | Error::TimedOut) => {
                 ErrorCode::ProducerFenced

@@ -227,9 +227,9 @@ impl ToErrorCode for TransactionCallError {
                 TransactionError::NotCoordinator | TransactionError::StaleConnection => {
                     ErrorCode::NOT_COORDINATOR
                 }
-                TransactionError::Loading | TransactionError::NeedsProducerId => {
-                    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-                }
+                TransactionError::Loading
+                | TransactionError::NeedsProducerId
+                | TransactionError::OverBudget(_) => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
                 TransactionError::InvalidId | TransactionError::TooManyPartitions => {
                     ErrorCode::INVALID_REQUEST
                 }

@@ -9,6 +9,7 @@ mod imports;
 pub(crate) mod isr_changes;
 mod links;
 pub(crate) mod produce;
+mod producers;
 mod proofs;
 mod reads;
 pub(crate) mod receiver;

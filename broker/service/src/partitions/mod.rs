@@ -9,7 +9,8 @@ pub(super) mod produce;
 use crate::{Base, TierSlot, Topics, part::part};
 use cairn_replication::Replicas;
 use cairn_telemetry::{metrics::Metrics, spans::Tracer};
-use produce::{Completions, producer_ids::ProducerIds};
+use parking_lot::Mutex;
+use produce::{Completions, producer_budget::ProducerCharges, producer_ids::ProducerIds};
 use std::sync::Arc;
 
 part! {
@@ -33,8 +34,13 @@ impl Partitions {
     #[doc(hidden)]
     pub fn new(topics: Topics, metrics: Metrics, tracer: Option<Tracer>) -> Self {
         let Topics { base, replicas, maintenance, tier } = topics.clone();
-        let completions =
-            Arc::new(Completions { clock: Arc::clone(&base.clock), metrics: metrics.clone(), maintenance });
+        let producers = Mutex::new(ProducerCharges::new(&base.admission.budgets().producers));
+        let completions = Arc::new(Completions {
+            clock: Arc::clone(&base.clock),
+            metrics: metrics.clone(),
+            maintenance,
+            producers,
+        });
         let producer_ids = ProducerIds::default();
         Self::from(Fields { base, replicas, metrics, tracer, topics, completions, tier, producer_ids })
     }

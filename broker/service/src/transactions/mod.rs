@@ -17,7 +17,8 @@ use cairn_base::{
     levels::Feature,
 };
 use cairn_coordinator::transaction::{
-    Identity, Request, TRANSACTION_TOPIC, TransactionCoordinator, TransactionDescription, TransactionError,
+    Allocation, Identity, Request, TRANSACTION_TOPIC, TransactionCoordinator, TransactionDescription,
+    TransactionError,
 };
 use cairn_replication::OpenTransactions;
 use std::time::Duration;
@@ -109,8 +110,9 @@ impl Transactions {
                 result => return Ok(result?),
             }
             let allocated = self.partitions.next_producer_id().await;
-            let allocated =
+            let producer_id =
                 allocated.map_err(|error| TransactionCallError::NotAvailable(error.to_string()))?;
+            let allocated = Allocation { producer_id, client: context.client() };
             Ok(self.coordinator.request(id, request, Some(allocated)).await?)
         });
         result.await.unwrap_or_else(|| Err(TransactionCallError::NotAvailable("its write timed out".into())))

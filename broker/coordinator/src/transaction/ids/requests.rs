@@ -1,11 +1,11 @@
 //! Handles the requests of producers and operators, and the calls of partition leaders.
 
-use super::{Entry, Held, Ids, MarkerWait, Response};
+use super::{ENTRY_BYTES, Entry, Held, Ids, MarkerWait, Response};
 use crate::{
     CoordinatorBug,
     group::Waiter,
     transaction::{
-        Identity, Request, TransactionError,
+        Allocation, Identity, Request, TransactionError,
         state::{Outcome, Rejection, State},
     },
 };
@@ -21,19 +21,20 @@ const MARKER_WAIT: Duration = Duration::from_secs(1);
 const UNKNOWN_ID: Rejection = (TransactionError::UnknownProducer, true);
 
 impl Ids {
-    /// Handles a request. `fresh` is an unused producer id of this shard. The response is an effect.
+    /// Handles a request. `allocation` has an unused producer id of this shard. The response is an effect.
     pub(in crate::transaction) fn request(
         &mut self,
         waiter: Waiter,
         id: Arc<str>,
         request: Request,
-        fresh: Option<ProducerId>,
+        allocation: Option<&Allocation>,
         now: Monotonic,
         now_ms: i64,
     ) {
+        let fresh = allocation.map(|allocation| allocation.producer_id);
         let (result, awaited) = match request {
             Request::Init { timeout, current } => {
-                (self.init(&id, current, timeout, fresh, now_ms), Some(None))
+                (self.init(&id, current, timeout, allocation, now_ms), Some(None))
             }
             // A leader may still hold the previous transaction's grant, which has the same epoch. Only the marker ends it.
             Request::Register { producer, partitions, connection } => {
@@ -67,17 +68,22 @@ impl Ids {
         id: &Arc<str>,
         current: Option<Identity>,
         timeout: Duration,
-        fresh: Option<ProducerId>,
+        allocation: Option<&Allocation>,
         now_ms: i64,
     ) -> Result<Identity, Rejection> {
+        let fresh = allocation.map(|allocation| allocation.producer_id);
         let initialized = self.update(id, |Entry { state, .. }| {
             let was_open = state.open.is_some();
             state.init(current, timeout, fresh).map(|is_changed| (state.identity, is_changed, was_open))
         });
         let Some((identity, is_changed, was_open)) = initialized.transpose()? else {
-            let state = State::new(fresh.ok_or((TransactionError::NeedsProducerId, false))?, timeout);
+            let Allocation { producer_id, client } =
+                allocation.ok_or((TransactionError::NeedsProducerId, false))?;
+            let charge =
+                self.budget.admit(client, ENTRY_BYTES + id.len()).map_err(|error| (error.into(), false))?;
+            let state = State::new(*producer_id, timeout);
             let identity = state.identity;
-            self.entries.insert(Arc::clone(id), Entry::new(state, now_ms, self.coordinator_epoch));
+            self.entries.insert(Arc::clone(id), Entry::new(state, now_ms, self.coordinator_epoch, charge));
             self.record_change(id);
             return Ok(identity);
         };

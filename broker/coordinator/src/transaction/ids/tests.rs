@@ -69,7 +69,8 @@ impl Shard {
     fn send(&mut self, request: Request) {
         self.allocated += 1;
         let fresh = ProducerId(self.allocated).for_transactions(PartitionIndex(0));
-        self.ids.request(Waiter(0), ID.into(), request, Some(fresh), self.now, self.now_ms());
+        let allocation = crate::transaction::Allocation { producer_id: fresh, client: Default::default() };
+        self.ids.request(Waiter(0), ID.into(), request, Some(&allocation), self.now, self.now_ms());
         self.collect();
     }
 
@@ -256,7 +257,7 @@ fn timeout_runs_on_under_a_successor_and_lets_the_producer_continue() {
 
 /// Returns whether the coordinator responds with `Abort` before it has proved its leadership.
 fn aborts_without_proof(planted: Planted) -> bool {
-    let mut shard = Shard { ids: Ids::new(0, planted), ..Shard::default() };
+    let mut shard = Shard { ids: Ids::new(0, planted, Default::default()), ..Shard::default() };
     let producer = shard.begin();
     assert_eq!(shard.call(producer, 0, CallKind::Resolve { epoch: 0 }), PeerResult::Wait);
     shard.send_call(producer, 1, CallKind::Resolve { epoch: 0 });

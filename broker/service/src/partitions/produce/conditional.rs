@@ -37,7 +37,7 @@ impl Partitions {
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
         let (sender, receiver) = oneshot::channel();
         let expected = Some(expected).filter(|_| !self.base.planted.is(ServiceBug::ConditionIgnored));
-        self.append(request, expected, None, self.base.clock.now(), move |outcome| {
+        self.append(context, request, expected, None, self.base.clock.now(), move |outcome| {
             drop(sender.send(outcome))
         });
         let outcome =

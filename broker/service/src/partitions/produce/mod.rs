@@ -7,6 +7,7 @@
 
 mod conditional;
 pub(crate) mod once;
+pub(super) mod producer_budget;
 pub(crate) mod producer_ids;
 
 use crate::{
@@ -20,6 +21,8 @@ use cairn_base::{
 };
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use cairn_telemetry::metrics::Metrics;
+use parking_lot::Mutex;
+use producer_budget::{PRODUCER_BYTES, ProducerCharges};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -42,6 +45,7 @@ pub(super) struct Completions {
     pub(super) clock: SharedClock,
     pub(super) metrics: Metrics,
     pub(super) maintenance: Maintenance,
+    pub(super) producers: Mutex<ProducerCharges>,
 }
 
 impl Completions {
@@ -57,6 +61,7 @@ impl Completions {
 #[derive(Debug)]
 pub struct ProduceSession {
     partitions: Partitions,
+    context: Context,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
     /// The stream's transactional id, if it has one.
@@ -73,6 +78,7 @@ impl Partitions {
         let limits = self.base.limits();
         Ok(ProduceSession {
             partitions: self.clone(),
+            context: context.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
             writer: None,
@@ -117,6 +123,7 @@ impl Partitions {
     /// Hands a client's batch to its partition, and records the produce metrics. `done` is called exactly once.
     fn append(
         &self,
+        context: &Context,
         request: ProduceRequest,
         expected: Option<Offset>,
         writer: Option<TransactionalWriter>,
@@ -125,8 +132,16 @@ impl Partitions {
     ) {
         self.metrics.produce_requests.inc();
         self.metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+        let admit = || self.base.admission.budgets().producers.admit(&context.client(), PRODUCER_BYTES);
+        let charge = match self.replicas.admit_producer(&request, admit) {
+            Ok(charge) => charge,
+            Err(error) => return done(Err(error)),
+        };
         let completions = Arc::clone(&self.completions);
         let done = move |outcome: Result<Produced, ProduceError>| {
+            if let Some(charge) = charge.filter(|_| outcome.is_ok()) {
+                completions.producers.lock().keep(charge);
+            }
             completions.record(admitted);
             done(outcome);
         };
@@ -188,6 +203,7 @@ impl ProduceSession {
             done(outcome);
         };
         self.partitions.append(
+            &self.context,
             request,
             None,
             self.writer.clone(),

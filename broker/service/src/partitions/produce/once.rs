@@ -58,7 +58,7 @@ impl Partitions {
         let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete: None }));
         for (index, request) in requests.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
-            self.append(request, None, writer.cloned(), admitted, move |outcome| {
+            self.append(context, request, None, writer.cloned(), admitted, move |outcome| {
                 record_outcome(&shared, index, outcome)
             });
         }
