@@ -46,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "DirectoryActivity",
         "TopicActivity",
         "ClientActivity",
+        "StateMemory",
     ] {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }

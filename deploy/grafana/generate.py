@@ -140,7 +140,7 @@ def cluster_rows() -> Rows:
             graph("Size of the logs", "bytes", {broker: "cairn_log_bytes"}),
             graph("Sync latency, p99", "s", {broker: p99("cairn_fsync_duration_seconds", "instance")}),
             graph("CPU cores in use", "short", {broker: rate("process_cpu_seconds_total", "instance")}),
-            graph("Resident memory", "bytes", {broker: "process_resident_memory_bytes"}),
+            graph("Memory without mapped files", "bytes", {broker: "cairn_memory_anonymous_bytes"}),
             graph("Open files, of the limit", "percentunit", {broker: "process_open_fds / process_max_fds"}),
         ],
         "Disk load": disk_panels(),

@@ -130,6 +130,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnOpenFilesHigh", cairn_cluster="a", instance="b1"}', value: 1}
 
+  - name: a client fills a memory budget
+    interval: 1m
+    input_series:
+      - {series: 'cairn_state_memory_limit_bytes{job="cairn", cairn_cluster="a", instance="b1", kind="producers"}', values: 100x60}
+      - {series: 'cairn_state_memory_bytes{job="cairn", cairn_cluster="a", instance="b1", kind="producers"}', values: 0+1x60}
+      - {series: 'cairn_state_largest_client_bytes{job="cairn", cairn_cluster="a", instance="b1", kind="producers", client="job"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="CairnClientStateHigh", cairn_cluster="a", instance="b1", kind="producers", client="job"}', value: 1}
+          - {labels: '{alertname="CairnStateMemoryHigh", cairn_cluster="a", instance="b1", kind="producers"}', value: 1}
+
   - name: a burst of rejected connections is reported after it has ended
     interval: 1m
     input_series:

@@ -59,6 +59,24 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
           runbook: docs/operate/runbook.md#open-files-high
 
+      - alert: CairnClientStateHigh
+        expr: cairn_state_largest_client_bytes / ignoring (client) group_left cairn_state_memory_limit_bytes > 0.125
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.client }} holds {{ $value | humanizePercentage }} of the memory for {{ $labels.kind }} on {{ $labels.instance }}"
+          runbook: docs/operate/runbook.md#state-memory
+
+      - alert: CairnStateMemoryHigh
+        expr: cairn_state_memory_bytes / cairn_state_memory_limit_bytes > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for {{ $labels.kind }}"
+          runbook: docs/operate/runbook.md#state-memory
+
       # Stays on for ten minutes after a burst, like the doctor's finding.
       - alert: CairnConnectionsRejected
         expr: increase(cairn_connections_refused_total[10m]) > 0

@@ -4,6 +4,7 @@
 mod causes;
 mod clients;
 mod outage;
+mod state_memory;
 
 use anyhow::Result;
 use cairn_client::NewTopic;

@@ -124,6 +124,7 @@ finding_ids! {
     LinkRecordsLost "link-records-lost" Warning,
     LinkLagging "link-lagging" Warning,
     LinkMissing "link-missing" Warning,
+    StateMemory "state-memory" Warning,
     ClientDenied "client-denied" Warning,
     ClientRejected "client-rejected" Warning,
     MixedVersions "mixed-versions" Warning,

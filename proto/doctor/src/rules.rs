@@ -11,6 +11,7 @@ mod disks;
 mod functions;
 mod groups;
 mod links;
+mod memory;
 mod network;
 mod order;
 mod partitions;
@@ -48,6 +49,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     voters::too_few,
     clients::outdated,
     clients::repeated_problems,
+    memory::growing_state,
     disks::slow,
     disks::filling,
     saturation::saturated_disks,

@@ -4,8 +4,21 @@ use super::{Monitor, disk_use};
 use crate::{Access, AdmissionError, Context};
 use cairn_access::Operation;
 use cairn_base::ids::TopicId;
-use cairn_proto::v1::DiskActivity;
+use cairn_proto::v1::{DiskActivity, StateMemory};
 use std::collections::BTreeMap;
+
+fn state_memory(usage: cairn_base::budget::Usage) -> StateMemory {
+    let mut memory = StateMemory::default();
+    memory.kind = usage.kind.into();
+    memory.bytes = usage.bytes as u64;
+    memory.limit_bytes = usage.bytes_max as u64;
+    memory.rejections = usage.rejections;
+    if let Some((client, bytes)) = usage.largest {
+        memory.largest_client = client.to_string();
+        memory.largest_client_bytes = bytes as u64;
+    }
+    memory
+}
 
 impl Monitor {
     /// Returns the recent load on each data directory. Names only the topics that the caller may describe. Visits every
@@ -30,6 +43,7 @@ impl Monitor {
         }
         let (clients, window) = status.base.security().client_loads();
         activity.clients = disk_use::clients(clients, window);
+        activity.state_memory = status.base.admission.budgets().usage().map(state_memory).into();
         Ok(activity)
     }
 

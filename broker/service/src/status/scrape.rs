@@ -138,6 +138,7 @@ impl Status {
             schemas: self.schema_registry.loaded().map(|snapshot| snapshot.counts()),
             tier: self.tier_values(&image),
             certificates: self.base.security().certificates().expiries(),
+            budgets: self.base.admission.budgets().usage().into(),
             process: ProcessUsage::read(),
             start_time: self.start_time,
         }

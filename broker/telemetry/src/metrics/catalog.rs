@@ -29,6 +29,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     transactions(out, &snapshot.transactions)?;
     schemas(out, snapshot)?;
     security(out, metrics, snapshot)?;
+    memory(out, snapshot)?;
     process(out, snapshot)?;
     partitions(out, if snapshot.omit_partitions { &[] } else { &snapshot.scrape.partitions })
 }
@@ -273,6 +274,23 @@ fn security(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot) -> fmt
     out.single("cairn_quota_throttle_seconds_total", "Total length of the pauses that quotas imposed on clients", Counter(throttled.as_secs_f64()))?;
     let expiries = snapshot.certificates.iter().map(|(path, expiry)| ([Text(path)], Gauge(*expiry)));
     out.family("cairn_certificate_expiry_timestamp_seconds", "Unix time at which the loaded certificate or CA file expires", ["path"], expiries)
+}
+
+#[rustfmt::skip]
+fn memory(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
+    let budgets = || snapshot.budgets.iter();
+    out.section("Memory", "`kind` names a [budget for client state](memory.md#client-state).")?;
+    out.optional("cairn_memory_anonymous_bytes", "The broker's own resident memory, without mapped files", snapshot.process.as_ref().map(|usage| Gauge(usage.anonymous_bytes)))?;
+    out.family("cairn_state_memory_bytes", "Estimated size of the state", ["kind"], budgets().map(|usage| ([Text(usage.kind)], Gauge(usage.bytes))))?;
+    out.family("cairn_state_memory_limit_bytes", "Size of the budget. Rejections begin at three quarters of it", ["kind"], budgets().map(|usage| ([Text(usage.kind)], Gauge(usage.bytes_max))))?;
+    out.family("cairn_state_rejections_total", "Attempts to add state that the budget rejected", ["kind"], budgets().map(|usage| ([Text(usage.kind)], Counter(usage.rejections))))?;
+    // Small clients would take turns as the largest, and each would add a series.
+    let largest: Vec<_> = budgets().filter_map(|usage| {
+        let (client, bytes) = usage.largest.as_ref().filter(|(_, bytes)| *bytes > usage.bytes_max / 100)?;
+        Some((usage.kind, client.to_string(), *bytes))
+    }).collect();
+    let largest = largest.iter().map(|(kind, client, bytes)| ([Text(kind), Text(client)], Gauge(*bytes)));
+    out.family("cairn_state_largest_client_bytes", "State of the client that holds the most, if that is more than a hundredth of the budget", ["kind", "client"], largest)
 }
 
 #[rustfmt::skip]

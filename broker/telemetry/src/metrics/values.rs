@@ -1,7 +1,7 @@
 //! The values that the broker reads from its components at scrape time.
 
 use super::{ApiTotals, ProcessUsage};
-use cairn_base::{histogram::Distribution, ids::BrokerId};
+use cairn_base::{budget::Usage, histogram::Distribution, ids::BrokerId};
 use cairn_replication::{DiskLoad, FollowerLag, SyncStats, Traffic};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -134,6 +134,7 @@ pub struct Snapshot {
     pub queue_topics: Limited<QueueValues>,
     /// Each certificate file with its expiry in seconds since the Unix epoch.
     pub certificates: BTreeMap<String, i64>,
+    pub budgets: Vec<Usage>,
     /// `None` if `/proc` cannot be read.
     pub process: Option<ProcessUsage>,
     /// Time from the Unix epoch to the broker's startup.
