@@ -131,11 +131,7 @@ def longest_pause(bench: Run) -> Figures:
     flags: dict[str, object] = {"clients": 1, "partitions": partitions, "size": size, "rate": int(50 * MB / size), "duration": f"{bench.seconds}s"}
     with bench.topic(partitions) as topic, bench.load(topic, flags) as result:
         pass
-    return {
-        "longest pause, ms": result["longest gap"],
-        **{f"{name}, ms": result[name] for name in ("p99", "maximum")},
-        "produced, MB/s": result["records"] * size / MB / bench.seconds,
-    }
+    return {"longest pause, ms": result["longest gap"], **{f"{name}, ms": result[name] for name in ("p99", "p50", "maximum")}}
 
 
 def idle_cold_read(bench: Run) -> Figures:

@@ -84,7 +84,7 @@ func create(settings []string) {
 }
 
 // send runs one client. It returns the latencies of the records that were due after from, and the longest time between
-// two of their acknowledgements. At a fixed rate, a latency counts from the time at which the record was due, so that
+// two acknowledgements since then. At a fixed rate, a latency counts from the time at which the record was due, so that
 // a stall counts for every record that it delays.
 // For the consumer, a value begins with that time, in nanoseconds after from.
 func send(running context.Context, client *kgo.Client, number int, from time.Time) (latencies []time.Duration, gap time.Duration) {
@@ -109,14 +109,16 @@ func send(running context.Context, client *kgo.Client, number int, from time.Tim
 		}
 		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
 			check(err)
+			lock.Lock()
+			now := time.Now()
 			if sent.After(from) {
-				lock.Lock()
-				now := time.Now()
 				latencies = append(latencies, now.Sub(sent))
+			}
+			if now.After(from) {
 				gap = max(gap, now.Sub(lastAcknowledged))
 				lastAcknowledged = now
-				lock.Unlock()
 			}
+			lock.Unlock()
 			if *rate == 0 {
 				acknowledged <- struct{}{}
 			}
