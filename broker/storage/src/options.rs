@@ -54,7 +54,7 @@ impl Default for JournalOptions {
 /// Compaction options shared by all logs of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactorOptions {
-    /// Maximum memory for the key map while a log is being compacted. A round covers as many keys as fit.
+    /// Maximum memory for the keys of all logs that are being compacted. Further keys spill to disk.
     pub memory_bytes: usize,
     /// Maximum bytes read and written per second.
     pub bytes_per_second: u64,

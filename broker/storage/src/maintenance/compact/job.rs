@@ -96,6 +96,8 @@ pub(super) struct Job {
     is_collecting: bool,
     collection: Collection,
     rewriting: RewriteGroup,
+    /// Whether the job has replaced segments since the compactor last cleared this.
+    pub(super) has_replaced: bool,
 }
 
 impl Job {
@@ -354,6 +356,7 @@ impl Job {
             engine.files.remove(self.core.id, name).map_err(Interruption::Failed)?;
         }
         let after = installed.map_err(classify_error)?.ok_or(Interruption::Stale)?;
+        self.has_replaced = true;
         let counters = &self.counters;
         counters.bytes_written.fetch_add(after, Ordering::Relaxed);
         counters.bytes_freed.fetch_add(before.saturating_sub(after), Ordering::Relaxed);

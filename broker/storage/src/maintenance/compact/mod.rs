@@ -46,7 +46,7 @@ use classes::{CLASSES, SizeClass, available_memory, class_of};
 use job::{Job, Progress};
 use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -56,6 +56,8 @@ use std::{
 
 /// A step ends once it has read and written this much.
 const STEP_BYTES: u64 = 256 << 10;
+/// The least time between two checkpoints while compaction has more work. Each one writes the entries of all logs.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The compaction state of one store.
 pub(crate) struct Compactor {
@@ -72,11 +74,24 @@ struct CompactorState {
     limiter: RateLimiter,
     /// When to check the waiting logs next.
     next_check_at: Monotonic,
+    /// The logs that compaction has changed since it last requested a checkpoint.
+    changed: BTreeSet<LogId>,
+    next_checkpoint_at: Monotonic,
 }
 
 impl CompactorState {
     fn jobs(&self) -> impl Iterator<Item = &Job> {
         self.classes.iter().filter_map(|class| class.job.as_ref())
+    }
+
+    /// Requests the checkpoint that commits the changes and removes the replaced files, if it is due.
+    fn request_checkpoint(&mut self, engine: &Engine, now: Monotonic) {
+        if !self.changed.is_empty() && (now >= self.next_checkpoint_at || !self.has_work()) {
+            self.next_checkpoint_at = Monotonic(now.0.saturating_add(CHECKPOINT_INTERVAL));
+            for log in std::mem::take(&mut self.changed) {
+                engine.work.request_checkpoint_of(log);
+            }
+        }
     }
 
     fn has_work(&self) -> bool {
@@ -102,6 +117,8 @@ impl Compactor {
             current: 0,
             limiter,
             next_check_at: now,
+            changed: BTreeSet::new(),
+            next_checkpoint_at: now,
         });
         Self { backoffs: Mutex::default(), state, counters: Arc::default() }
     }
@@ -132,6 +149,7 @@ impl Compactor {
             state.next_check_at = Monotonic(now.0.saturating_add(engine.options.compaction.interval));
         }
         if !state.has_work() {
+            state.request_checkpoint(engine, now);
             return Ok(
                 (!engine.work.compaction_candidates().is_empty()).then(|| state.next_check_at.since(now))
             );
@@ -142,6 +160,7 @@ impl Compactor {
             let used_bytes = self.step_next_job(engine, &mut state, budget_bytes.min(STEP_BYTES))?;
             state.limiter.end_step(engine, used_bytes);
         }
+        state.request_checkpoint(engine, now);
         Ok(Some(state.limiter.delay()))
     }
 
@@ -158,6 +177,9 @@ impl Compactor {
         });
         let Some(mut job) = next else { return Ok(0) };
         let (used_bytes, progress) = job.step(engine, budget_bytes)?;
+        if std::mem::take(&mut job.has_replaced) || progress == Progress::Finished {
+            state.changed.insert(job.log());
+        }
         match progress {
             Progress::Working => {
                 if let Some(class) = state.classes.get_mut(state.current) {
@@ -166,8 +188,6 @@ impl Compactor {
             }
             Progress::Finished => {
                 self.counters.rounds.fetch_add(1, Ordering::Relaxed);
-                // The next checkpoint removes the replaced files.
-                engine.work.request_checkpoint_of(job.log());
                 self.enqueue_if_due(engine, state, job.log());
             }
             Progress::Surveyed => self.enqueue_if_due(engine, state, job.log()),

@@ -197,3 +197,29 @@ fn small_log_does_not_wait_for_a_large_one() {
     assert_eq!(fixture.log.compacted_to(), Offset::ZERO);
     assert_eq!(fixture.compact().rounds, 2);
 }
+
+#[test]
+fn replaced_files_are_removed_during_a_round() {
+    let fixture = Fixture::new(OsDisk::shared(), 16 << 20);
+    fixture.write((0..MANY_KEYS).chain((0..MANY_KEYS).step_by(10)));
+    while files(fixture.directory.path()).contains(&format!("{:020}.log", 0)) {
+        fixture.store.maintain();
+    }
+    assert_eq!(fixture.store.status().compaction.rounds, 0);
+}
+
+#[test]
+fn rounds_of_many_logs_share_checkpoints() {
+    let fixture = Fixture::new(OsDisk::shared(), SMALL_MEMORY);
+    let create = |id| fixture.store.create_log(LogId(id), Offset::ZERO, compacted()).expect("created");
+    let logs: Vec<Log> = (10..30).map(create).collect();
+    logs.iter().for_each(|log| write(log, 30));
+    fixture.store.sync().expect("synced");
+    for log in &logs {
+        log.record_high_watermark(log.durable());
+    }
+    assert_eq!(fixture.compact().rounds, 20);
+    fixture.store.maintain();
+    assert!(logs.iter().all(|log| log.checkpointed_compacted_to() > Offset::ZERO));
+    assert!(fixture.store.status().checkpoints < 15);
+}

@@ -80,6 +80,7 @@ impl Job {
             collection: Collection::default(),
             skipped_sources: BTreeSet::new(),
             is_map_full: false,
+            has_replaced: false,
             rewriting: RewriteGroup { from: 0, at: 0, output: None },
         })
     }
