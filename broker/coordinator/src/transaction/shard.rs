@@ -26,6 +26,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
@@ -199,6 +200,11 @@ impl Machine for ShardState {
     fn tick(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
         self.ids.tick(context.host.clock.now());
         self.perform(shard, context);
+    }
+
+    /// A sweep is cheap, and expired ids must not fill the memory budget for long after a restart.
+    fn expire_every(_: &Shared) -> Duration {
+        Duration::from_secs(30)
     }
 
     fn expire(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
