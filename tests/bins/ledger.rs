@@ -150,6 +150,8 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("no-inbound", lasting(LastingFault::NoInbound)),
         ("no-outbound", lasting(LastingFault::NoOutbound)),
         ("wrong-broker", lasting(LastingFault::WrongBroker)),
+        ("observers", Scenario { observers: true, ..Scenario::default() }),
+        ("frozen-controller", Scenario { observers: true, ..lasting(LastingFault::FrozenController) }),
         ("cut-link", lasting(LastingFault::CutLink)),
         ("lone-controller", lasting(LastingFault::ControllerWithoutMajority)),
         ("tiering", tiered(plain)),

@@ -1,6 +1,7 @@
 //! The controller, which runs on the quorum leader. It uses the broker's real liveness tracking and planning, and
 //! proposes each plan in the term in which it was made.
 
+use super::settings::Settings;
 use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_metadata::{
     CallBacks, ClusterState, Command, FenceDecision, FenceGate, Heartbeat, InboundLinks, Liveness,
@@ -21,19 +22,13 @@ pub(super) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(term: u64, now: Monotonic) -> Self {
-        Self {
-            term,
-            liveness: Liveness::new(LivenessOptions::default(), now),
-            reviewed: now,
-            gate: FenceGate::default(),
+    pub(super) fn new(term: u64, settings: &Settings, now: Monotonic) -> Self {
+        let options = LivenessOptions { rebuild_after: settings.rebuild_after, ..LivenessOptions::default() };
+        let mut liveness = Liveness::new(options, now);
+        if !settings.has_unrelated_timeouts {
+            liveness = liveness.with_voters(settings.voters());
         }
-    }
-
-    /// Sets the delay of automatic rebuilds on a new controller.
-    pub(super) fn with_rebuilds(self, rebuild_after: Option<Duration>) -> Self {
-        let options = LivenessOptions { rebuild_after, ..LivenessOptions::default() };
-        Self { liveness: Liveness::new(options, self.reviewed), ..self }
+        Self { term, liveness, reviewed: now, gate: FenceGate::default() }
     }
 
     /// Returns the term in which this controller started.

@@ -5,6 +5,7 @@ use super::{
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation},
     machine::Machine,
+    observers,
     proposals::ProposalResult,
     trace::summarize,
 };
@@ -18,9 +19,14 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CHECK_INTERVAL_MS: u64 = 200;
 
 /// Returns the voters that are running and not paused.
-fn running_voters(machines: &BTreeMap<BrokerId, Machine>, now: Duration) -> Vec<BrokerId> {
-    let is_running = |machine: &&Machine| machine.process.is_some() && machine.paused_until <= now;
-    machines.values().filter(is_running).map(|machine| machine.id).collect()
+fn running_voters(machines: &BTreeMap<BrokerId, Machine>, env: &Env) -> Vec<BrokerId> {
+    let is_running = |machine: &&Machine| machine.process.is_some() && machine.paused_until <= env.now();
+    machines
+        .values()
+        .filter(is_running)
+        .map(|machine| machine.id)
+        .filter(|id| env.settings.is_voter(*id))
+        .collect()
 }
 
 /// Whether `broker` reaches a majority of the voters, including itself.
@@ -38,15 +44,15 @@ pub(super) fn call_backs(broker: BrokerId, env: &Env) -> CallBacks {
     let responding = running.filter(|other| *other != local && env.network.can_connect(local, *other));
     let (succeeded, failed): (Vec<_>, Vec<_>) =
         responding.partition(|other| env.network.can_connect(*other, local));
-    CallBacks::of(succeeded.len(), failed.len(), (1..=env.settings.brokers).count())
+    CallBacks::of(succeeded.len(), failed.len(), env.settings.voters().len())
 }
 
 /// Elects a new leader if the current one has had no majority for the election timeout.
 pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut Env) {
     env.schedule_between(CHECK_INTERVAL_MS / 2, CHECK_INTERVAL_MS, Event::Election);
     let now = env.now();
-    let voters = machines.len();
-    let running = running_voters(machines, now);
+    let voters = env.settings.voters().len();
+    let running = running_voters(machines, env);
     env.quorum.running.clone_from(&running);
     if env.quorum.leader.is_some_and(|leader| has_majority(leader, &running, voters, env)) {
         env.quorum.majority_lost_at = None;
@@ -82,10 +88,10 @@ pub(super) fn handle_proposal(
     env: &mut Env,
 ) {
     let Endpoint::Broker(proposer) = from else { return };
-    let running = running_voters(machines, env.now());
+    let running = running_voters(machines, env);
     let response = if env.quorum.leader != Some(receiver) {
         Err(ProposeError::NoLeader)
-    } else if !has_majority(receiver, &running, machines.len(), env) {
+    } else if !has_majority(receiver, &running, env.settings.voters().len(), env) {
         // The leader waits for a majority, so the proposer gets no response.
         return;
     } else {
@@ -117,6 +123,10 @@ pub(super) fn publish(env: &mut Env) {
     let index = env.quorum.latest().index;
     let brokers = env.settings.brokers;
     for broker in (1..=brokers).map(BrokerId) {
+        if !env.settings.is_voter(broker) {
+            observers::publish_to(broker, leader, env);
+            continue;
+        }
         // During a lasting fault, a broker that the leader cannot reach has time to follow the log through another voter.
         let leader = Endpoint::Broker(leader);
         let local = Endpoint::Broker(broker);

@@ -1,4 +1,4 @@
-//! Keeps one network fault in place on a healthy cluster of three, and checks progress while it lasts (I46): commits resume
+//! Keeps one fault in place on a healthy cluster with three voters, and checks progress while it lasts (I46): commits resume
 //! in time, queues and transactions continue, leadership stays put, and no bystander is fenced.
 
 use super::{
@@ -27,7 +27,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(8);
 /// The real transport takes this long to close a silent connection.
 const KEEPALIVE: Duration = Duration::from_secs(7);
 
-/// A fault between brokers. Clients still reach every broker.
+/// A fault between brokers. Clients still reach every broker that runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastingFault {
     /// One broker can connect to the others, but they cannot connect to it.
@@ -38,6 +38,8 @@ pub enum LastingFault {
     WrongBroker,
     /// All traffic between two brokers is dropped.
     CutLink,
+    /// The controller's machine freezes.
+    FrozenController,
     /// One voter is down, and the other cannot connect to the controller. No progress is required.
     ControllerWithoutMajority,
 }
@@ -95,7 +97,9 @@ impl World {
         let has_flows = self.env.settings.transactions;
         let controller = self.env.quorum.leader;
         let first = match controller {
-            _ if !needs_progress => controller.context("the quorum has no leader")?,
+            _ if !needs_progress || fault == LastingFault::FrozenController => {
+                controller.context("the quorum has no leader")?
+            }
             // A cut at the controller fences its other end, after which no call needs that link. So most cuts avoid it.
             Some(controller) if has_flows && self.env.random.random_bool(0.75) => {
                 BrokerId(controller.get() % 3 + 1)
@@ -115,12 +119,16 @@ impl World {
                 }
                 LastingFault::NoOutbound => network.reroute(one, other, None),
                 LastingFault::WrongBroker => network.reroute(other, one, Some(two)),
-                LastingFault::CutLink => {}
+                LastingFault::CutLink | LastingFault::FrozenController => {}
             }
         }
         let (affected, unreachable) = match fault {
             LastingFault::NoInbound | LastingFault::WrongBroker => (vec![first], Some(first)),
             LastingFault::NoOutbound => (vec![first], None),
+            LastingFault::FrozenController => {
+                self.machines.get_mut(&first).context("no such machine")?.paused_until = BEGIN + LENGTH;
+                (vec![first], Some(first))
+            }
             LastingFault::CutLink => {
                 network.block(one, two);
                 network.block(two, one);

@@ -37,6 +37,7 @@ mod log_deletions;
 mod machine;
 mod nemesis;
 mod network;
+mod observers;
 mod oracle;
 mod outage;
 mod pipelined_producer;

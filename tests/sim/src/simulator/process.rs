@@ -13,6 +13,7 @@ use super::{
     event::{Datagram, Endpoint, Event, Incarnation, Message, Work},
     listener::Listener,
     network::ConnectionId,
+    observers::known_controller,
     proposals::{Proposals, Purpose},
     runtime::Runtime,
     streams::Streams,
@@ -117,7 +118,7 @@ impl Process {
     pub(super) fn propose(&mut self, command: Command, purpose: Purpose, env: &mut Env) {
         let term = if let Purpose::Control(term) = purpose { Some(term) } else { None };
         let number = self.proposals.insert(command.clone(), purpose, env.now());
-        if let Some(leader) = env.quorum.leader {
+        if let Some(leader) = known_controller(self.id, env) {
             let datagram =
                 Datagram::Propose { incarnation: self.incarnation, number, term, command: Box::new(command) };
             self.datagrams.push((leader, datagram));

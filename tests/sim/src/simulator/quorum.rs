@@ -2,9 +2,10 @@
 //! of the voters. Every broker's image is a prefix of it (I9). Consensus itself is implemented by openraft and tested
 //! separately.
 
+use super::observers::Observer;
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::{ClusterState, Command, Committed, Outcome, Rejection};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The committed log, stored as the image after each command.
 pub(super) struct Quorum {
@@ -13,6 +14,7 @@ pub(super) struct Quorum {
     pub(super) leader: Option<BrokerId>,
     /// The voters that were running at the last election check.
     pub(super) running: Vec<BrokerId>,
+    pub(super) observers: BTreeMap<BrokerId, Observer>,
     /// Incremented with every election.
     pub(super) term: u64,
     /// When the leader lost its majority.
@@ -30,6 +32,7 @@ impl Quorum {
             images: vec![Arc::new(first)],
             leader: None,
             running: Vec::new(),
+            observers: BTreeMap::new(),
             term: 0,
             majority_lost_at: None,
         }

@@ -25,6 +25,8 @@ pub struct Plants {
     pub metadata: Option<fn(&mut ClusterState)>,
     /// In the controller: it fences brokers unless a majority reports that it cannot connect back.
     pub fences_without_majority: bool,
+    /// In the timeouts: an observer waits three election timeouts for its voter, and gets no more time than a voter to connect.
+    pub has_unrelated_timeouts: bool,
     /// In the conditional writers, which stand for the listener: they identify a stored write without the request's digest.
     pub ignores_append_digests: bool,
 }
@@ -70,6 +72,8 @@ pub struct Scenario {
     pub lasting_fault: Option<super::LastingFault>,
     /// Whether the only topic is linked, and is promoted during the run. Combines only with `tiering` and `unclean_election`.
     pub link: bool,
+    /// Whether most brokers have no vote.
+    pub observers: bool,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
     /// Whether copies of a broker run with the same store, and the cluster is finally replaced and returns. Requires `tiering`.

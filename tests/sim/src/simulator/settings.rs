@@ -12,8 +12,10 @@ use std::time::Duration;
 /// The settings of one simulation.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// The number of brokers. Ids start at 1, and all are voters.
+    /// The number of brokers. Ids start at 1.
     pub(super) brokers: u32,
+    /// How many of them have no vote.
+    pub(super) observers: u32,
     /// See [`Scenario::several_directories`].
     pub(super) several_directories: bool,
     pub(super) topics: u32,
@@ -59,6 +61,7 @@ pub(super) struct Settings {
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
     pub(super) service_plant: cairn_service::Planted,
     pub(super) fences_without_majority: bool,
+    pub(super) has_unrelated_timeouts: bool,
     pub(super) ignores_append_digests: bool,
     /// See [`Scenario::stalled_metadata`].
     pub(super) stalled_metadata: bool,
@@ -107,6 +110,7 @@ impl Settings {
         }
         Self {
             brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
+            observers: 0,
             replicas_max: 3,
             several_directories: scenario.several_directories,
             // Enough partitions for every directory.
@@ -152,6 +156,7 @@ impl Settings {
             service_plant: plants.service,
             stalled_metadata: scenario.stalled_metadata,
             fences_without_majority: plants.fences_without_majority,
+            has_unrelated_timeouts: plants.has_unrelated_timeouts,
             ignores_append_digests: plants.ignores_append_digests,
             transactions: scenario.transactions,
             queues: scenario.queues,

@@ -70,6 +70,7 @@ impl World {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let settings = Settings::sample(&mut random, scenario)
             .with_lasting_fault(scenario.lasting_fault)
+            .with_observers(scenario.observers)
             .with_queue_fault(scenario.queue_fault);
         let mut env = Env {
             deletes_a_topic: random.random_bool(0.25) && !scenario.transactions,

@@ -57,6 +57,11 @@ fn run(scenario: Scenario, seeds: u64) -> Report {
     report
 }
 
+#[test]
+fn invariants_hold_when_most_brokers_are_observers() {
+    run(Scenario { observers: true, ..Scenario::default() }, 10);
+}
+
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {

@@ -7,13 +7,11 @@ use crate::simulator::{
     elections::call_backs,
     env::Env,
     event::{Endpoint, Message},
+    observers::known_controller,
     proposals::{ProposalResult, Purpose},
 };
 use anyhow::Result;
-use cairn_base::{
-    clock::Clock,
-    ids::{BrokerEpoch, BrokerId},
-};
+use cairn_base::{clock::Clock, ids::BrokerEpoch};
 use cairn_disk::CleanShutdown;
 use cairn_metadata::{
     Command, Committed, DiskCondition, FenceDecision, Heartbeat, Outcome, ProposeError, Rejection,
@@ -66,13 +64,14 @@ impl Process {
 
     /// Sends a heartbeat to the controller, reusing the connection while it lasts.
     pub(super) fn send_heartbeat(&mut self, epoch: BrokerEpoch, env: &mut Env) {
+        let controller = known_controller(self.id, env);
         if let Some((known, connection)) = self.heartbeats
-            && env.quorum.leader != Some(known)
+            && controller != Some(known)
         {
             env.close(connection, self.endpoint());
             self.heartbeats = None;
         }
-        let Some(leader) = env.quorum.leader else { return };
+        let Some(leader) = controller else { return };
         if self.heartbeats.is_none() {
             let connection = env.network.connect(self.endpoint(), Endpoint::Broker(leader));
             self.heartbeats = connection.map(|connection| (leader, connection));
@@ -102,12 +101,10 @@ impl Process {
         let term = env.quorum.term;
         let now = self.clock.now();
         self.controller.take_if(|controller| controller.term() != term);
-        let controller = self
-            .controller
-            .get_or_insert_with(|| Controller::new(term, now).with_rebuilds(env.settings.rebuild_after));
+        let controller = self.controller.get_or_insert_with(|| Controller::new(term, &env.settings, now));
         let local = Endpoint::Broker(self.id);
         let is_closed = |broker| env.network.refuses(local, Endpoint::Broker(broker));
-        let voters: Vec<_> = (1..=env.settings.brokers).map(BrokerId).collect();
+        let voters = env.settings.voters();
         let commands = controller.plan(&self.image, &voters, now, is_closed);
         if commands.iter().any(|command| matches!(command, Command::FenceBroker { .. })) {
             match controller.check_fence(

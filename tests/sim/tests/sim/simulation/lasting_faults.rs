@@ -53,6 +53,18 @@ fn controller_without_a_majority_fences_no_healthy_broker() {
 }
 
 #[test]
+fn frozen_controller_gets_no_observer_fenced() {
+    run(Scenario { observers: true, ..scenario(LastingFault::FrozenController) }, SEEDS);
+}
+
+#[test]
+fn finds_an_observer_that_waits_longer_than_the_new_controller() {
+    let plants = Plants { has_unrelated_timeouts: true, ..Plants::default() };
+    let frozen = Scenario { observers: true, plants, ..scenario(LastingFault::FrozenController) };
+    assert_found_as(frozen, "the healthy broker");
+}
+
+#[test]
 fn finds_an_unreachable_broker_that_keeps_leading() {
     assert_controller_bug_found(LastingFault::NoInbound, |state| {
         state.plant = Some(MetadataPlant::UnreachableLeaderKept)
