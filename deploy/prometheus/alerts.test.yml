@@ -510,6 +510,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnLinkLagging", instance="first"}', value: 1}
 
+  - name: a wrong clock and an unconfirmed time raise alerts if they last
+    interval: 1m
+    input_series:
+      - {series: 'cairn_clock_offset_seconds{instance="slow"}', values: -60x20}
+      - {series: 'cairn_clock_offset_seconds{instance="corrected"}', values: 60x5 0x15}
+      - {series: 'cairn_age_deletion_delayed{instance="waiting"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CairnClockSkewed", instance="slow"}', value: 1}
+          - {labels: '{alertname="CairnAgeDeletionDelayed", instance="waiting"}', value: 1}
+
   - name: each fault of a table raises one alert, and a new writer does not repeat an old loss
     interval: 5m
     input_series:

@@ -106,6 +106,25 @@ groups:
           description: "`cairn security renew` renews generated certificates without an outage."
           runbook: docs/operate/runbook.md#certificate-expiring
 
+      - alert: CairnClockSkewed
+        expr: abs(cairn_clock_offset_seconds) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster's time by {{ $value | humanizeDuration }}"
+          runbook: docs/operate/runbook.md#clock-skew
+
+      # A broker accepts a jump after an hour, so the operator must learn of it well before that.
+      - alert: CairnAgeDeletionDelayed
+        expr: cairn_age_deletion_delayed == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot confirm the time, and delays deletion by age: check the brokers' clocks"
+          runbook: docs/operate/runbook.md#broker-problem
+
       - alert: CairnMixedVersions
         expr: count by (cairn_cluster) (count by (cairn_cluster, version) (cairn_build_info)) > 1
         for: 2h
