@@ -138,7 +138,9 @@ impl Machine for ShardState {
             }
             AfterWrite::DeleteOffsets { group, keys, responder } => {
                 if result.is_ok() {
-                    self.groups.on_offsets_deleted(&group, keys.iter());
+                    run_sized(self.memory_bytes(&group), || {
+                        self.groups.on_offsets_deleted(&group, keys.iter())
+                    });
                 }
                 respond(responder);
             }
