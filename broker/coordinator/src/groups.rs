@@ -44,6 +44,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A topic name and a partition index.
 pub type PartitionKey = (String, i32);
 
+/// Committed offsets by topic and partition.
+pub type CommittedOffsets = BTreeMap<PartitionKey, CommittedOffset>;
+
 /// Identifies the sender of an offset commit or a heartbeat.
 #[derive(Clone, Debug)]
 pub struct MemberRef {

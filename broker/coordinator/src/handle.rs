@@ -16,14 +16,13 @@ use crate::{
     batch::WRITE_BYTES_MAX,
     blocking::run_sized,
     error::CoordinatorError,
-    groups::PartitionKey,
+    groups::CommittedOffsets,
     native::{Cluster, NativeEffect},
-    record::CommittedOffset,
     shard::{ResponseReceiver, Shard, ShardContext, ShardState},
 };
 use cairn_base::{budget::Client, clock::Monotonic, ids::PartitionIndex, levels::Feature};
 use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum length of a group name in bytes. Record keys store it with a signed 16-bit length, as in Kafka.
 const GROUP_BYTES_MAX: usize = 32_767;
@@ -41,9 +40,6 @@ impl std::fmt::Debug for Coordinator {
         f.debug_struct("Coordinator").finish_non_exhaustive()
     }
 }
-
-/// Committed offsets by topic and partition.
-pub type CommittedOffsets = BTreeMap<PartitionKey, CommittedOffset>;
 
 impl Coordinator {
     /// Waits until this broker has loaded the group's shard.

@@ -29,7 +29,8 @@ mod worker;
 
 pub use error::CoordinatorError;
 pub use group::GroupOptions;
-pub use handle::{CommittedOffsets, Coordinator, DeletedOffsets, METADATA_BYTES_MAX, StableOffsets};
+pub use groups::CommittedOffsets;
+pub use handle::{Coordinator, DeletedOffsets, METADATA_BYTES_MAX, StableOffsets};
 pub use parts::CoordinatorParts;
 pub use planted::{CoordinatorBug, Planted};
 pub use restore::restored_offsets;
