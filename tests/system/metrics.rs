@@ -263,3 +263,26 @@ async fn coordinator_reports_the_last_known_lag_while_leaders_hang() -> Result<(
     let isolated = [("cairn_quorum_contact", 0.0), ("cairn_controller_active", 0.0), (RECORDS, 3.0)];
     wait_for_values(cluster.broker(coordinator)?, &isolated).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_groups_displace_only_older_abandoned_groups() -> Result<()> {
+    let fixture = fixture()?;
+    let broker = block_in_place(|| fixture.broker().argument("--offsets-topic-partitions=2").start())?;
+    let client = Client::connect(broker.grpc_address()).await?;
+    client.admin().create_topic(NewTopic::named("orders").partitions(200)).await?;
+    produce_round(&client, 0).await?;
+    commit(&client, [0, 1, 1]).await?;
+    let member = client.consumer().group("billing").topics(["orders"]).manual_commit().build().await?;
+    // The limit of 30,000 offsets has room for 150 of these.
+    for number in 0..160 {
+        let offsets = (0..200).map(|partition| ("orders".to_owned(), partition, 0));
+        client.admin().set_group_offsets(&format!("job-{number}"), offsets).await?;
+    }
+    let expected = [
+        ("cairn_group_lag_records{group='billing',topic='orders'}", 1.0),
+        ("cairn_group_lag_records{group='job-159',topic='orders'}", 3.0),
+        ("cairn_series_omitted{kind='group'}", 10.0),
+    ];
+    assert!(!wait_for_values(&broker, &expected).await?.body.contains("job-0"));
+    Ok(member.close().await?)
+}

@@ -25,25 +25,16 @@ impl Coordinator {
     /// # Errors
     /// A shard is still loading.
     pub fn list(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
-        run_long(|| self.list_groups(true))
+        run_long(|| self.list_groups())
     }
 
-    /// Like [`Self::list`], without share groups.
-    ///
-    /// # Errors
-    /// A shard is still loading.
-    pub fn list_consumer_groups(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
-        run_long(|| self.list_groups(false))
-    }
-
-    fn list_groups(&self, with_shares: bool) -> Result<BTreeMap<String, Description>, CoordinatorError> {
+    fn list_groups(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
         let shards = self.context.shards();
         let mut all = BTreeMap::new();
         for shard in shards {
             let state = shard.state.lock();
             state.check_loaded()?;
-            let groups =
-                state.groups.list().chain(with_shares.then(|| state.shares.list()).into_iter().flatten());
+            let groups = state.groups.list().chain(state.shares.list());
             all.extend(groups.map(|(group, description)| (group.to_string(), description)));
         }
         Ok(all)

@@ -6,8 +6,8 @@ use cairn_base::{
     ids::{PartitionIndex, TopicPartition},
 };
 use cairn_coordinator::{
-    CommittedOffsets,
     group::Description,
+    groups::GroupSummary,
     subscription::{assigned_partitions, topics_of},
 };
 use cairn_metadata::ClusterState;
@@ -36,29 +36,26 @@ pub(super) struct GroupObservation {
 }
 
 impl GroupObservation {
+    /// A group without members needs no `description`.
     pub(super) fn new(
-        name: String,
-        group: &Description,
-        offsets: &CommittedOffsets,
+        summary: GroupSummary,
+        description: Option<&Description>,
         image: &ClusterState,
         wall_ms: i64,
     ) -> Self {
-        let age_ms = offsets.values().map(|committed| wall_ms.saturating_sub(committed.committed_ms)).min();
-        let protocol = group.protocol.as_deref().unwrap_or_default();
-        let subscriptions =
-            group.members.iter().filter_map(|found| topics_of(&found.member.metadata(protocol)));
+        let age_ms = summary.last_commit_ms.map(|committed_ms| wall_ms.saturating_sub(committed_ms));
+        let protocol = description.and_then(|group| group.protocol.as_deref()).unwrap_or_default();
+        let members = || description.into_iter().flat_map(|group| &group.members);
+        let subscriptions = members().filter_map(|found| topics_of(&found.member.metadata(protocol)));
         let subscribed: BTreeSet<String> = subscriptions.flatten().collect();
-        let offsets = offsets.iter().filter_map(|((topic, partition), committed)| {
-            let partition = PartitionIndex(u32::try_from(*partition).ok()?);
-            let id = TopicPartition { topic: image.topic(committed.topic)?.id, partition };
-            Some((id, committed.offset, subscribed.contains(topic)))
+        let offsets = summary.offsets.into_iter().filter_map(|(id, offset)| {
+            Some((id, offset.get(), subscribed.contains(&image.topic(id.topic)?.name)))
         });
-        let assignments =
-            group.members.iter().map(|found| assigned(&found.member.assignment, image)).collect();
+        let assignments = members().map(|found| assigned(&found.member.assignment, image)).collect();
         Self {
-            name,
-            generation: group.generation,
-            members: group.members.len(),
+            name: summary.group,
+            generation: summary.generation,
+            members: summary.members,
             offsets: offsets.collect(),
             assignments,
             commit_age: age_ms.map(|age| Duration::from_millis(age.max(0).unsigned_abs())),
@@ -145,7 +142,7 @@ impl GroupActivity {
     }
 }
 
-/// The activity of all groups that this broker coordinates.
+/// The activity of the monitored groups.
 #[derive(Debug, Default)]
 pub(super) struct GroupTracker {
     groups: HashMap<String, GroupActivity>,

@@ -309,25 +309,24 @@ impl Monitor {
         }
     }
 
-    /// The consumer groups that this broker coordinates, or `None` while it loads some of them.
+    /// The monitored consumer groups, or `None` while this broker loads some groups.
     fn observe_groups(&self) -> Option<Vec<GroupObservation>> {
         let coordinator = &self.status.coordinator;
         let image = self.status.base.image();
-        let observe = |(name, description): (String, _)| {
-            let offsets = coordinator.offsets(&name, None).ok()?;
-            Some(GroupObservation::new(
-                name,
-                &description,
-                &offsets,
-                &image,
-                self.status.base.clock.wall_ms(),
-            ))
-        };
-        Some(coordinator.list_consumer_groups().ok()?.into_iter().filter_map(observe).collect())
+        if coordinator.is_loading() {
+            return None;
+        }
+        let wall_ms = self.status.base.clock.wall_ms();
+        let observed = self.status.monitored_groups().0.into_iter().map(|summary| {
+            let description =
+                if summary.members > 0 { coordinator.describe(&summary.group).ok().flatten() } else { None };
+            GroupObservation::new(summary, description.as_ref(), &image, wall_ms)
+        });
+        Some(observed.collect())
     }
 
     fn observe_queues(&self) -> Vec<QueueObservation> {
-        let summaries = self.status.coordinator.summaries().into_iter();
+        let summaries = self.status.coordinator.queue_summaries().into_iter();
         summaries
             .filter_map(|summary| {
                 let states = summary.queue?;

@@ -28,6 +28,10 @@ const REMOTE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// How long [`Status::measure_lag`] waits for a leader.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Groups without members are monitored only up to this many groups in all, and this many offsets of their own.
+const MONITORED_GROUPS_MAX: usize = 10_000;
+const MEMBERLESS_OFFSETS_MAX: usize = 30_000;
+
 /// One result per query, or `None` if the whole request failed.
 pub type UnreadResults = BoxFuture<'static, Option<Vec<Option<Unread>>>>;
 
@@ -53,14 +57,38 @@ pub(crate) struct LagTracker {
 }
 
 impl Status {
-    /// Returns the groups that this broker coordinates, with their lag. Waits at most 250 ms for the partitions' leaders.
+    /// Returns the consumer groups that the metrics and the doctor cover, and the number of the others. Those with members come first,
+    /// and then the most recently used: a consumer may commit without joining, or may just have crashed. Blocks.
+    pub(crate) fn monitored_groups(&self) -> (Vec<GroupSummary>, usize) {
+        let (mut groups, total) = self.coordinator.recent_summaries(MONITORED_GROUPS_MAX);
+        let mut room = MEMBERLESS_OFFSETS_MAX;
+        groups.retain(|group| {
+            if group.members > 0 {
+                return true;
+            }
+            let has_room = room > 0;
+            room = room.saturating_sub(group.offsets.len());
+            has_room
+        });
+        let omitted = total.saturating_sub(groups.len());
+        (groups, omitted)
+    }
+
+    /// Returns this coordinator's monitored consumer groups and then its queues, with their lag. Waits at most 250 ms for the
+    /// partitions' leaders.
     pub async fn group_stats(&self) -> Vec<GroupStats> {
+        self.group_stats_and_omitted().await.0
+    }
+
+    /// Like [`Self::group_stats`], with the number of consumer groups that are not monitored.
+    pub(super) async fn group_stats_and_omitted(&self) -> (Vec<GroupStats>, usize) {
         // Each request holds a sender, so the channel closes when the last request ends.
         let (in_flight, mut all_ended) = mpsc::channel::<()>(1);
         let this = self.clone();
         let start = tokio::task::spawn_blocking(move || {
             let image = this.base.image();
-            let mut groups = this.coordinator.summaries();
+            let (mut groups, omitted) = this.monitored_groups();
+            groups.extend(this.coordinator.queue_summaries());
             for group in &mut groups {
                 group.offsets.retain(|(partition, _)| image.partition(*partition).is_some());
             }
@@ -68,23 +96,23 @@ impl Status {
             requests
                 .into_iter()
                 .for_each(|request| this.send_lag_request(&image, request, in_flight.clone()));
-            groups
+            (groups, omitted)
         });
         // Blocking tasks are cancelled only when the process exits.
-        let groups = start.await.unwrap_or_default();
+        let (groups, omitted) = start.await.unwrap_or_default();
         with_timeout(WAIT_MAX, all_ended.recv()).await;
         let measurements = Arc::clone(&self.lag.measurements);
         let now = self.base.clock.now();
-        tokio::task::spawn_blocking(move || measurements.lock().stats(groups, now)).await.unwrap_or_default()
+        let stats = tokio::task::spawn_blocking(move || measurements.lock().stats(groups, now));
+        (stats.await.unwrap_or_default(), omitted)
     }
 
     /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
     #[doc(hidden)]
     pub async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
         let this = self.clone();
-        let all = tokio::task::spawn_blocking(move || this.coordinator.summaries());
-        let mut groups = all.await.unwrap_or_default();
-        groups.retain(|group| names.contains(&group.group));
+        let read = move || names.iter().filter_map(|name| this.coordinator.summary(name)).collect();
+        let groups = tokio::task::spawn_blocking(read).await.unwrap_or_default();
         self.measure_groups(groups).await
     }
 

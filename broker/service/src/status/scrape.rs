@@ -12,7 +12,11 @@ use cairn_telemetry::metrics::{
     ClusterValues, Format, GroupValues, LagValues, Limited, PartitionScrape, ProcessUsage, QueueValues,
     RequestMeters, Scrape, Snapshot, TopicValues,
 };
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt,
+    time::Duration,
+};
 
 /// Cumulative totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,12 +74,14 @@ impl Status {
     /// Returns one scrape in `format`, with or without the series of individual partitions.
     #[doc(hidden)]
     pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
-        let (groups, availability) = tokio::join!(self.group_stats(), self.observe_availability());
+        let ((groups, omitted_groups), availability) =
+            tokio::join!(self.group_stats_and_omitted(), self.observe_availability());
         let this = self.clone();
         let availability = availability.or(Err(fmt::Error))?;
         let recommended_brokers = self.balancer.progress().await.recommended_brokers;
         let render = move || {
-            let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..this.snapshot(groups) };
+            let mut snapshot =
+                Snapshot { omit_partitions: !with_partitions, ..this.snapshot(groups, omitted_groups) };
             snapshot.cluster.recommended_brokers = recommended_brokers;
             snapshot.cluster.unreachable_brokers = availability.unreachable.len();
             for topic in &availability.topics {
@@ -88,7 +94,7 @@ impl Status {
     }
 
     /// Reads all values. Blocks.
-    fn snapshot(&self, groups: Vec<GroupStats>) -> Snapshot {
+    fn snapshot(&self, groups: Vec<GroupStats>, omitted_groups: usize) -> Snapshot {
         let image = self.base.image();
         let status = self.replicas.status();
         let quorum = quorum_view(&self.metadata);
@@ -102,6 +108,17 @@ impl Status {
         let (queues, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_queue);
         let queue_topics = queues.iter().flat_map(|queue| queue_by_topic(queue, &image, now_ms)).collect();
         let lags = groups.iter().flat_map(|group| lag_by_topic(group, &image, now_ms)).collect();
+        let live: HashSet<&String> = groups
+            .iter()
+            .chain(&queues)
+            .filter(|group| group.members > 0)
+            .map(|group| &group.group)
+            .collect();
+        // Abandoned groups have the most lag, so those without members stay in the order of their last use.
+        let lags = Limited::new(lags, |lag: &LagValues| live.contains(&lag.group).then_some(lag.records));
+        let queue_topics = Limited::new(queue_topics, |queue: &QueueValues| {
+            (live.contains(&queue.group), queue.unfinished, queue.waiting)
+        });
         let group_values =
             |GroupStats { group, members, rebalances, .. }| GroupValues { group, members, rebalances };
         let changes = *self.partition_changes.lock();
@@ -130,10 +147,11 @@ impl Status {
             topics: Limited::new(topics, |topic| {
                 (topic.traffic.produced_bytes + topic.traffic.fetched_bytes, topic.size_bytes)
             }),
-            groups: Limited::new(groups.into_iter().map(group_values).collect(), |group| group.members),
-            lags: Limited::new(lags, |lag: &LagValues| lag.records),
+            groups: Limited::new(groups.into_iter().map(group_values).collect(), |group| group.members)
+                .and_omitted(omitted_groups),
+            lags: lags.and_omitted(omitted_groups),
             queues: Limited::new(queues.into_iter().map(group_values).collect(), |queue| queue.members),
-            queue_topics: Limited::new(queue_topics, |queue: &QueueValues| (queue.unfinished, queue.waiting)),
+            queue_topics,
             transactions: self.transactions.transaction_values(),
             schemas: self.schema_registry.loaded().map(|snapshot| snapshot.counts()),
             tier: self.tier_values(&image),

@@ -250,4 +250,10 @@ impl<T> Limited<T> {
         }
         Self { kept: entries, omitted }
     }
+
+    /// Also counts entries that the caller has left out.
+    #[must_use]
+    pub fn and_omitted(self, count: usize) -> Self {
+        Self { omitted: self.omitted + count, ..self }
+    }
 }

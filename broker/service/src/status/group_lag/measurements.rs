@@ -104,6 +104,8 @@ pub(super) struct Measurements {
 
 struct Entry {
     committed: Offset,
+    /// Whether the group has members, or the offset has changed since the last request.
+    is_live: bool,
     measured: Option<(PartitionLag, Monotonic)>,
 }
 
@@ -111,8 +113,8 @@ impl Measurements {
     /// Forgets offsets that are not in `groups`, and returns a request for each leader that has none in flight. The
     /// caller must pass each request to [`Self::finish_request`].
     ///
-    /// A leader reads only a limited number of timestamps per request. The queries come in the order of a newly seeded
-    /// hash map, so every partition gets its turn.
+    /// A leader reads only a limited number of timestamps per request. Live groups therefore come first. Otherwise the
+    /// queries come in the order of a newly seeded hash map, so every partition gets its turn.
     pub(super) fn begin_requests(
         &mut self,
         groups: &[GroupSummary],
@@ -120,24 +122,31 @@ impl Measurements {
     ) -> Vec<LeaderRequest> {
         let offsets = groups.iter().flat_map(|group| {
             let name: Arc<str> = group.group.as_str().into();
-            group.offsets.iter().map(move |(partition, offset)| ((Arc::clone(&name), *partition), *offset))
+            group
+                .offsets
+                .iter()
+                .map(move |(partition, offset)| ((Arc::clone(&name), *partition), *offset, group.members > 0))
         });
         self.track(offsets);
         self.requests(|partition| image.partition(partition)?.leader)
     }
 
-    fn track(&mut self, offsets: impl Iterator<Item = (Key, Offset)>) {
+    /// Each offset comes with whether its group has members.
+    fn track(&mut self, offsets: impl Iterator<Item = (Key, Offset, bool)>) {
         let mut earlier = std::mem::take(&mut self.latest);
         self.latest.reserve(earlier.len());
-        for (key, committed) in offsets {
-            let measured = earlier.remove(&key).and_then(|entry| entry.measured);
-            self.latest.insert(key, Entry { committed, measured });
+        for (key, committed, has_members) in offsets {
+            let before = earlier.remove(&key);
+            let is_live = has_members || before.as_ref().is_some_and(|entry| entry.committed != committed);
+            self.latest
+                .insert(key, Entry { committed, is_live, measured: before.and_then(|entry| entry.measured) });
         }
     }
 
     fn requests(&mut self, leader_of: impl Fn(TopicPartition) -> Option<BrokerId>) -> Vec<LeaderRequest> {
         let mut requests = BTreeMap::new();
-        for ((group, partition), entry) in &self.latest {
+        let (live, idle): (Vec<_>, Vec<_>) = self.latest.iter().partition(|(_, entry)| entry.is_live);
+        for ((group, partition), entry) in live.into_iter().chain(idle) {
             let Some(leader) = leader_of(*partition).filter(|leader| !self.busy.contains(leader)) else {
                 continue;
             };
@@ -234,7 +243,7 @@ mod tests {
     }
 
     fn begin(measurements: &mut Measurements, committed: i64) -> Option<LeaderRequest> {
-        measurements.track([(key(), Offset(committed))].into_iter());
+        measurements.track([(key(), Offset(committed), false)].into_iter());
         measurements.requests(|_| Some(BrokerId(2))).pop()
     }
 
@@ -266,6 +275,18 @@ mod tests {
         );
         assert_eq!(measure(measurements, 6, 5, Some(99_000)), (None, 4, seconds(0)), "a future timestamp");
         assert_eq!(measure(measurements, 12, 5, None), (Some(Offset(6)), 0, seconds(0)));
+    }
+
+    #[test]
+    fn groups_that_have_members_or_commit_are_queried_first() {
+        let mut measurements = Measurements::default();
+        for committed in [1, 2] {
+            let dead = (0..1000).map(|number| ((number.to_string().into(), PARTITION), Offset(0), false));
+            let live = [(key(), Offset(committed), false), (("joined".into(), PARTITION), Offset(2), true)];
+            measurements.track(dead.chain(live));
+        }
+        let requests = measurements.requests(|_| Some(BrokerId(2)));
+        assert!(requests[0].queries[..2].iter().all(|query| query.offset == Offset(2)));
     }
 
     #[test]
