@@ -1,0 +1,1 @@
+"""The check `age`: a year of client churn on three brokers."""
