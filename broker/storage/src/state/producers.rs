@@ -232,11 +232,6 @@ impl Producers {
         self.forgotten_max = self.forgotten_max.max(other.forgotten_max);
     }
 
-    /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Returns their number.
-    pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
-        self.expire_if(|recorded_ms| now_ms.saturating_sub(recorded_ms) > expiry_ms)
-    }
-
     /// Forgets the producers without an open transaction whose time of the last write `is_expired`. Returns their number.
     pub(crate) fn expire_if(&mut self, is_expired: impl Fn(i64) -> bool) -> usize {
         let before = self.by_id.len();

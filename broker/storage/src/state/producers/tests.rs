@@ -140,9 +140,9 @@ fn unknown_producer_starts_at_zero_unless_it_resumes() {
 fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
     let mut producers = Producers::default();
     producers.record(&at(0, header(8, 0, 0, 1)), 1_000);
-    assert_eq!(producers.expire(1_500, 500), 0, "exactly as old as allowed");
+    assert_eq!(producers.expire_if(|recorded_ms| recorded_ms < 1_000), 0, "exactly as old as allowed");
     assert!(!producers.may_have_forgotten(0));
-    assert_eq!(producers.expire(1_501, 500), 1);
+    assert_eq!(producers.expire_if(|recorded_ms| recorded_ms < 1_001), 1);
     assert!(!producers.contains(8) && !producers.is_empty(), "the forgotten id must be stored");
     for (level, flag, is_bounded) in [(FeatureLevel(2), 2, true), (FeatureLevel::FIRST, 1, false)] {
         producers.limit_to(level);
@@ -182,7 +182,7 @@ fn markers_have_no_sequence_and_open_transactions_do_not_expire() {
     producers.record(&data, 0);
     producers.transactions.record(&data, None, 0);
     assert_eq!(producers.describe()[0].transaction_start, Some(Offset(10)));
-    assert_eq!(producers.expire(i64::MAX, 1), 0, "an open transaction does not expire");
+    assert_eq!(producers.expire_if(|_| true), 0, "an open transaction does not expire");
     assert!(is_new(producers.check(&marker, false)));
     producers.record(&at(12, marker), 0);
     assert!(is_new(producers.check(&header(id, 1, 0, 1), false)), "the marker's epoch begins at 0");
