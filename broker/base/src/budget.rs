@@ -137,7 +137,7 @@ impl Ledger {
             return true;
         }
         let Some(free) = self.bytes_max.checked_sub(used) else { return false };
-        let held = self.accounts.get(account).copied().unwrap_or(0);
+        let held = self.accounts.get(account).copied().unwrap_or(0) + bytes;
         held <= free / LARGEST_CLIENT_DIVISOR
             || (held <= free && self.accounts.values().any(|other| *other > held))
     }
