@@ -28,6 +28,8 @@ const JITTER_ROUND_TRIPS: u32 = 3;
 /// A candidate that met a newer log stays out of elections for this many election timeouts, or until there is a leader. Otherwise
 /// it can keep its term ahead of the only voter that is able to win.
 const ABSTAIN_TIMEOUTS: u32 = 4;
+/// The timeout without a leader doubles at most this often, to between two and four election timeouts.
+const DOUBLINGS_MAX: u32 = 3;
 /// How far a restarted candidate's term is ahead of its last entry's.
 const TERM_GAP: u64 = 1000;
 
@@ -35,11 +37,14 @@ const TERM_GAP: u64 = 1000;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let timeout = shared.options.election_timeout;
     let mut view = shared.view.subscribe();
-    let mut timeouts = ElectionTimeouts::new(timeout);
+    let mut timeouts = ElectionTimeouts::new(timeout, 0);
     let mut last_led_term = None;
     let mut abstains_since = None;
     loop {
         let node = shared.node();
+        if timeouts.attempts > 0 && node.leader().is_some() {
+            timeouts = ElectionTimeouts::new(timeout, 0);
+        }
         let saw_newer_log = shared.network.take_saw_newer_log().then(|| shared.now());
         abstains_since = saw_newer_log.or(abstains_since).filter(|since| {
             node.leader().is_none() && shared.now().since(*since) < timeout * ABSTAIN_TIMEOUTS
@@ -87,22 +92,27 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let jitter = (round_trip * JITTER_ROUND_TRIPS).min(timeout * 3 / 2);
         tokio::time::sleep(random_up_to(jitter)).await;
         start_election(&shared, &node, observed_contact).await;
-        timeouts = ElectionTimeouts::new(timeout);
+        timeouts = ElectionTimeouts::new(timeout, timeouts.attempts.saturating_add(1));
     }
 }
 
 /// The randomized election timeouts of one attempt.
 struct ElectionTimeouts {
+    /// The elections that this voter has started since it last knew a leader.
+    attempts: u32,
     with_leader: Duration,
-    /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs.
+    /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs. It
+    /// doubles with each failed election, or on slow disks every election would interrupt the previous one.
     without_leader: Duration,
 }
 
 impl ElectionTimeouts {
-    fn new(timeout: Duration) -> Self {
+    fn new(timeout: Duration, attempts: u32) -> Self {
+        let base = timeout / 4 * 2_u32.pow(attempts.saturating_sub(1).min(DOUBLINGS_MAX));
         Self {
+            attempts,
             with_leader: timeout + random_up_to(timeout),
-            without_leader: timeout / 4 + random_up_to(timeout / 4),
+            without_leader: base + random_up_to(base),
         }
     }
 }
@@ -187,5 +197,18 @@ async fn until_leaderless(shared: &Shared, id: NodeId, voter: &Voter) -> Duratio
             return shared.now().since(sent);
         }
         tokio::time::sleep(timeout / 10).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_elections_lengthen_the_timeout_up_to_a_limit() {
+        for (attempts, min_ms) in [(0, 250), (1, 250), (2, 500), (4, 2_000), (u32::MAX, 2_000)] {
+            let timeout = ElectionTimeouts::new(Duration::from_secs(1), attempts).without_leader;
+            assert!((min_ms..=2 * min_ms).contains(&timeout.as_millis()), "{attempts}: {timeout:?}");
+        }
     }
 }
