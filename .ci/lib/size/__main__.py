@@ -16,10 +16,10 @@ from .traffic import Topics, verified_traffic
 # passes too. Every broker receives and applies every command, so bytes and CPU time count for each broker.
 COMMANDS_MARGIN = 1.25
 COMMANDS_PER_SECOND = 10
-BYTES_PER_COMMAND = 2_000
-BYTES_PER_SECOND = 50_000
-CPU_PER_COMMAND = 0.0005
-CPU_PER_SECOND = 0.04
+BYTES_PER_COMMAND = 700
+BYTES_PER_SECOND = 100_000
+CPU_PER_COMMAND = 0.0002
+CPU_PER_SECOND = 0.08
 
 
 def work_so_far(cluster: Cluster) -> dict[str, float]:
