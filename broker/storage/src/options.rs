@@ -141,7 +141,7 @@ pub struct StoreOptions {
     /// An append that enters a new window of this size fills the window with zeros, once the segment is at least that
     /// large. The page cache then allocates the window as one unit, which halves its cost for the following appends
     /// compared with single pages. At most 32 KiB; 0 disables this. A sync would write the zeros too, so they are omitted
-    /// in a segment that is synced in place, and on a disk that lacks bandwidth.
+    /// in a segment that is synced in place, on a disk that lacks bandwidth, and at a low rate of appends.
     pub window_bytes: usize,
     /// Options for appends that bypass the page cache.
     pub write_buffer: WriteBufferOptions,

@@ -95,6 +95,7 @@ impl Committer {
         let options = &shared.options;
         let commit = self.commit;
         self.group.write_back.resize_pieces(now);
+        shared.monitor.set_slow_appends(self.group.write_back.has_small_pieces());
         let is_delayed = self.cost.is_delayed(&commit);
         self.cost.record(&commit, options, now);
         let plan = self.cost.plan(options, now);

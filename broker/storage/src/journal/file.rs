@@ -78,7 +78,9 @@ impl UnfinishedFile {
         Ok(Self { number, file, bytes, written: 0 })
     }
 
-    /// Writes and syncs up to `bytes_max` of zeros. Returns `true` if more remain.
+    /// Writes up to `bytes_max` of zeros, and waits until the disk has them. Returns `true` if more remain.
+    ///
+    /// It does not sync, which would make the file system write the inodes of all recently appended segments each time.
     pub(super) fn write_zeros(&mut self, bytes_max: u64) -> DiskResult<bool> {
         // Large enough for a huge page, which the device receives as one range instead of hundreds.
         let zeros = AlignedBuffer::new(2 * ZERO_BYTES)?;
@@ -88,7 +90,9 @@ impl UnfinishedFile {
             self.file.write_at(self.written, &[zeros.as_slice().get(..length).unwrap_or_default()])?;
             self.written += length as u64;
         }
-        self.file.sync_data()?;
+        // For a file system without direct I/O.
+        self.file.start_writeback(0, end)?;
+        self.file.finish_writeback(0, end)?;
         Ok(self.written < self.bytes)
     }
 

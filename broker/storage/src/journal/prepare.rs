@@ -1,4 +1,4 @@
-//! Grows the ring. The next file is zero-filled in the background, in bounded pieces that are each synced, so a
+//! Grows the ring. The next file is zero-filled in the background, in bounded pieces, so a
 //! concurrent journal write waits for at most one piece. Running out of space frees the unfinished file and changes
 //! nothing else. Any other error fences the directory.
 

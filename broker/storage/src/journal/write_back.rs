@@ -47,6 +47,11 @@ impl<F: Clone> WriteBack<F> {
         }
     }
 
+    /// Whether appends arrive at less than about 64 MiB/s.
+    pub(super) fn has_small_pieces(&self) -> bool {
+        self.halvings > 0
+    }
+
     fn piece_bytes(&self) -> u64 {
         PIECE_BYTES >> self.halvings
     }

@@ -32,6 +32,7 @@ pub(crate) struct DiskMonitor {
     group_bytes: AtomicUsize,
     lacks_bytes: AtomicBool,
     is_in_place: AtomicBool,
+    has_slow_appends: AtomicBool,
 }
 
 impl DiskMonitor {
@@ -44,6 +45,7 @@ impl DiskMonitor {
             group_bytes: AtomicUsize::new(group_bytes),
             lacks_bytes: AtomicBool::new(false),
             is_in_place: AtomicBool::new(false),
+            has_slow_appends: AtomicBool::new(false),
         }
     }
 
@@ -78,6 +80,15 @@ impl DiskMonitor {
     /// Whether the disk's bandwidth has recently limited commits.
     pub(crate) fn lacks_bytes(&self) -> bool {
         self.lacks_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_slow_appends(&self, are_slow: bool) {
+        self.has_slow_appends.store(are_slow, Ordering::Relaxed);
+    }
+
+    /// Whether appends may be followed by zeros. Those save CPU time at a high rate, but dirty a window in every active log.
+    pub(crate) fn allows_padding(&self) -> bool {
+        !self.lacks_bytes() && !self.has_slow_appends.load(Ordering::Relaxed)
     }
 
     /// Whether a busy disk receives its batches only once. A checkpoint then has little to sync.

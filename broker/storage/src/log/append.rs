@@ -158,7 +158,7 @@ impl Log {
 
     /// Whether zeros after a batch save more CPU time than they cost in disk time.
     pub(super) fn may_pad(&self, open: &OpenSegment) -> bool {
-        !open.is_in_place() && !self.engine.journal.monitor().lacks_bytes()
+        !open.is_in_place() && self.engine.journal.monitor().allows_padding()
     }
 
     /// Returns a buffer lease for appending `bytes` to the active segment with direct I/O, or `None` to use the page

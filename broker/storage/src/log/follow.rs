@@ -18,9 +18,9 @@ use parking_lot::MutexGuard;
 
 /// Maximum number of batches per write. The log is locked while they are added to its state.
 const RUN_BATCHES_MAX: usize = 512;
-/// A backlog run is synced separately if it has at least `in_place_bytes_min` divided by this many bytes. That includes
-/// the runs of a throttled catch-up, which would otherwise fill the journal and cause long checkpoints.
-const BACKLOG_SYNC_DIVISOR: usize = 32;
+/// A backlog run is synced separately if it has at least `in_place_bytes_min` divided by this many bytes. If smaller runs
+/// each waited for a slot, a follower of many busy partitions would never reach their ends.
+const BACKLOG_SYNC_DIVISOR: usize = 8;
 
 /// Whether producers may be waiting for a follower to append some batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,6 +38,9 @@ fn commit_starts_write_back_and_its_failure_fences_the_directory() {
             _: u64,
             _: u64,
         ) -> cairn_disk::DiskResult<()> {
+            if file.path().extension().is_none_or(|extension| extension != "log") {
+                return Ok(());
+            }
             Err(cairn_disk::DiskError::from_io("write back", file.path(), &std::io::ErrorKind::Other.into()))
         }
     }
