@@ -18,7 +18,11 @@ pub(crate) struct PreferredElections(BTreeMap<TopicPartition, (BrokerId, LeaderE
 impl PreferredElections {
     /// Records the preferred leader elections among the commands about to be proposed.
     pub(crate) fn record(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
-        self.0.retain(|_, (_, _, at)| now.since(*at) < BACKOFF);
+        // A broker that lost its leadership to a reassignment has not failed.
+        self.0.retain(|partition, (broker, _, at)| {
+            let preferred = state.partition(*partition).and_then(|record| record.replicas.iter().next());
+            now.since(*at) < BACKOFF && preferred == Some(*broker)
+        });
         for command in commands {
             if let Command::MoveLeader { partition, to: None, .. } = command
                 && let Some(record) = state.partition(*partition)

@@ -176,6 +176,22 @@ fn repeatedly_lost_preferred_leadership_backs_off() {
 }
 
 #[test]
+fn leadership_lost_to_a_reassignment_does_not_back_off() {
+    let mut fixture = Fixture::new(2);
+    fixture.cluster.create_on(1, &[], &[1, 2]);
+    fixture.heartbeat_from(&[1, 2], 0);
+    fixture.heartbeat_from(&[1, 2], 5_000);
+    fixture.resign();
+    assert_eq!(fixture.converge(5_000), 1);
+    // The controller sees another preferred leader, and later the first one again.
+    let mut reassigned = Fixture::new(2);
+    reassigned.cluster.create_on(1, &[], &[2, 1]);
+    fixture.liveness.record_planned(&reassigned.cluster.state, &[], at(5_000));
+    fixture.resign();
+    assert_eq!(fixture.converge(5_000), 1);
+}
+
+#[test]
 fn leadership_moves_off_full_disk_until_space_is_freed() {
     let mut fixture = Fixture::new(3);
     fixture.heartbeat_from(&[2, 3], 0);
