@@ -198,7 +198,7 @@ pub(crate) fn recover(
     let mut report = RecoveryReport::default();
     let found = Checkpoint::read(&*files.disk, &files.path)?;
     let checkpoint_missing = found.is_none();
-    let LoadedCheckpoint { checkpoint, damaged_copy } =
+    let LoadedCheckpoint { mut checkpoint, damaged_copy } =
         found.unwrap_or(LoadedCheckpoint { checkpoint: Checkpoint::default(), damaged_copy: None });
     report.problems.extend(damaged_copy.map(|damage| describe_damaged_copy(&files.path, &damage)));
     let mut logs = BTreeMap::new();
@@ -240,6 +240,8 @@ pub(crate) fn recover(
     let is_former =
         |log: &LogId, state: &LogState| recreated.get(log).is_some_and(|from| state.covers <= *from);
     logs.retain(|log, state| !deleted.contains(log) && !is_former(log, state));
+    // The id may be in use again before the first pass ends. That pass covers the delete frame, and does not visit the new log.
+    checkpoint.logs.retain(|log, _| logs.contains_key(log));
     let mut replay = Replay {
         files,
         options,

@@ -351,3 +351,28 @@ fn checkpoint_of_one_log_syncs_and_covers_no_other() {
         assert_eq!(check_all(&killed.log(LogId(id)).expect("recovered")), 30);
     }
 }
+
+#[test]
+fn log_recreated_during_the_first_pass_after_recovery_keeps_its_records() {
+    let fixture = Fixture::new();
+    let moved = LogId(20);
+    fill(&fixture.store.create_log(moved, Offset(0), small_log()).expect("created"), 5);
+    fixture.sync();
+    fixture.store.checkpoint().expect("written");
+    fixture.store.delete_log(moved, DeletionCause::Moved).expect("deleted");
+    begin_pass_of_20_logs(&fixture);
+
+    let store = fixture.open_crash_copy("killed");
+    assert_eq!(store.engine().continue_checkpoint().expect("a step"), CheckpointStep::Staged);
+    fill(&store.create_log(moved, Offset(0), small_log()).expect("created"), 2);
+    store.sync().expect("synced");
+    while store.engine().continue_checkpoint().expect("a step") != CheckpointStep::Written {
+        fixture.clock.sleep(Duration::from_millis(20));
+    }
+
+    let copy = fixture.directory.path().join("killed again");
+    copy_directory(&fixture.directory.path().join("killed"), &copy);
+    let (recovered, report) = open(&copy);
+    assert!(report.problems.is_empty(), "{:?}", report.problems);
+    assert_eq!(check_all(&recovered.log(moved).expect("recovered")), 2);
+}
