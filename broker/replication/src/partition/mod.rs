@@ -300,13 +300,15 @@ impl Partition {
         }
     }
 
-    /// Passes the high watermark to the log, for the next checkpoint.
-    pub(crate) fn store_high_watermark(&self) {
+    /// Passes the high watermark to the log, for the next checkpoint. A blocked log receives it in a later round.
+    pub(crate) fn store_high_watermark(self: &Arc<Self>) {
         // Clear the flag before reading, or an advance in between would not mark the partition again.
         self.advanced.store(false, Ordering::Release);
         let high_watermark = self.state.lock().high_watermark();
-        if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark) {
-            log.record_high_watermark(high_watermark);
+        if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark)
+            && !log.record_high_watermark(high_watermark)
+        {
+            self.mark_advanced();
         }
     }
 

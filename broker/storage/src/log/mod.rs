@@ -204,15 +204,17 @@ impl Log {
         self.core.state.lock().latest_epoch()
     }
 
-    /// Records the high watermark for the next checkpoint to store.
-    pub fn record_high_watermark(&self, high_watermark: Offset) {
-        let mut state = self.core.state.lock();
+    /// Records the high watermark for the next checkpoint to store. Returns `false` if the caller must try again, because the log
+    /// is blocked on its disk.
+    pub fn record_high_watermark(&self, high_watermark: Offset) -> bool {
+        let Some(mut state) = self.core.state.try_lock_for(start::BLOCKED_AFTER) else { return false };
         let clamped = high_watermark.clamp(state.start, state.end);
         state.high_watermark = clamped;
         if self.core.transactions.has_unstable() {
             state.prune_transactions();
             self.core.transactions.publish(&state);
         }
+        true
     }
 
     /// Queues the recorded high watermark for the journal, so that it survives a crash without a checkpoint. Returns `false` if

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// flight. At up to 224 bytes each, they fit in any journal.
 pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
 /// A lock that stays taken for this long is held by a thread that waits for the disk.
-const BLOCKED_AFTER: Duration = Duration::from_millis(500);
+pub(super) const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 impl Log {
     /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is

@@ -376,3 +376,14 @@ fn log_recreated_during_the_first_pass_after_recovery_keeps_its_records() {
     assert!(report.problems.is_empty(), "{:?}", report.problems);
     assert_eq!(check_all(&recovered.log(moved).expect("recovered")), 2);
 }
+
+#[test]
+fn blocked_log_postpones_its_high_watermark() {
+    let fixture = Fixture::new();
+    let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    let core = fixture.core(LOG);
+    let blocked = core.state.lock();
+    assert!(!log.record_high_watermark(Offset(0)));
+    drop(blocked);
+    assert!(log.record_high_watermark(Offset(0)));
+}
