@@ -83,6 +83,14 @@ impl StoreSet {
         self.by_directory().position(|store| store.is_ok_and(|store| store.log(id).is_some()))
     }
 
+    /// Returns a number whose remainder chooses a log's worker. If the number of workers is a multiple of the number of stores, each
+    /// worker serves one store, so a slow disk delays no other.
+    pub fn worker_key(&self, log: &Log) -> u64 {
+        let position = self.all().position(|store| log.is_in(store.engine())).unwrap_or(0);
+        let id = log.id().get();
+        id - id % self.all().count() as u64 + position as u64
+    }
+
     /// Creates a log in the working store with the most free space for each log, or returns the log if it exists.
     ///
     /// # Errors

@@ -121,14 +121,14 @@ impl Replicas {
             AppendWorkers::Inline => None,
             AppendWorkers::Threads(count) => {
                 let runner = Arc::clone(&runner);
+                let count = count.max(1).next_multiple_of(stores.all().count());
                 let stores = stores.clone();
                 let run_round = move |jobs: &mut Vec<Job>| {
                     let is_single = jobs.len() == 1;
                     let mut run = || jobs.drain(..).for_each(|job| runner.run(job));
                     if is_single { run() } else { stores.in_one_round(run) }
                 };
-                let started =
-                    WorkerPool::start(count.max(1), options.worker_requests_max, Job::room, run_round);
+                let started = WorkerPool::start(count, options.worker_requests_max, Job::room, run_round);
                 Some(started.map_err(|error| ReplicationError::Thread(Arc::new(error)))?)
             }
         };
@@ -249,7 +249,8 @@ impl Replicas {
         let Some(workers) = &self.inner.workers else { return self.inner.runner.run(job) };
         // The batches that wait for these jobs hold memory, so a full queue must not reject them.
         let is_limited = !matches!(job, Job::Transaction { .. } | Job::RecheckSchemas { .. });
-        match workers.submit(partition.log_id.get(), job, is_limited) {
+        let key = partition.log.as_ref().map_or(0, |log| self.inner.stores.worker_key(log));
+        match workers.submit(key, job, is_limited) {
             Ok(()) => {}
             Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
             Err(SubmitError::Closed(job)) => job.reject(None),

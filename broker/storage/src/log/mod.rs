@@ -199,6 +199,10 @@ impl Log {
         state.latest_epoch()
     }
 
+    pub(crate) fn is_in(&self, engine: &Arc<Engine>) -> bool {
+        Arc::ptr_eq(&self.engine, engine)
+    }
+
     /// Returns the latest leader epoch that has begun.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.core.state.lock().latest_epoch()

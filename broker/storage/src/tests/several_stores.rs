@@ -29,6 +29,18 @@ fn write_log(path: &Path, records: i64) {
 }
 
 #[test]
+fn each_worker_serves_one_store() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (stores, _) = open_set(root.path(), &[Some(1), Some(1)]).expect("opens");
+    let mut directories = std::collections::BTreeMap::new();
+    for log in (1..=40).map(|id| create(&stores, 3 * id / 2)) {
+        let directory = stores.directory_of(log.id());
+        assert_eq!(*directories.entry(stores.worker_key(&log) % 4).or_insert(directory), directory);
+    }
+    assert_eq!(directories.len(), 4);
+}
+
+#[test]
 fn logs_are_spread_over_the_working_stores() {
     let root = tempfile::tempdir().expect("a directory");
     let (stores, _) = open_set(root.path(), &[Some(1), None, Some(1), Some(1)]).expect("opens");
