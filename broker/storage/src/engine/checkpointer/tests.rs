@@ -10,14 +10,15 @@ use crate::{
     segment::{Segment, layout::LogFile},
     state::checkpoint::CHECKPOINT_FILE,
     tests::{
-        DurableRecorder, EPOCH, LOG, batch, check_all, fill, idempotent, open, small_log, small_options,
+        DurableRecorder, EPOCH, LOG, batch, check_all, fill, idempotent, open, setup_on, small_log,
+        small_options,
     },
 };
 use cairn_base::{
     clock::{Clock, Monotonic, SharedClock, SystemClock},
     ids::{LogId, Offset},
 };
-use cairn_disk::{DiskError, OsDisk};
+use cairn_disk::{DiskError, DiskFile, DiskResult, Interceptor, OsDisk, intercept};
 use parking_lot::{Condvar, Mutex};
 use std::{path::Path, sync::Arc, thread, time::Duration};
 
@@ -212,22 +213,32 @@ fn checkpoint_after_a_failed_one_lists_only_written_files() {
 
 #[test]
 fn failed_checkpoint_is_retried_even_if_no_log_is_left() {
-    let fixture = Fixture::new();
-    let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
-    fill(&log, 5);
-    fixture.sync();
-    assert!(fixture.engine.write_checkpoint().expect("written"));
-    let covers = || fixture.engine.checkpoint.lock().next.covers;
+    struct FullDisk(Arc<Mutex<bool>>);
+    impl Interceptor for FullDisk {
+        fn allocate(&self, file: &dyn DiskFile, position: u64, length: u64) -> DiskResult<()> {
+            if *self.0.lock() {
+                return Err(DiskError::from_io("allocate", file.path(), &rustix::io::Errno::NOSPC.into()));
+            }
+            file.allocate(position, length)
+        }
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let is_full = Arc::new(Mutex::new(false));
+    let disk = intercept(OsDisk::shared(), FullDisk(Arc::clone(&is_full)));
+    let (store, _) = Store::open(setup_on(disk, directory.path(), small_options())).expect("opens");
+    let engine = store.engine();
+    fill(&store.create_log(LOG, Offset(0), small_log()).expect("created"), 5);
+    store.sync().expect("synced");
+    assert!(engine.write_checkpoint().expect("written"));
+    let covers = || engine.checkpoint.lock().next.covers;
     let covered = covers();
-    fixture.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
-    fixture.sync();
-    // Make every write to the next checkpoint file fail for lack of space.
-    let next = fixture.directory.path().join("store").join(format!("{CHECKPOINT_FILE}.tmp"));
-    std::os::unix::fs::symlink("/dev/full", &next).expect("linked");
-    assert!(!fixture.engine.write_checkpoint().expect("the directory is not fenced"));
+    store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
+    store.sync().expect("synced");
+    *is_full.lock() = true;
+    assert!(!engine.write_checkpoint().expect("the directory is not fenced"));
     assert_eq!(covers(), covered);
-    std::fs::remove_file(&next).expect("removed");
-    assert!(fixture.engine.write_checkpoint().expect("written"));
+    *is_full.lock() = false;
+    assert!(engine.write_checkpoint().expect("written"));
     assert!(covers() > covered);
 }
 
