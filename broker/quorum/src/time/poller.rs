@@ -109,11 +109,13 @@ impl ClockPoller {
             addresses.insert(*broker, record.endpoints.internal.clone().unwrap_or_default());
         }
         addresses.remove(&self.broker);
-        let sources = sources::choose(addresses.keys().map(|&broker| {
+        let candidates = addresses.keys().map(|&broker| {
             let record = image.broker(broker);
             let rack = record.and_then(|record| record.rack.as_deref());
             Candidate { broker, is_fenced: record.is_none_or(|record| record.fenced), rack }
-        }));
+        });
+        let own_rack = image.broker(self.broker).and_then(|record| record.rack.as_deref());
+        let sources = sources::choose(own_rack, candidates);
         addresses.retain(|broker, _| sources.contains(broker));
         let mut responses: FuturesUnordered<_> = addresses
             .into_iter()
