@@ -44,6 +44,7 @@ const TUNING_KEYS: &[&str] = &[
     "checkpoint-",
     "cold-reads-max",
     "compaction-",
+    "connection-memory-",
     "connections-max",
     "index-",
     "journal-",
@@ -53,6 +54,7 @@ const TUNING_KEYS: &[&str] = &[
     "reserve-bytes",
     "scrub-",
     "segment-open-max",
+    "state-memory-",
 ];
 /// A broker's mean traffic predicts the size of a topic only after this uptime.
 const RATE_UPTIME_MS_MIN: u64 = 3_600_000;

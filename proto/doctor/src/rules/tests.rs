@@ -458,7 +458,9 @@ fn configuration_mistakes_are_found() {
         move |cluster: &mut Snapshot| _ = cluster.report(3).settings.insert(key.into(), "5000".into())
     };
     assert_eq!(check(&["settings-differ 3"], set("election-timeout-ms"))[0].severity, Severity::Warning);
-    assert_eq!(check(&["settings-differ 3"], set("async-threads"))[0].severity, Severity::Info);
+    for key in ["async-threads", "connection-memory-bytes-max", "state-memory-bytes-max"] {
+        assert_eq!(check(&["settings-differ 3"], set(key))[0].severity, Severity::Info);
+    }
     check(&["mixed-versions 2"], |cluster| {
         cluster.brokers.get_mut(&2).unwrap().status.as_mut().unwrap().feature_level_supported = 2
     });
