@@ -9,7 +9,7 @@
 use super::{
     codec::{
         messages::{Identity, Request},
-        types::{NodeId, Vote},
+        types::{LogId, NodeId, Vote},
     },
     membership,
     node::{Node, lease},
@@ -20,7 +20,7 @@ use crate::{TransportError, Voter};
 use cairn_base::clock::Monotonic;
 use cairn_metadata::CallBacks;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use openraft::raft::VoteRequest;
+use openraft::{ServerState, raft::VoteRequest};
 use std::{sync::Arc, time::Duration};
 
 /// After the pre-vote, a candidate waits for a random time of up to this many round trips.
@@ -129,6 +129,18 @@ async fn skip_terms(node: &Node) -> bool {
     // A quorum that is still forming has only an entry of term 0.
     if node.has_seen_leader() || last_term == 0 || current_term >= term {
         return true;
+    }
+    raise_term(node, term, last_log_id).await
+}
+
+/// Raises the term unless this node leads, and returns whether it did. A leader would become a candidate that still sends its
+/// old term's heartbeats, which block every election.
+pub(super) async fn raise_term(node: &Node, term: u64, last_log_id: Option<LogId>) -> bool {
+    // The metrics show a won election only after its first entry is synced. If the node wins after this check, that entry
+    // makes the Raft core reject `last_log_id`.
+    let is_leader = node.raft.with_raft_state(|state| state.server_state == ServerState::Leader).await;
+    if is_leader.unwrap_or(true) {
+        return false;
     }
     // The Raft library has no call that sets the term, so this node grants itself a vote.
     let request = VoteRequest { vote: Vote::new(term, node.id), last_log_id };

@@ -1,8 +1,19 @@
 //! Tests removing, restoring and replacing voters while brokers crash and return.
 
 use super::*;
-use crate::raft::store::voter_file::VoterRecord;
+use crate::raft::{election::raise_term, store::voter_file::VoterRecord};
 use std::{collections::BTreeSet, future::poll_fn, task::Poll};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn winner_of_an_election_does_not_skip_terms() {
+    let cluster = Cluster::formed_with(1..=3, stable_options()).await;
+    // The Raft core rejects all votes during the first lease.
+    tokio::time::sleep(cluster.options.election_timeout * 3 / 5).await;
+    let leader = cluster.leader().await;
+    let node = cluster.running[&leader].shared().node();
+    assert!(!raise_term(&node, 100_000, node.log.last()).await);
+    cluster.assert_all_can_commit().await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_voters_do_not_block_a_returning_majority() {
