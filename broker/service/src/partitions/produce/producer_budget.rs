@@ -5,15 +5,17 @@
 //! loaded, replicated and long-lived producers.
 
 use crate::Partitions;
-use cairn_base::budget::{Budget, Charge, Client};
+use cairn_base::{
+    ages::Ages,
+    budget::{Budget, Charge, Client},
+    clock::Monotonic,
+};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// The estimated size of one producer in one replica, between that with one cached batch and that with five.
 pub(super) const PRODUCER_BYTES: usize = 256;
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
-/// Lets producers retry their last batches after an outage that was longer than their expiry.
-const STARTUP_GRACE: Duration = Duration::from_secs(30);
 /// Expiry visits every producer, so it runs only this many times in each `producer-expiry-ms`.
 const PERIODS_PER_EXPIRY: i64 = 64;
 
@@ -72,20 +74,37 @@ impl ProducerCharges {
     }
 }
 
+/// Decides when expiry runs. The cluster's downtime counts one period late, so that producers can first retry their last batches.
+struct ExpirySchedule {
+    period_ms: i64,
+    /// When the current period began, and the deletion time then.
+    began: Option<(Monotonic, i64)>,
+}
+
+impl ExpirySchedule {
+    /// Returns the ages for expiry, if a period has ended.
+    fn poll(&mut self, now: Monotonic, ages: Ages) -> Option<Ages> {
+        let (began, began_ms) = *self.began.get_or_insert((now, ages.now_ms));
+        let elapsed_ms = i64::try_from(now.since(began).as_millis()).unwrap_or(i64::MAX);
+        if elapsed_ms < self.period_ms {
+            return None;
+        }
+        self.began = Some((now, ages.now_ms));
+        // The deletion time jumps when a majority of the brokers returns, which can be long after startup.
+        Some(Ages { now_ms: ages.now_ms.min(began_ms.saturating_add(elapsed_ms)), ..ages })
+    }
+}
+
 impl Partitions {
     /// Counts the producers of all replicas and expires the idle ones, until `stop` is cancelled.
     #[doc(hidden)]
     pub async fn sweep_producers(self, expiry_ms: i64, stop: CancellationToken) {
         let clock = &self.base.clock;
         let charges = &self.completions.producers;
-        let started = clock.now();
-        let mut period = None;
+        let mut schedule = ExpirySchedule { period_ms: expiry_ms / PERIODS_PER_EXPIRY, began: None };
         while !stop.is_cancelled() {
-            let ages = clock.ages().filter(|_| clock.now().since(started) >= STARTUP_GRACE);
-            let period_of = |now_ms: i64| now_ms.checked_div(expiry_ms / PERIODS_PER_EXPIRY);
-            let ages = ages.filter(|ages| period != period_of(ages.now_ms));
+            let ages = clock.ages().and_then(|ages| schedule.poll(clock.now(), ages));
             if let Some(ages) = &ages {
-                period = period_of(ages.now_ms);
                 charges.lock().end_period(clock.wall_ms(), |ended_ms| ages.age_ms(ended_ms) > expiry_ms);
             }
             let owned_before = charges.lock().owned_bytes();
@@ -102,6 +121,22 @@ impl Partitions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn downtime_counts_one_period_late() {
+        let mut schedule = ExpirySchedule { period_ms: 10, began: None };
+        let mut poll = |uptime_ms: u64, now_ms: i64| {
+            let uptime = Duration::from_millis(uptime_ms);
+            let ages = Ages { now_ms, steady_for: uptime, corrections: Vec::new() };
+            schedule.poll(Monotonic(uptime), ages).map(|ages| ages.now_ms)
+        };
+        assert_eq!(poll(0, 100), None, "startup");
+        assert_eq!(poll(10, 110), Some(110));
+        assert_eq!(poll(20, 5020), Some(120), "a majority has just confirmed the downtime");
+        assert_eq!(poll(29, 5029), None);
+        assert_eq!(poll(30, 5030), Some(5030));
+        assert_eq!(poll(40, 140), Some(140), "the clock went back");
+    }
 
     #[test]
     fn charges_follow_the_count_and_lose_their_owner_at_expiry() {
