@@ -29,6 +29,8 @@ pub fn start(async_threads: usize) -> io::Result<Runtime> {
         .thread_name("cairn-admin")
         // A handover would move this runtime's worker to one of the caller's blocking threads, permanently.
         .on_thread_start(cairn_coordinator::blocking::allow_long_work)
+        // A cancelled request is dropped in this runtime, and a connection that returns to its pool may start a timer.
+        .enable_time()
         .build()?;
     THREADS.get_or_init(|| runtime.handle().clone());
     Ok(runtime)
@@ -69,7 +71,11 @@ mod tests {
             tasks.join_next().await.unwrap().unwrap()
         }));
         let (task_thread, ()) = tokio::join!(request, async { release.send(()).unwrap() });
+        let mut timers = JoinSet::new();
+        timers.spawn_on(async { tokio::time::sleep(Duration::from_millis(1)).await }, threads.handle());
+        let timer = timers.join_next().await.unwrap();
         threads.shutdown_background();
+        timer.expect("the admin threads have timers");
         assert_eq!(task_thread, thread::current().id());
     }
 }
