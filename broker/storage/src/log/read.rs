@@ -241,6 +241,8 @@ impl Log {
             && segment.open.strong_count() == 0
         {
             segment.open = Arc::downgrade(&open);
+        } else {
+            self.engine.files.evict(&open);
         }
         Ok(open)
     }

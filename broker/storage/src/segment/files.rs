@@ -100,7 +100,8 @@ impl SegmentFiles {
         self.disk.open(&path, mode, Caching::Buffered)
     }
 
-    /// Opens an existing segment.
+    /// Opens an existing segment. The caller must store the handle in the segment or evict it. Otherwise the cache keeps the
+    /// file's space in use after its removal.
     pub(crate) fn open_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
         Ok(self.cache(self.open_unshared(log, id, OpenMode::ReadWrite)?))
     }

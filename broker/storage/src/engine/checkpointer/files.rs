@@ -99,7 +99,7 @@ impl Engine {
             Some(open) => open,
             None => match self.files.open_segment(log, dirty.id) {
                 Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(()),
-                other => other?,
+                other => other.inspect(|open| self.files.evict(open))?,
             },
         };
         if dirty.sealed && open.file.len()? > dirty.bytes {

@@ -68,6 +68,14 @@ fn updates() -> impl Iterator<Item = i64> {
     (0..MANY_KEYS).map(|number| (number % 8_000 * 7_919 % MANY_KEYS) * if number % 97 == 0 { -1 } else { 1 })
 }
 
+#[test]
+fn replaced_segment_is_closed() {
+    let fixture = Fixture::new(OsDisk::shared(), 16 << 20);
+    fixture.write((0..50).chain(0..50));
+    assert!(fixture.compact().bytes_read > 0);
+    assert!(fixture.store.status().open_segments <= 2, "only the output and the active segment remain");
+}
+
 /// Checks the records against those of a log whose keys fit into memory.
 fn assert_same_as_in_memory(fixture: &Fixture) {
     let reference = Fixture::new(OsDisk::shared(), 16 << 20);

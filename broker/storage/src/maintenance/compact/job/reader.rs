@@ -4,13 +4,10 @@
 use super::{Interruption, Job, Source};
 use crate::{
     engine::Engine,
-    segment::{
-        files::OpenSegment,
-        scan::{ByteRange, Pacing, Paging, Walk, WalkError},
-    },
+    segment::scan::{ByteRange, Pacing, Paging, Walk, WalkError},
 };
 use cairn_base::ids::Offset;
-use cairn_disk::DiskErrorKind;
+use cairn_disk::{DiskErrorKind, DiskFile, OpenMode};
 use cairn_record::Batch;
 use std::{
     collections::VecDeque,
@@ -22,7 +19,7 @@ const READ_BYTES: u64 = 256 << 10;
 
 /// The read position in a source segment.
 pub(super) struct SourceReader {
-    open: Arc<OpenSegment>,
+    file: Arc<dyn DiskFile>,
     position: u64,
     offset: Offset,
     /// The verified batches before `position` that the job has not processed yet.
@@ -57,10 +54,10 @@ impl Job {
             Some(reader) => reader,
             None => {
                 self.check_not_quarantined(source)?;
-                let opened = engine.files.open_segment(log, source.id);
-                let open =
+                let opened = engine.files.open_unshared(log, source.id, OpenMode::ReadWrite);
+                let file =
                     opened.map_err(|error| self.classify_read_error(source, WalkError::Disk(error)))?;
-                SourceReader { open, position: 0, offset: source.id.base, batches: VecDeque::new() }
+                SourceReader { file, position: 0, offset: source.id.base, batches: VecDeque::new() }
             }
         };
         let byte_range = ByteRange {
@@ -73,7 +70,7 @@ impl Job {
             paging: Paging::Read,
         };
         let pacing = Pacing::Immediate(engine.journal.monitor());
-        let mut walk = Walk::new(&*reader.open.file, byte_range).paced(pacing, READ_BYTES);
+        let mut walk = Walk::new(&*reader.file, byte_range).paced(pacing, READ_BYTES);
         let classify = |error| self.classify_read_error(source, error);
         while walk.position - reader.position < READ_BYTES
             && let Some(header) = walk.peek().map_err(classify)?
