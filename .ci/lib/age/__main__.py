@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
@@ -48,6 +49,8 @@ def run_round(cluster: AgingCluster, churn: Churn, seconds: int) -> Sample:
 def problems(samples: list[Sample], memory_mib: int) -> Iterator[str]:
     if any(sample["memory MiB"] > memory_mib for sample in samples):
         yield f"a broker exceeded its {memory_mib} MiB of memory"
+    if any(all(sample["deleted open files"] for sample in pair) for pair in pairwise(samples)):
+        yield "a broker keeps deleted segments open, so their disk space stays in use"
     third = len(samples) // 3
     for name in samples[0] if third else ():
         earlier = median(sample[name] for sample in samples[-2 * third : -third])

@@ -60,11 +60,19 @@ class AgingCluster(Cluster):
             "memory MiB": int(re.findall(r"RssAnon:\s*(\d+)", (process / "status").read_text())[0]) / 1024,
             "state KiB": sum(value for name, value in reported.items() if name.startswith("state_memory_bytes")) / 1024,
             "descriptors": len(list((process / "fd").iterdir())),
+            "deleted open files": sum(map(is_deleted_segment, (process / "fd").iterdir())),
             "series": len(reported),
             "files": len(sizes),
             "disk MiB": sum(sizes) / 2**20,
             "logs KiB": sum(value for name, value in reported.items() if name.startswith("log_bytes")) / 1024,
         }
+
+
+def is_deleted_segment(descriptor: Path) -> bool:
+    try:
+        return descriptor.readlink().name.endswith(".log (deleted)")
+    except FileNotFoundError:
+        return False
 
 
 def size_of(path: Path) -> int:
