@@ -6,10 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from all_features.tasks import Program
+from harness import CheckFailed
 from size.cluster import VOTERS, Cluster, metrics
 
 # The shortest expiry of producers and groups that a broker accepts.
 EXPIRY_SECONDS = 60
+# This ring has no setting, and the churn is too small to take it to its final size.
+METADATA_JOURNAL_BYTES_MAX = 64 << 20
 SETTINGS = {
     "producer-expiry-ms": f"{EXPIRY_SECONDS}s",
     "offsets-retention-ms": f"{EXPIRY_SECONDS}s",
@@ -55,7 +58,11 @@ class AgingCluster(Cluster):
     def _usage_of(self, broker: int) -> dict[str, float]:
         process = Path(f"/proc/{self.brokers[broker].pid()}")
         reported = metrics(broker)
-        sizes = [size_of(path) for path in (self._scratch / f"broker-{broker}").rglob("*")]
+        directory = self._scratch / f"broker-{broker}"
+        journal = directory / "metadata/journal"
+        if sum(map(size_of, journal.iterdir())) > METADATA_JOURNAL_BYTES_MAX:
+            raise CheckFailed(f"the metadata journal of broker {broker} exceeds its limit")
+        sizes = [size_of(path) for path in directory.rglob("*") if path.parent != journal]
         return {
             "memory MiB": int(re.findall(r"RssAnon:\s*(\d+)", (process / "status").read_text())[0]) / 1024,
             "state KiB": sum(value for name, value in reported.items() if name.startswith("state_memory_bytes")) / 1024,
