@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{CoordinatorBug, Planted, batch::Record, group::Waiter};
 use cairn_base::{
-    budget::{Budget, Charge},
+    budget::{Budget, Charge, Usage},
     clock::Monotonic,
     ids::{ProducerId, TopicPartition},
 };
@@ -31,6 +31,8 @@ const RECORD_MARKERS_AFTER: Duration = Duration::from_secs(1);
 const RESEND_AFTER: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(320));
 /// An id without an open or unmarked transaction is deleted after this long without a change.
 const EXPIRY_MS: i64 = 7 * 24 * 3_600_000;
+/// The same for an id with at most one transaction, if its client is filling the budget. Flink takes a new id for each transaction.
+const SINGLE_USE_EXPIRY_MS: i64 = 3_600_000;
 /// Maximum number of ids that one call of [`Ids::expire`] deletes.
 const EXPIRED_MAX: usize = 10_000;
 /// The estimated size of an id without its name, and that of a partition in its open transaction.
@@ -313,11 +315,20 @@ impl Ids {
         self.release(now);
     }
 
-    /// Deletes ids that have been idle for a week. `age_ms` converts a wall-clock time to an age.
+    /// Deletes ids that have been idle for their expiry time. `age_ms` converts a wall-clock time to an age.
     pub(super) fn expire(&mut self, age_ms: impl Fn(i64) -> i64) {
+        let Usage { bytes, bytes_max, largest, .. } = self.budget.usage();
+        // Loaded ids have no owner, so the largest client may hold only a few.
+        let filling = largest.filter(|(_, held)| bytes >= bytes_max / 2 && *held >= bytes_max / 64);
         let is_expired = |_: &Arc<str>, entry: &mut Entry| {
+            let is_filling = filling
+                .as_ref()
+                .zip(entry.charge.owner())
+                .is_some_and(|((client, _), owner)| *client == **owner);
+            let expiry_ms =
+                if is_filling && entry.state.number <= 1 { SINGLE_USE_EXPIRY_MS } else { EXPIRY_MS };
             let is_idle = entry.deadline().is_none() && entry.state.unmarked(i64::MAX).next().is_none();
-            is_idle && entry.version <= self.durable && age_ms(entry.updated_ms) >= EXPIRY_MS
+            is_idle && entry.version <= self.durable && age_ms(entry.updated_ms) >= expiry_ms
         };
         for (id, entry) in self.entries.extract_if(.., is_expired).take(EXPIRED_MAX) {
             entry.state.producer_ids().for_each(|producer_id| drop(self.by_producer.remove(&producer_id)));

@@ -338,6 +338,23 @@ fn only_idle_ids_expire() {
 }
 
 #[test]
+fn single_use_id_expires_early_only_while_its_client_fills_the_budget() {
+    for (budget_ids, transactions, expires) in [(2, 1, true), (2, 2, false), (100, 1, false)] {
+        let budget = Budget::new("ids", budget_ids * ENTRY_BYTES);
+        let mut shard = Shard { ids: Ids::new(0, Planted::default(), budget), ..Shard::default() };
+        for _ in 0..transactions {
+            let producer = shard.begin();
+            shard.request(end(producer, true)).expect("committed");
+            shard.confirm_markers(true);
+            shard.advance(RECORD_MARKERS_AFTER);
+            shard.sync();
+        }
+        shard.ids.expire(|_| SINGLE_USE_EXPIRY_MS);
+        assert_eq!(shard.ids.describe(ID, shard.now).is_none(), expires, "{budget_ids} {transactions}");
+    }
+}
+
+#[test]
 fn truncated_records_are_errors() {
     let mut shard = Shard::default();
     let producer = shard.begin();
