@@ -10,6 +10,9 @@ use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 /// Free files to keep ready: one for the next generation, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
+/// With more uncovered bytes than this, a checkpoint of many logs is running and will not free a file soon. The ring then keeps the
+/// room of a whole file, because its free files may be the small first ones, which appends would fill before the next is ready.
+const LONG_JOURNAL_BYTES: u64 = 72 << 20;
 
 /// The state of preparing the next file.
 pub(super) struct Preparation {
@@ -30,7 +33,9 @@ impl Shared {
         let may_grow =
             ring.sizes().0.saturating_add(self.options.file_bytes_first.min(self.ring_bytes_max / 4))
                 <= self.ring_bytes_max;
-        ring.needed_bytes().is_some() || (ring.free_count() < FREE_FILES && may_grow)
+        let lacks_room =
+            ring.bytes_uncovered() > LONG_JOURNAL_BYTES && ring.append_room() < self.options.file_bytes_max;
+        ring.needed_bytes().is_some() || (may_grow && (ring.free_count() < FREE_FILES || lacks_room))
     }
 
     /// The room that a full queue leaves. Appends are admitted as if all were copied.
