@@ -51,6 +51,7 @@ pub(super) struct Request {
 }
 
 /// How a request gets its response.
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to every fetch")]
 pub(super) enum Reply {
     /// A produce request whose batches are in flight.
     Pending(PendingProduce, Option<Box<Throttle>>),

@@ -70,7 +70,8 @@ impl Replicas {
             Box::new(move || replicas.maintain_partitions());
         let mut jobs = vec![("cairn-retention", retention)];
         for job in cairn_storage::MaintenanceJob::ALL {
-            for store in self.inner.stores.all().cloned() {
+            for store in self.inner.stores.all() {
+                let store = store.clone();
                 jobs.push((job.thread_name(), Box::new(move || store.run_maintenance(job))));
             }
         }
