@@ -66,14 +66,14 @@ class Brokers(Cairn):
         super().start()
         wait_until(lambda: all(self.get("/readyz", broker) is not None for broker in self.ports), "the brokers to start")
 
-    def stop(self, broker: int) -> None:
+    def stop_cleanly(self, broker: int) -> None:
         process = next(process for process in reversed(self.processes) if process.pid == self.pids[broker])
         process.terminate()
         process.wait()
 
     def empty_cache(self) -> None:
         """Restarts a single broker."""
-        self.stop(1)
+        self.stop_cleanly(1)
         self.start()
 
     def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
@@ -234,7 +234,7 @@ def replace(bench: Bench) -> None:
     segments = f"segment.bytes={max(local_bytes // 8, 1 << 16)}"
 
     def turn(cluster: Brokers) -> Figures:
-        cluster.stop(3)
+        cluster.stop_cleanly(3)
         wait_until(lambda: cluster.isr_sizes() == {2}, "broker 3 to leave the ISRs")
         shutil.rmtree(cluster.directory / "3")
         run("sync", "-f", bench.scratch)
