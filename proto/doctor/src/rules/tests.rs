@@ -44,6 +44,8 @@ fn report(id: u32) -> BrokerReport {
         ("broker-id", id.to_string()),
         ("election-timeout-ms", "1000".into()),
         ("async-threads", "2".into()),
+        ("connection-memory-bytes-max", "1024".into()),
+        ("state-memory-bytes-max", "1024".into()),
     ];
     BrokerReport {
         broker_id: id,
