@@ -9,8 +9,8 @@ install_stores() {
 
 # Sets $python to an interpreter with PyIceberg, DuckDB, chDB and librdkafka.
 install_table_readers() {
-  python_packages table-readers 'pyiceberg[pyarrow]==0.12.0' pyarrow==27.0.0 packaging==26.4 chdb==4.4.0 chdb-core==26.11.1 confluent-kafka==2.16.1 \
-    duckdb{,-cli,-extension-{avro,azure,httpfs,iceberg}}==1.5.5
+  python_packages table-readers 'pyiceberg[pyarrow]==0.12.0' pyiceberg-core==0.10.1 pyarrow==27.0.0 packaging==26.4 chdb==4.4.0 chdb-core==26.11.1 confluent-kafka==2.16.1 \
+    duckdb{,-cli,-extension-{avro,azure,httpfs,iceberg}}==1.5.5 botocore==1.45.11
   # Compiling these packages takes seconds, so their bytecode is kept, outside the repository.
   unset PYTHONDONTWRITEBYTECODE
   PYTHONPYCACHEPREFIX=$(realpath "$tools/table-readers")/bytecode
