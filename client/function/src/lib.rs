@@ -17,6 +17,7 @@ mod start;
 mod tables;
 mod topics;
 mod worker;
+mod workload;
 
 pub use cairn_pool::Effect;
 pub use deploy::{Deployed, Deployment};
@@ -30,3 +31,4 @@ pub use worker::{
     Event, EventKind, Monitor, TableOptions, TableSettings, WorkerOptions, WrittenTable, parse_column,
     run_worker,
 };
+pub use workload::{Workload, WorkloadKind};

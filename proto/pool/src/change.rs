@@ -46,6 +46,7 @@ impl Definition {
             revision: 1,
             deployed_ms: now_ms,
             paused: false,
+            hold: None,
             input_topic_id,
             input_partitions,
             module_offset: None,
@@ -70,6 +71,7 @@ impl Definition {
     /// Pauses or resumes the function. The new revision also restarts one that has stopped or is backing off.
     #[must_use]
     pub fn with_paused(self, paused: bool) -> Self {
-        Self { paused, revision: self.revision.saturating_add(1), ..self }
+        let hold = self.hold.and_then(|hold| hold.after_user(paused));
+        Self { paused, hold, revision: self.revision.saturating_add(1), ..self }
     }
 }

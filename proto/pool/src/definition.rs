@@ -1,6 +1,6 @@
 //! What a function does, and the record that stores it.
 
-use crate::{CHUNK_BYTES, Unreadable, format};
+use crate::{CHUNK_BYTES, Hold, Unreadable, format};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,6 +18,9 @@ pub struct Definition {
     pub deployed_ms: i64,
     /// Whether the workers must leave the function's group.
     pub paused: bool,
+    /// Set if a link's planned move has paused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
     /// The id of the input topic at the deployment. A recreated topic has a different one.
     pub input_topic_id: String,
     /// The number of partitions for which a deployment has committed start offsets. One of them that has no committed offset
@@ -252,6 +255,7 @@ mod tests {
             revision: 1,
             deployed_ms: 7,
             paused: false,
+            hold: None,
             input_topic_id: "id".to_owned(),
             input_partitions: 1,
             unchecked: false,

@@ -17,6 +17,7 @@ mod conflict;
 mod cycle;
 mod definition;
 mod format;
+mod hold;
 mod names;
 mod pool;
 mod private;
@@ -38,6 +39,7 @@ pub use conflict::Conflict;
 pub use cycle::Cycle;
 pub use definition::{Code, Definition, Jq, Limits, Module, OnError, Spec};
 pub use format::Unreadable;
+pub use hold::Hold;
 pub use names::{
     DEFAULT_POOL, DEFINITIONS_PARTITION, MODULES_PARTITION, check_function_name, check_pool_name,
     check_table_name, chunk_key, dead_letter_topic, definitions_topic, deployer_id,

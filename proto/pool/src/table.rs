@@ -3,7 +3,7 @@
 //! A definition holds no secret, because every reader of the pool sees it.
 
 use crate::{
-    Invalid, Unreadable, format,
+    Hold, Invalid, Unreadable, format,
     validate::{check_topic_name, require},
 };
 use percent_encoding::percent_decode_str;
@@ -27,6 +27,9 @@ pub struct TableDefinition {
     pub revision: u64,
     /// Whether the workers must leave the table's group.
     pub paused: bool,
+    /// Set if a link's planned move has paused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
     /// When a paused table was paused, in milliseconds since the Unix epoch. A long pause outlasts the workers' statuses.
     pub paused_ms: Option<i64>,
     /// The last request to continue an Iceberg table that has the rows of another topic.
@@ -39,7 +42,15 @@ impl TableDefinition {
     /// Returns the first revision of a table.
     #[must_use]
     pub fn first(spec: TableSpec, now_ms: i64) -> Self {
-        Self { incarnation: now_ms, revision: 1, paused: false, paused_ms: None, start: None, spec }
+        Self {
+            incarnation: now_ms,
+            revision: 1,
+            paused: false,
+            hold: None,
+            paused_ms: None,
+            start: None,
+            spec,
+        }
     }
 
     /// Returns a copy with the next revision.
@@ -51,6 +62,7 @@ impl TableDefinition {
     /// Pauses or resumes the table. A repeated pause keeps the time of the first.
     pub fn set_paused(&mut self, paused: bool, now_ms: i64) {
         self.paused = paused;
+        self.hold = self.hold.and_then(|hold| hold.after_user(paused));
         self.paused_ms = paused.then(|| self.paused_ms.unwrap_or(now_ms));
     }
 
@@ -133,7 +145,9 @@ impl TableSpec {
         })
     }
 
-    pub(crate) fn has_destination_of(&self, other: &Self) -> bool {
+    /// Whether both specs name the same Iceberg table.
+    #[must_use]
+    pub fn has_destination_of(&self, other: &Self) -> bool {
         self.catalog == other.catalog && self.decoded_destination() == other.decoded_destination()
     }
 

@@ -15,6 +15,7 @@ fn definition() -> Definition {
         revision: 2,
         deployed_ms: 7,
         paused: false,
+        hold: None,
         input_topic_id: "id".to_owned(),
         input_partitions: 3,
         unchecked: false,

@@ -202,6 +202,7 @@ fn planned_definition(deployment: &Deployment) -> Definition {
         revision: 0,
         deployed_ms: 0,
         paused: false,
+        hold: None,
         input_topic_id: String::new(),
         input_partitions: 0,
         unchecked: false,

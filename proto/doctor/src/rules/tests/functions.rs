@@ -25,6 +25,7 @@ fn add_function(cluster: &mut Snapshot, change: impl FnOnce(&mut Fixture)) {
         revision: 2,
         deployed_ms: 0,
         paused: false,
+        hold: None,
         input_topic_id: String::new(),
         input_partitions: 3,
         unchecked: false,
