@@ -3,7 +3,10 @@
 
 use super::tiering::move_to_next_epoch;
 use crate::{ClusterState, Command, Outcome, Rejection, SCHEMAS_TOPIC, Topic, TopicLink, is_topic_name};
-use cairn_base::ids::{LeaderEpoch, TopicId};
+use cairn_base::{
+    ids::{LeaderEpoch, TopicId},
+    levels::Feature,
+};
 use std::sync::Arc;
 
 impl ClusterState {
@@ -30,6 +33,15 @@ impl ClusterState {
                 return Err(Rejection::Invalid(format!(
                     "the topic {name:?} belongs to the link {active:?}: promote it from there first"
                 )));
+            }
+            // This undoes the adoption, so the registry serves the topic read-only until the link promotes it.
+            None if topic.internal
+                && name == SCHEMAS_TOPIC
+                && self.feature_level.allows(Feature::MetadataFormat6) =>
+            {
+                topic.internal = false;
+                topic.defaults = self.defaults_for(false);
+                self.reconfigure_partitions(&mut topic)?;
             }
             None if topic.internal => {
                 return Err(Rejection::Invalid(format!(

@@ -3,7 +3,7 @@
 use crate::{Access, Admin, Context, CreatedTopic, NewTopic, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::TopicId;
-use cairn_metadata::{Command, Topic};
+use cairn_metadata::{Command, SCHEMAS_TOPIC, Topic};
 use std::{ops::Bound, sync::Arc};
 
 /// The number of topics per response.
@@ -40,6 +40,10 @@ impl Admin {
     /// See [`TopicError`].
     pub async fn link_topic(&self, context: &Context, change: &LinkChange) -> Result<Arc<Topic>, TopicError> {
         self.base.admission.admit(context, Access::topic(Operation::Delete, &change.name))?;
+        // Like an adoption, this decides who writes the registry.
+        if change.name == SCHEMAS_TOPIC && self.topic_to_change(context, change).await?.internal {
+            self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
+        }
         let command = Command::LinkTopic { topic: change.topic, link: change.link.clone() };
         self.change_link(context, change, command).await
     }

@@ -97,7 +97,20 @@ fn only_adoption_promotes_the_schemas_topic() {
     cluster.apply(Command::AdoptSchemas { topic: topic_id(1) }).unwrap();
     cluster.apply(promote("old")).unwrap();
     assert_eq!(view(&cluster), (None, vec![1]));
-    assert!(cluster.apply(link("old")).is_err(), "it is internal now");
+}
+
+#[test]
+fn adopted_schemas_topic_can_be_linked_again_from_level_5() {
+    let mut cluster = cluster();
+    cluster.apply(create(SCHEMAS_TOPIC, 1)).unwrap();
+    cluster.apply(Command::AdoptSchemas { topic: topic_id(1) }).unwrap();
+    cluster.state.feature_level = cairn_base::levels::Feature::Links.level();
+    assert!(cluster.apply(link("old")).is_err());
+    cluster.state.feature_level = FeatureLevel::LATEST;
+    cluster.apply(link("old")).unwrap();
+    assert!(!cluster.state.topic(topic_id(1)).unwrap().internal);
+    cluster.apply(Command::AdoptSchemas { topic: topic_id(1) }).unwrap();
+    assert_eq!(view(&cluster), (None, vec![3]));
 }
 
 #[test]
