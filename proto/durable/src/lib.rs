@@ -1,7 +1,8 @@
-//! Every kind of durable state in a cluster, and what backup, restore, `cairn export`, `cairn apply` and the mirror do with it.
+//! Every kind of durable state in a cluster, and what backup, restore, `cairn export`, `cairn apply`, the mirror and a link do with it.
 //!
 //! Brokers use the table to decide which topics they back up by default. A restore and an export use it to name what they
-//! omit, and the manual's page is generated from it. A test compares it with the sources, so new state needs a row here.
+//! omit, a link's planned move takes its steps from it, and the manual's page is generated from it.
+//! A test compares it with the sources, so new state needs a row here.
 
 mod role;
 mod table;
@@ -10,6 +11,8 @@ mod tests;
 
 pub use role::TopicRole;
 pub use table::STATES;
+
+use std::collections::BTreeSet;
 
 /// One kind of durable state.
 #[derive(Debug)]
@@ -26,6 +29,8 @@ pub struct State {
     pub apply: Handling,
     /// What `cairn mirror` does with it.
     pub mirror: Handling,
+    /// What `cairn link promote` and `revert` do with it.
+    pub link: Move,
     /// What defines it in the sources: `Struct.field`, a constant, or the file that creates its topic.
     pub code: &'static [&'static str],
 }
@@ -52,6 +57,46 @@ pub enum Handling {
     Omitted(&'static str),
     /// It has no meaning on another cluster, or is rebuilt there.
     NotNeeded,
+}
+
+/// What a link's planned move does with a kind of state. State that users would miss needs a step, so no move omits it silently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Move {
+    /// The step carries it, or names it and stops the move. The text adds a detail for the manual, and may be empty.
+    Moved(MoveStep, &'static str),
+    /// The step names it and stops the move, and the operator carries it.
+    Named(MoveStep, &'static str),
+    /// Each cluster has its own.
+    PerCluster,
+}
+
+/// The part of a planned move that is responsible for some kinds of state. The steps run in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MoveStep {
+    /// Topics and their records.
+    Topics,
+    /// The schema registry.
+    Schemas,
+    /// Functions and tables.
+    Pools,
+    /// The offsets of groups.
+    Groups,
+    /// The delivery state of queues.
+    Queues,
+    /// The settings of queues and groups.
+    GroupSettings,
+    /// Users, ACLs and quotas.
+    Access,
+}
+
+/// Returns the steps of a planned move.
+#[must_use]
+pub fn move_steps() -> BTreeSet<MoveStep> {
+    let step = |state: &State| match state.link {
+        Move::Moved(step, _) | Move::Named(step, _) => Some(step),
+        Move::PerCluster => None,
+    };
+    STATES.iter().filter_map(step).collect()
 }
 
 /// Lists what no restore brings back.

@@ -3,7 +3,8 @@
 use crate::{
     Backup::{Automatic, Metadata, Never, OnRequest},
     Handling::{Carried, NotNeeded, Omitted},
-    State,
+    Move::{Moved, Named, PerCluster},
+    MoveStep, State,
 };
 
 /// Every kind of durable state.
@@ -15,6 +16,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Carried("except settings that depend on the cluster"),
+        link: Moved(MoveStep::Topics, "except settings that depend on the cluster"),
         code: &[
             "ClusterState.topics",
             "ClusterState.names",
@@ -41,6 +43,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Carried("as settings of each copied topic"),
+        link: Moved(MoveStep::Topics, "as settings of each copied topic"),
         code: &["ClusterState.topic_defaults", "Topic.defaults"],
     },
     State {
@@ -50,6 +53,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["Topic.link"],
     },
     GROUP_OFFSETS,
@@ -60,6 +64,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["GROUP_KEY", "NATIVE_KEY", "MEMBERSHIP_KEY"],
     },
     State {
@@ -69,6 +74,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Omitted(""),
+        link: Moved(MoveStep::Queues, "from the first unfinished record"),
         code: &["STATE_KEY", "STARTED_KEY"],
     },
     State {
@@ -78,6 +84,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Omitted(""),
+        link: Moved(MoveStep::GroupSettings, ""),
         code: &["ClusterState.group_configs"],
     },
     DEAD_LETTERS,
@@ -89,6 +96,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["ClusterState.next_producer", "Topic.earlier_producers_below"],
     },
     SCHEMAS,
@@ -100,6 +108,7 @@ pub const STATES: &[State] = &[
         export: Omitted("only their digests"),
         apply: Carried("from files"),
         mirror: Omitted(""),
+        link: Moved(MoveStep::Pools, ""),
         code: &["MODULES_PARTITION"],
     },
     State {
@@ -109,6 +118,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: Omitted(""),
+        link: Moved(MoveStep::Pools, ""),
         code: &["REDRIVE_SUFFIX"],
     },
     State {
@@ -118,6 +128,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["REDRIVE_REQUEST_PREFIX"],
     },
     State {
@@ -127,6 +138,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Omitted(""),
+        link: Moved(MoveStep::Pools, ""),
         code: &["TABLE_PREFIX"],
     },
     State {
@@ -136,6 +148,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &[],
     },
     FUNCTION_STATUS,
@@ -148,6 +161,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: Omitted(""),
+        link: Named(MoveStep::Groups, "a sealer's group stops the move"),
         code: &[],
     },
     CANARY,
@@ -158,6 +172,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Omitted(""),
+        link: Named(MoveStep::Access, "a missing one stops `--all`"),
         code: &["SecurityState.users"],
     },
     State {
@@ -167,6 +182,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Carried("from files or variables"),
         mirror: Omitted(""),
+        link: Named(MoveStep::Access, "set them with the users"),
         code: &[],
     },
     State {
@@ -176,6 +192,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["SecurityState.secret"],
     },
     State {
@@ -185,6 +202,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Omitted(""),
+        link: PerCluster,
         code: &["SecurityState.super_users"],
     },
     State {
@@ -194,6 +212,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Omitted(""),
+        link: Named(MoveStep::Access, "`run --acls` copies them; a missing one stops `--all`"),
         code: &["SecurityState.acls"],
     },
     State {
@@ -203,6 +222,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Omitted(""),
+        link: PerCluster,
         code: &["SecurityState.acl_mode"],
     },
     State {
@@ -212,6 +232,7 @@ pub const STATES: &[State] = &[
         export: Carried(""),
         apply: Carried(""),
         mirror: Omitted(""),
+        link: Named(MoveStep::Access, "a missing one stops `--all`"),
         code: &["SecurityState.quotas"],
     },
     State {
@@ -221,6 +242,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["ClusterState.throttles"],
     },
     State {
@@ -230,6 +252,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["ClusterState.balancer"],
     },
     State {
@@ -239,6 +262,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &["TieringState.cleanups", "TieringState.borrowed", "TieringState.adopted"],
     },
     State {
@@ -248,6 +272,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &[
             "TieringState.store",
             "TieringState.is_recovered",
@@ -265,6 +290,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &[
             "ClusterState.brokers",
             "ClusterState.decommissioned",
@@ -280,6 +306,7 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
+        link: PerCluster,
         code: &[
             "ClusterState.cluster",
             "ClusterState.index",
@@ -299,6 +326,7 @@ pub(crate) const RECORDS: State = State {
     export: Omitted(""),
     apply: Omitted(""),
     mirror: Carried(""),
+    link: Moved(MoveStep::Topics, ""),
     code: &["TieringState.pointers"],
 };
 
@@ -309,6 +337,7 @@ pub(crate) const GROUP_OFFSETS: State = State {
     export: Omitted(""),
     apply: Omitted(""),
     mirror: Carried("with `--groups`, except those of functions and sealers"),
+    link: Moved(MoveStep::Groups, "except those of sealers"),
     code: &["OFFSETS_TOPIC", "OFFSET_KEY"],
 };
 
@@ -319,6 +348,7 @@ pub(crate) const DEAD_LETTERS: State = State {
     export: Omitted("only their topic"),
     apply: Omitted("only their topic"),
     mirror: Carried("like other records"),
+    link: Moved(MoveStep::Topics, "like other records"),
     code: &["client/cli/src/commands/queue/config.rs"],
 };
 
@@ -329,6 +359,7 @@ pub(crate) const TRANSACTIONS: State = State {
     export: NotNeeded,
     apply: NotNeeded,
     mirror: NotNeeded,
+    link: PerCluster,
     code: &["TRANSACTION_TOPIC"],
 };
 
@@ -339,6 +370,7 @@ pub(crate) const SCHEMAS: State = State {
     export: Omitted("unless you add `--with-schemas`"),
     apply: Carried("exported ones with their ids, declared ones with new ids"),
     mirror: Carried("if you name `_schemas`"),
+    link: Moved(MoveStep::Schemas, "with `_schemas`"),
     code: &["SCHEMAS_TOPIC", "ClusterState.schema_ids"],
 };
 
@@ -349,6 +381,7 @@ pub(crate) const FUNCTIONS: State = State {
     export: Carried(""),
     apply: Carried(""),
     mirror: Omitted(""),
+    link: Moved(MoveStep::Pools, ""),
     code: &["DEFINITIONS_PREFIX", "client/function/src/topics.rs"],
 };
 
@@ -359,6 +392,7 @@ pub(crate) const FUNCTION_STATUS: State = State {
     export: NotNeeded,
     apply: NotNeeded,
     mirror: NotNeeded,
+    link: PerCluster,
     code: &["STATUS_PREFIX"],
 };
 
@@ -369,6 +403,7 @@ pub(crate) const MIRROR_PROGRESS: State = State {
     export: Omitted(""),
     apply: Omitted(""),
     mirror: NotNeeded,
+    link: Named(MoveStep::Topics, "stops `--all`"),
     code: &["STATE_TOPIC_PREFIX", "client/mirror/src/store.rs"],
 };
 
@@ -379,6 +414,7 @@ pub(crate) const LINK_STATE: State = State {
     export: Omitted(""),
     apply: Omitted(""),
     mirror: NotNeeded,
+    link: PerCluster,
     code: &["LINK_TOPIC_PREFIX", "client/link/src/store.rs"],
 };
 
@@ -389,5 +425,6 @@ pub(crate) const CANARY: State = State {
     export: NotNeeded,
     apply: NotNeeded,
     mirror: NotNeeded,
+    link: PerCluster,
     code: &["CANARY_TOPIC", "client/cli/src/commands/canary/topic.rs"],
 };

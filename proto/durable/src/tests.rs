@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "the tests read the repository")]
 
-use crate::{Backup, Handling, STATES, TopicRole, omitted_by_export, omitted_by_restore, role};
+use crate::{Backup, Handling, Move, STATES, TopicRole, omitted_by_export, omitted_by_restore, role};
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 const PAGE: &str = "docs/reference/durable-state.md";
@@ -180,14 +180,20 @@ fn reference_page_is_current() {
             Backup::Never => "no",
         };
         let cells = [state.restore, state.export, state.apply, state.mirror].map(cell).join(" | ");
-        format!("| {} | {backup} | {cells} |\n", state.name)
+        let link = match state.link {
+            Move::Moved(_, detail) => cell(Handling::Carried(detail)),
+            Move::Named(_, detail) => cell(Handling::Omitted(detail)),
+            Move::PerCluster => "per cluster".into(),
+        };
+        format!("| {} | {backup} | {cells} | {link} |\n", state.name)
     });
     let page = format!(
         "# Durable state\n\n\
          What each way of copying a cluster carries. See [backup and restore](../operate/tiering.md#what-is-backed-up),\n\
-         [`export` and `apply`](../operate/apply.md), and the [mirror](../operate/mirror.md). A restore and an export name what they omit.\n\n\
+         [`export` and `apply`](../operate/apply.md), the [mirror](../operate/mirror.md), and a link's [planned move](links.md#what-moves).\n\
+         A restore and an export name what they omit.\n\n\
          This page is generated from `proto/durable/src/table.rs`: `WRITE_STATE_PAGE=1 cargo test -p cairn-durable --lib reference`.\n\n\
-         | state | backup | restore | export | apply | mirror |\n|---|---|---|---|---|---|\n{}",
+         | state | backup | restore | export | apply | mirror | planned move |\n|---|---|---|---|---|---|---|\n{}",
         rows.collect::<String>()
     );
     if std::env::var_os("WRITE_STATE_PAGE").is_some() {
