@@ -35,8 +35,8 @@ pub enum Error {
         /// What happened, and what to change.
         reason: String,
     },
-    /// The token command returned no token.
-    #[error("the token command {0}; run it by hand to see its messages")]
+    /// The token command or the token file yielded no token.
+    #[error("{0}")]
     Token(String),
     /// A response is malformed, too large or inconsistent with its request.
     #[error("invalid response from Kafka: {0}")]

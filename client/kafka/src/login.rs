@@ -34,8 +34,8 @@ pub(crate) async fn log_in(connection: &mut Connection, sasl: &Sasl) -> Result<O
             proof.verify(&last.auth_bytes.0).map_err(|reason| failed(connection, reason))?;
             last
         }
-        Sasl::Bearer { command, extensions } => {
-            let token = command.token().await?;
+        Sasl::Bearer { source, extensions } => {
+            let token = source.token().await?;
             let last = send(connection, bearer_message(&token, extensions), &token).await?;
             // The broker rejects a token with a challenge that holds the reason (RFC 7628).
             if !last.auth_bytes.0.is_empty() {

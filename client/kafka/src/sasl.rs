@@ -1,7 +1,7 @@
 //! The client's messages in PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). Does no I/O. The types hold secrets,
 //! so none implements `Debug`.
 
-use crate::token::TokenCommand;
+use crate::token::TokenSource;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::Mechanism;
 use cairn_security::scram::{credential, is_equal, salted_password, sign};
@@ -17,7 +17,7 @@ const GS2_HEADER: &str = "n,,";
 pub(crate) enum Sasl {
     Plain { user: String, password: String },
     Scram(Scram),
-    Bearer { command: Arc<TokenCommand>, extensions: Vec<(String, String)> },
+    Bearer { source: Arc<TokenSource>, extensions: Vec<(String, String)> },
 }
 
 #[derive(Clone)]

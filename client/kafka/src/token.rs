@@ -1,11 +1,13 @@
-//! Runs the operator's command that prints a token. Errors repeat neither the command nor its output, which may hold secrets.
+//! Gets a token from the operator's command or file. Errors repeat neither the command nor a token, which are secrets.
 
 use crate::error::Error;
-use std::{process::Stdio, time::Duration};
+use cairn_values::text::printable;
+use std::{fs::File, io::Read as _, process::Stdio, time::Duration};
 use tokio::{
     io::AsyncReadExt as _,
     process::Command,
     sync::Mutex,
+    task::spawn_blocking,
     time::{Instant, timeout},
 };
 
@@ -13,6 +15,28 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// Connections that open together share a token. The client cannot know when a token expires, so it keeps none for long.
 const REUSE_TIME: Duration = Duration::from_secs(1);
+
+pub(crate) enum TokenSource {
+    Command(TokenCommand),
+    /// The path of a file that another program renews. Each login reads it again.
+    File(String),
+}
+
+impl TokenSource {
+    pub(crate) async fn token(&self) -> Result<String, Error> {
+        match self {
+            Self::Command(command) => command.token().await,
+            Self::File(path) => {
+                let owned = path.clone();
+                let result =
+                    spawn_blocking(move || read(&owned)).await.unwrap_or_else(|error| Err(error.to_string()));
+                result.map_err(|reason| {
+                    Error::Token(format!("cannot read the token file {}: {reason}", printable(path)))
+                })
+            }
+        }
+    }
+}
 
 pub(crate) struct TokenCommand {
     command: String,
@@ -25,7 +49,7 @@ impl TokenCommand {
         Self { command: command.to_owned(), latest: Mutex::new(None) }
     }
 
-    pub(crate) async fn token(&self) -> Result<String, Error> {
+    async fn token(&self) -> Result<String, Error> {
         let mut latest = self.latest.lock().await;
         if let Some((token, end)) = &*latest
             && Instant::now() < *end
@@ -34,14 +58,20 @@ impl TokenCommand {
         }
         let result = timeout(TIMEOUT, run(&self.command)).await;
         let token = result.unwrap_or_else(|_elapsed| Err(format!("ran for more than {TIMEOUT:?}")));
-        let token = token.map_err(Error::Token)?;
+        let token = token.map_err(|reason| {
+            Error::Token(format!("the token command {reason}; run it by hand to see its messages"))
+        })?;
         *latest = Some((token.clone(), Instant::now() + REUSE_TIME));
         Ok(token)
     }
 }
 
 async fn run(command: &str) -> Result<String, String> {
-    let cannot_run = |error: std::io::Error| format!("cannot be run: {error}");
+    let cannot_run = |error: std::io::Error| {
+        format!(
+            "cannot be run with sh: {error}; without a shell, set sasl.oauthbearer.token.endpoint.url=file:PATH"
+        )
+    };
     let mut child = Command::new("sh")
         .args(["-c", command])
         .stdin(Stdio::null())
@@ -61,11 +91,28 @@ async fn run(command: &str) -> Result<String, String> {
     if !status.success() {
         return Err(format!("failed with {status}"));
     }
-    let token = output.trim_ascii();
-    if token.is_empty() || token.starts_with(b"{") || !token.iter().all(u8::is_ascii_graphic) {
-        return Err("must print one token and nothing else".to_owned());
+    parse(&output).ok_or_else(|| "must print one token and nothing else".to_owned())
+}
+
+#[expect(clippy::disallowed_methods, reason = "a configured file is not broker data")]
+fn read(path: &str) -> Result<String, String> {
+    let mut contents = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(TOKEN_BYTES_MAX as u64 + 1).read_to_end(&mut contents))
+        .map_err(|error| error.to_string())?;
+    parse(&contents).ok_or_else(|| "it must contain one token and nothing else".to_owned())
+}
+
+fn parse(text: &[u8]) -> Option<String> {
+    let token = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii();
+    if text.len() > TOKEN_BYTES_MAX
+        || token.is_empty()
+        || token.starts_with(b"{")
+        || !token.iter().all(u8::is_ascii_graphic)
+    {
+        return None;
     }
-    Ok(String::from_utf8_lossy(token).into_owned())
+    Some(String::from_utf8_lossy(token).into_owned())
 }
 
 #[cfg(test)]

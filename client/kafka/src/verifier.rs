@@ -2,10 +2,11 @@
 //!
 //! * a certificate of X.509 version 1, which `openssl x509 -req` issues before OpenSSL 3.2;
 //! * a host that is only in the common name;
+//! * a certificate that is itself in the trust store, without its issuer;
 //! * any host, if the properties turn that check off.
 //!
-//! For the first two, a trusted certificate without name constraints must have signed the broker's own, so this module builds no
-//! chain.
+//! For the first two, the certificate must be trusted itself, or signed by a trusted one without name constraints, so this
+//! module builds no chain.
 
 use crate::stores::key_algorithm;
 use cairn_tls::Authorities;
@@ -14,11 +15,13 @@ use rustls::{
     client::{
         WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, aws_lc_rs::default_provider, verify_tls13_signature_with_raw_key},
     pki_types::{
         CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
     },
+    server::ParsedCertificate,
 };
 use std::sync::Arc;
 use x509_parser::{
@@ -54,8 +57,16 @@ pub(crate) fn client_builder(
 }
 
 impl Verifier {
-    fn check_version_1(&self, leaf: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
-        self.check_issuer(leaf)?;
+    fn is_trusted(&self, leaf: &[u8]) -> bool {
+        self.trusted.certificates().iter().any(|trusted| trusted.as_ref() == leaf)
+    }
+
+    /// Checks the trust in a certificate and its period of validity, without rustls.
+    fn check_without_chain(&self, der: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+        let leaf = parse(der).ok_or(CertificateError::BadEncoding)?;
+        if !self.is_trusted(der) {
+            self.check_issuer(&leaf)?;
+        }
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now < leaf.validity().not_before.timestamp() {
             return Err(CertificateError::NotValidYet);
@@ -87,8 +98,10 @@ impl Verifier {
     /// Whether a valid certificate is accepted for a host that its alternative names lack.
     fn accepts_unlisted(&self, leaf: &[u8], host: &ServerName<'_>) -> bool {
         self.host_name == HostName::Ignored
-            || parse(leaf)
-                .is_some_and(|leaf| has_common_name(&leaf, host) && self.check_issuer(&leaf).is_ok())
+            || parse(leaf).is_some_and(|parsed| {
+                has_common_name(&parsed, host)
+                    && (self.is_trusted(leaf) || self.check_issuer(&parsed).is_ok())
+            })
     }
 }
 
@@ -102,10 +115,15 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let result = match parse_version_1(leaf) {
-            Some(old) => {
-                self.check_version_1(&old, now)?;
+            Some(_) => {
+                self.check_without_chain(leaf, now)?;
                 // Version 1 has no alternative names.
                 Err(Error::InvalidCertificate(CertificateError::NotValidForName))
+            }
+            None if self.is_trusted(leaf) => {
+                self.check_without_chain(leaf, now)?;
+                verify_server_name(&ParsedCertificate::try_from(leaf)?, host)
+                    .map(|()| ServerCertVerified::assertion())
             }
             None => self.standard.verify_server_cert(leaf, intermediates, host, ocsp_response, now),
         };
@@ -200,6 +218,7 @@ fn matches_host(pattern: &str, host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
     use cairn_tls::pem;
     use std::time::Duration;
 
@@ -251,5 +270,23 @@ mod tests {
         assert!(!accepts(&verifier(COMMON_NAME, HostName::Ignored), &der, "other", IN_2100));
         *der.last_mut().unwrap() ^= 1;
         assert!(!accepts(&trusting, &der, "other", IN_2100));
+    }
+
+    #[test]
+    fn trusted_leaf_needs_no_issuer_but_its_host_and_a_valid_time() {
+        let cases =
+            [(VERSION_1, "a.kafka.test"), (COMMON_NAME, "a.kafka.test"), (ALTERNATIVE_NAME, "localhost")];
+        for (trusted, _) in cases {
+            let text = format!(
+                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+                STANDARD.encode(leaf(trusted))
+            );
+            let verifier = verifier(text.as_bytes(), HostName::Checked);
+            for (file, host) in cases {
+                assert_eq!(accepts(&verifier, &leaf(file), host, IN_2100), file == trusted, "{host}");
+                assert!(!accepts(&verifier, &leaf(file), "other", IN_2100));
+                assert!(!accepts(&verifier, &leaf(file), host, IN_2100 * 2));
+            }
+        }
     }
 }

@@ -3,13 +3,14 @@
 use super::{error::ConfigError, jaas, properties::Properties};
 use crate::{
     sasl::{Sasl, Scram},
-    token::TokenCommand,
+    token::{TokenCommand, TokenSource},
 };
 use cairn_access::Mechanism;
 use std::{collections::BTreeMap, sync::Arc};
 
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISM: &str = "sasl.mechanism";
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 
 /// The options of the JAAS line.
@@ -24,9 +25,10 @@ pub(super) fn read(properties: &Properties, token_command: Option<&str>) -> Resu
             return Err(ConfigError::invalid(JAAS, problem));
         }
     };
+    let bearer =
+        |source| Ok(Sasl::Bearer { source: Arc::new(source), extensions: extensions(properties, &options)? });
     if let Some(command) = token_command {
-        let extensions = extensions(properties, &options)?;
-        return Ok(Sasl::Bearer { command: Arc::new(TokenCommand::new(command)), extensions });
+        return bearer(TokenSource::Command(TokenCommand::new(command)));
     }
     let name = properties.first(&[MECHANISM, "sasl.mechanisms"])?.unwrap_or_default().to_ascii_uppercase();
     match name.as_str() {
@@ -40,19 +42,28 @@ pub(super) fn read(properties: &Properties, token_command: Option<&str>) -> Resu
         }
         "SCRAM-SHA-256" => scram(Mechanism::ScramSha256, properties, &options),
         "SCRAM-SHA-512" => scram(Mechanism::ScramSha512, properties, &options),
-        "OAUTHBEARER" => Err(ConfigError::invalid(
-            MECHANISM,
-            "is OAUTHBEARER, and the link runs no login handler: add --token-command with a command that prints a token, \
-             such as\n    curl -sf --netrc -d grant_type=client_credentials TOKEN_ENDPOINT_URL | jq -r .access_token",
-        )),
-        "AWS_MSK_IAM" => Err(ConfigError::invalid(
-            MECHANISM,
-            "is AWS_MSK_IAM: add --token-command with a command that prints a token from AWS's MSK IAM SASL signer",
-        )),
+        "OAUTHBEARER" | "AWS_MSK_IAM" => bearer(token_file(properties, &name)?),
         _ => {
             Err(ConfigError::invalid(MECHANISM, "must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"))
         }
     }
+}
+
+fn token_file(properties: &Properties, mechanism: &str) -> Result<TokenSource, ConfigError> {
+    if let Some(path) = properties.get(TOKEN_URL)?.unwrap_or_default().strip_prefix("file:") {
+        return Ok(TokenSource::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
+    }
+    let example = match mechanism {
+        "AWS_MSK_IAM" => " from AWS's MSK IAM SASL signer",
+        _ => {
+            ", such as\n    curl -sf --netrc -d grant_type=client_credentials TOKEN_ENDPOINT_URL | jq -r .access_token"
+        }
+    };
+    let problem = format!(
+        "is {mechanism}, and the link runs no login handler: set {TOKEN_URL}=file:PATH, or add --token-command with a \
+         command that prints a token{example}"
+    );
+    Err(ConfigError::invalid(MECHANISM, problem))
 }
 
 fn scram(mechanism: Mechanism, properties: &Properties, options: &Options) -> Result<Sasl, ConfigError> {

@@ -1,4 +1,5 @@
 //! Parses the value of `sasl.jaas.config`: a login module's class, a flag, options of the form `name=value`, and a semicolon.
+//! Comments are written as in Java.
 
 use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 
@@ -37,6 +38,12 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
             '=' => tokens.push(Token::Equals),
             ';' => tokens.push(Token::Semicolon),
             '"' | '\'' => tokens.push(Token::Text(quoted(&mut characters, character)?)),
+            '/' if characters.next_if_eq(&'/').is_some() => {
+                characters.find(|next| matches!(next, '\n' | '\r'));
+            }
+            '/' if characters.next_if_eq(&'*').is_some() => {
+                while characters.next()? != '*' || characters.next_if_eq(&'/').is_none() {}
+            }
             _ if character.is_whitespace() => {}
             _ => {
                 let mut word = String::from(character);
@@ -105,5 +112,13 @@ mod tests {
         {
             assert!(parse(text).is_none(), "{text}");
         }
+    }
+
+    #[test]
+    fn comments_are_skipped_outside_values() {
+        let login =
+            parse("/* it's **/ M required // a=old\n a=\"/*x*/\" /*/ b=1 */ c=http://d; // end").unwrap();
+        assert_eq!(Vec::from_iter(login.options.values()), ["/*x*/", "http://d"]);
+        assert!(parse("M required /* a=b;").is_none());
     }
 }

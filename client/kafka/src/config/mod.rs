@@ -14,6 +14,7 @@ use rustls::ClientConfig;
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 const DEFAULT_PORT: u16 = 9092;
+const ADDRESS_KEYS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
 
 /// Settings from the command line, which take precedence over the file.
 #[derive(Clone, Default)]
@@ -59,6 +60,17 @@ impl Config {
     /// A file cannot be read, or a setting is missing, invalid or unsupported. The error says what to change.
     pub fn load(path: &Path, overrides: &Overrides) -> Result<Self, ConfigError> {
         Self::parse(&error::read_file(path)?, overrides)
+    }
+
+    /// Like [`Config::load`], but returns `None` if the file cannot be read or has addresses of its own.
+    ///
+    /// # Errors
+    /// See [`Config::load`].
+    pub fn load_without_addresses(path: &Path, overrides: &Overrides) -> Result<Option<Self>, ConfigError> {
+        let file = error::read_file(path)
+            .ok()
+            .filter(|file| matches!(Properties::parse(file).first(&ADDRESS_KEYS), Ok(None)));
+        file.map(|file| Self::parse(&file, overrides)).transpose()
     }
 
     /// Like [`Config::load`], for the contents of a properties file. It ignores the keys that do not concern connections.
@@ -123,7 +135,7 @@ fn bootstrap(properties: &Properties, overrides: &Overrides) -> Result<Vec<Strin
     const KEY: &str = "bootstrap.servers";
     let list = match &overrides.bootstrap {
         Some(list) => list.clone(),
-        None => properties.first(&[KEY, "metadata.broker.list"])?.unwrap_or_default(),
+        None => properties.first(&ADDRESS_KEYS)?.unwrap_or_default(),
     };
     let mut addresses = Vec::new();
     for entry in list.split([',', ' ']).filter(|entry| !entry.is_empty()) {
@@ -135,7 +147,7 @@ fn bootstrap(properties: &Properties, overrides: &Overrides) -> Result<Vec<Strin
     if addresses.is_empty() {
         return Err(ConfigError::invalid(
             KEY,
-            "is missing: add a line such as bootstrap.servers=kafka-1:9092",
+            "is missing: add a line such as bootstrap.servers=kafka-1:9092, or pass --source kafka-1:9092",
         ));
     }
     Ok(addresses)

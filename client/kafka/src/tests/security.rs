@@ -18,6 +18,7 @@ use cairn_security::{
     scram::{self, Challenge, ClientFirst},
 };
 use cairn_tls::{Authorities, pem};
+use futures_util::future::join_all;
 use rustls::{
     ServerConfig,
     crypto::aws_lc_rs::{default_provider, sign::any_supported_type},
@@ -33,6 +34,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::time::Instant;
 
 const SECRET: &str = "hunter2";
 
@@ -125,6 +127,40 @@ async fn connection_is_reused_until_its_session_nears_its_end() {
         }
         assert_eq!(handshakes.load(Ordering::Relaxed), expected);
     }
+}
+
+#[tokio::test]
+async fn concurrent_requests_share_four_logins_per_second_and_their_failures() {
+    for secret in [SECRET, "swordfish"] {
+        let mut login = Login::default();
+        let handshakes = Arc::clone(&login.handshakes);
+        let broker = Broker::start(KAFKA_2_8, move |port, request| login.respond(port, request)).await;
+        let client = client(&broker, "PLAIN", secret);
+        let started = Instant::now();
+        let results = join_all((0..64).map(|_| client.metadata(None))).await;
+        assert!(results.iter().all(|result| result.is_ok() == (secret == SECRET)));
+        let logins = handshakes.load(Ordering::Relaxed) as u64;
+        assert!(logins < 64 && logins <= 4 * (started.elapsed().as_secs() + 1), "{logins}");
+    }
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "a token file is not broker data")]
+async fn token_file_is_read_again_for_each_login() {
+    let mut login = Login::default();
+    let broker = Broker::start(KAFKA_2_8, move |port, request| login.respond(port, request)).await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("token");
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://{}",
+        path.display()
+    );
+    let client = Client::new(broker.config(&properties, None));
+    assert!(matches!(client.metadata(None).await, Err(Error::Token(_))));
+    std::fs::write(&path, "expired").unwrap();
+    assert!(matches!(client.metadata(None).await, Err(Error::Authentication { .. })));
+    std::fs::write(&path, format!("\u{feff}{SECRET}\r\n")).unwrap();
+    client.metadata(None).await.unwrap();
 }
 
 /// A time in 2100, at which the fixtures' certificates are valid.
