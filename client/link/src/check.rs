@@ -29,13 +29,15 @@ use crate::{
 use cairn_client::Client;
 
 /// Checks the topics that a link with these options would copy, and all ACLs, users and quotas. Without a pattern for groups, it
-/// checks all groups. `target` is the Cairn cluster, or the reason why it is unreachable.
+/// checks all groups. `target` is the Cairn cluster, or the reason why it is unreachable. `creates_topics` is its
+/// `auto-create-topics`, if that is known.
 ///
 /// # Errors
 /// The source does not list its topics. Every other failure is a finding.
 pub async fn run(
     source: &Origin,
     target: Result<&Client, String>,
+    creates_topics: Option<bool>,
     options: &Options,
 ) -> Result<Assessment, LinkError> {
     let mut findings = Findings::default();
@@ -44,9 +46,9 @@ pub async fn run(
         Cluster::Cairn(cairn) => Box::pin(read_cairn::read(&cairn.client, options, &mut findings)).await?,
     };
     let target = match target {
-        Ok(client) => {
-            Box::pin(read_target::read(client, &source.topics)).await.map_err(|error| error.to_string())
-        }
+        Ok(client) => Box::pin(read_target::read(client, creates_topics, &source.topics))
+            .await
+            .map_err(|error| error.to_string()),
         Err(reason) => Err(reason),
     };
     let target = target.map_err(|reason| findings.add(Rule::TargetUnchecked, reason)).ok();

@@ -1,5 +1,6 @@
 //! The options of the link's calls, and the rules that select topics and groups. Does no I/O.
 
+use cairn_link_state::Definition;
 use cairn_mirror::{is_local_group, is_local_topic};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use regex_lite::Regex;
@@ -16,9 +17,11 @@ pub struct Options {
     pub exclude: Option<Regex>,
     /// Whether `include` may select the topic of a schema registry.
     pub includes_schemas: bool,
-    /// Settings of the copies that replace the source's. An empty value omits the setting.
+    /// Settings of the copies that replace the source's. An empty value omits the setting. The link adds them to its stored ones.
     pub settings: BTreeMap<String, String>,
-    /// The groups whose offsets are copied.
+    /// The stored settings to remove, so that the copies follow the source again.
+    pub reset_settings: Vec<String>,
+    /// The groups whose offsets are copied. `None` keeps the stored pattern.
     pub groups: Option<Regex>,
     /// Whether ACLs are copied.
     pub copies_acls: bool,
@@ -82,6 +85,15 @@ pub struct RevertOptions {
 }
 
 impl Options {
+    /// Applies the options to the stored ones. Every instance of a link follows those, so an omitted option changes nothing.
+    pub(crate) fn update(&self, definition: &mut Definition) {
+        definition.settings.retain(|name, _| !self.reset_settings.contains(name));
+        definition.settings.extend(self.settings.clone());
+        if let Some(pattern) = &self.groups {
+            definition.groups = Some(pattern.as_str().to_owned());
+        }
+    }
+
     /// Returns whether the options select this source topic.
     pub(crate) fn selects(&self, name: &str, is_internal: bool) -> bool {
         let matches =
@@ -115,6 +127,7 @@ mod tests {
             groups: None,
             copies_acls: false,
             replace: Vec::new(),
+            reset_settings: Vec::new(),
             bytes_per_second_max: None,
             buffer_bytes: 1,
             refresh_interval: Duration::ZERO,

@@ -15,7 +15,7 @@ use crate::{
     watcher::{Watcher, selection},
 };
 use cairn_link_state::{Activity, Change, Definition, Entry, Heartbeat, LINK_SCOPE, Phase};
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::sleep,
@@ -53,10 +53,12 @@ pub(crate) async fn run(
         .await
     };
     let groups = async {
-        let Some(pattern) = &options.groups else { return std::future::pending::<Infallible>().await };
         sleep(interval).await;
-        repeat(context, Activity::CopyGroup, interval, async || groups::sync(context, source, pattern).await)
-            .await
+        repeat(context, Activity::CopyGroup, interval, async || match context.group_pattern()? {
+            Some(pattern) => groups::sync(context, source, &pattern).await,
+            None => Ok(()),
+        })
+        .await
     };
     let acls = async {
         if !options.copies_acls {
@@ -131,11 +133,14 @@ async fn start(
 ) -> Result<(), LinkError> {
     let source_cluster = check(context, source, options).await?;
     let source_kind = source.kind();
-    let groups = options.groups.as_ref().map(|pattern| pattern.as_str().to_owned());
-    let settings = options.settings.clone();
-    context
-        .define(source, Definition { source_kind, source_cluster: source_cluster.clone(), groups, settings })
-        .await?;
+    let mut definition = context.definition().unwrap_or_else(|_unknown| Definition {
+        source_kind,
+        source_cluster: source_cluster.clone(),
+        groups: None,
+        settings: BTreeMap::new(),
+    });
+    options.update(&mut definition);
+    context.define(source, definition).await?;
     let changes = context.store.with(|state| schemas::on_start(state, has_importer));
     context.store.write(changes).await?;
     context.status.report(Event::Started { name: context.name.clone(), source_kind, source_cluster });

@@ -54,3 +54,22 @@ fn check_reports_blockers_and_disk_and_writes_users_and_quotas() -> Result<()> {
     stop_cleanly(source_broker)?;
     stop_cleanly(target_broker)
 }
+
+#[test]
+fn check_takes_kafkas_address_from_the_flag_and_compares_topic_creation() -> Result<()> {
+    let (fixture, target_broker, target) = start_broker()?;
+    let source =
+        fixture.broker_on(fixture.path().join("source")).argument("--auto-create-topics=false").start()?;
+    text(&fixture.cairn(&source), "topic create orders")?;
+    let properties = fixture.path().join("client.properties");
+    let command = format!("link check --source-kafka {} --source", properties.display());
+    fs::write(&properties, "security.protocol=PLAINTEXT\n")?;
+    let report = text(&target, &format!("{command} {} --output json", source.kafka_address()))?;
+    ensure!(report.contains("auto.create.topics.enable=false, and the target true"), "{report}");
+
+    // Beside a file with addresses, the flag selects a Cairn source.
+    fs::write(&properties, format!("bootstrap.servers={}\n", target_broker.kafka_address()))?;
+    text(&target, &format!("{command} {}", source.grpc_address()))?;
+    stop_cleanly(source)?;
+    stop_cleanly(target_broker)
+}

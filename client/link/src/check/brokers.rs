@@ -73,6 +73,21 @@ pub(super) fn check(configs: &Configs, findings: &mut Findings) {
     }
 }
 
+/// Compares one broker's `auto.create.topics.enable`, even as a default, with the target's.
+pub(super) fn check_auto_creation(configs: &Configs, target: Option<bool>, findings: &mut Findings) {
+    const KEY: &str = "auto.create.topics.enable";
+    let Some(value) = configs.get(KEY).and_then(|entry| entry.value.as_deref()) else { return };
+    let source = value.trim().eq_ignore_ascii_case("true");
+    match target {
+        Some(target) if target == source => {}
+        Some(target) => findings.add(
+            Rule::BrokerSetting,
+            format!("the source has {KEY}={source}, and the target {target}: set Cairn's auto-create-topics to {source}"),
+        ),
+        None => findings.add(Rule::Unchecked, format!("the source has {KEY}={source}, and the target does not report its auto-create-topics")),
+    }
+}
+
 /// Whether a setting enables or configures a SASL mechanism, whose name is in lower case.
 fn enables(mechanism: &str, key: &str, value: &str) -> bool {
     let is_listed = value.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(mechanism));

@@ -1,8 +1,8 @@
 //! What the check knows about the two clusters.
 
-use crate::settings::{is_copied, overridden};
+use crate::settings::{copied, overridden};
 use cairn_client::{Acl, AclMode};
-use cairn_kafka_client::{ConfigSource, Configs, GroupKind, Quota};
+use cairn_kafka_client::{Configs, GroupKind, Quota};
 use cairn_mirror::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,15 +45,11 @@ pub(super) struct Topic {
 impl Topic {
     /// Describes a topic with an id, and with partitions of unknown size.
     pub(super) fn new(name: &str, partitions: usize, configs: Configs, overrides: &Settings) -> Self {
-        let copied =
-            configs.iter().filter(|(key, entry)| is_copied(key, entry.source == ConfigSource::Default));
-        let copied: Settings =
-            copied.filter_map(|(key, entry)| Some((key.clone(), entry.value.clone()?))).collect();
         Self {
             name: name.to_owned(),
             has_id: true,
             partition_bytes: vec![None; partitions],
-            settings: overridden(&copied, overrides),
+            settings: overridden(&copied(&configs), overrides),
             configs,
         }
     }
@@ -79,6 +75,8 @@ pub(super) struct Target {
     pub(super) cluster_id: String,
     pub(super) feature_level: u32,
     pub(super) acl_mode: AclMode,
+    /// A broker's `auto-create-topics`, if it is known.
+    pub(super) creates_topics: Option<bool>,
     /// The free space of each broker that takes new replicas, or `None` if the broker does not report it.
     pub(super) free_bytes: BTreeMap<u32, Option<u64>>,
     /// What would happen to each selected topic.

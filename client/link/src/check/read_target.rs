@@ -9,7 +9,11 @@ use std::collections::BTreeMap;
 /// Keeps a validation of the longest names below the limit of 1 MiB.
 const TOPICS_PER_VALIDATION: usize = 3000;
 
-pub(super) async fn read(client: &Client, topics: &[Topic]) -> Result<Target, AdminError> {
+pub(super) async fn read(
+    client: &Client,
+    creates_topics: Option<bool>,
+    topics: &[Topic],
+) -> Result<Target, AdminError> {
     let admin = &client.admin();
     let (status, level) = Box::pin(admin.cluster_status_and_level()).await?;
     // A filter that selects few ACLs, because only the mode matters.
@@ -19,6 +23,7 @@ pub(super) async fn read(client: &Client, topics: &[Topic]) -> Result<Target, Ad
     Ok(Target {
         free_bytes: usable.map(|broker| (broker.broker_id, free_bytes(broker))).collect(),
         cluster_id: status.cluster_id,
+        creates_topics,
         feature_level: level.level,
         acl_mode: Box::pin(admin.list_acls(filter)).await?.mode,
         outcomes: Box::pin(outcomes(admin, topics)).await?,

@@ -77,6 +77,9 @@ pub(super) fn assess(
     check_acls(&source, &mut findings);
     for configs in &source.brokers {
         brokers::check(configs, &mut findings);
+        if let Some(target) = target {
+            brokers::check_auto_creation(configs, target.creates_topics, &mut findings);
+        }
     }
     if let Some(target) = target {
         check_target(&source, target, &mut findings);

@@ -26,6 +26,7 @@ fn options() -> Options {
         groups: None,
         copies_acls: true,
         replace: Vec::new(),
+        reset_settings: Vec::new(),
         bytes_per_second_max: None,
         buffer_bytes: 1,
         refresh_interval: Duration::ZERO,
@@ -64,6 +65,7 @@ fn target(free_gib: u64) -> Target {
     Target {
         cluster_id: "cairn".into(),
         feature_level: 4,
+        creates_topics: Some(true),
         acl_mode: AclMode::Enforce,
         free_bytes: [(1, Some(free_gib * GIB)), (2, Some(1000 * GIB)), (3, Some(1000 * GIB))].into(),
         outcomes: [("orders".to_owned(), Outcome::Created(3))].into(),

@@ -85,15 +85,15 @@ impl LinkCommand {
 /// Selects the source.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SourceArgs {
-    /// Kafka client properties with bootstrap.servers and the credentials of the cluster to read; --source and
-    /// --source-profile take precedence
+    /// Kafka client properties of the cluster to read; a Cairn cluster in --source or --source-profile takes precedence
     #[arg(long, help_heading = SOURCE, value_name = "FILE", env = "CAIRN_SOURCE_KAFKA")]
     pub(super) source_kafka: Option<PathBuf>,
     /// Shell command that prints an OAUTHBEARER token for Kafka
     #[arg(long, help_heading = SOURCE, value_name = "COMMAND")]
     pub(super) token_command: Option<String>,
-    /// Comma-separated gRPC addresses of a Cairn cluster to read; it gets credentials only from --source-profile
-    #[arg(long, help_heading = SOURCE, value_name = "HOST:PORT", value_delimiter = ',', value_parser = values::address)]
+    /// Comma-separated addresses of the cluster to read: Kafka's if --source-kafka has no bootstrap.servers, otherwise the gRPC
+    /// addresses of a Cairn cluster, which gets credentials only from --source-profile
+    #[arg(long, help_heading = SOURCE, value_name = "HOST:PORT", value_delimiter = ',', value_parser = |text: &str| values::address(text).map(|_| text.to_owned()))]
     pub(super) source: Vec<String>,
     /// Profile with the addresses, timeouts and credentials of a Cairn cluster to read
     #[arg(long, help_heading = SOURCE, value_name = "NAME", value_parser = profile::name)]
@@ -115,10 +115,13 @@ pub(crate) struct RunArgs {
     /// Omit the topics whose whole name matches from those of --regex
     #[arg(long, value_name = "PATTERN", value_parser = whole_name, requires = "regex")]
     pub(super) exclude: Option<Regex>,
-    /// Use this setting for the copies instead of the source's, or omit it with KEY=; may be repeated
+    /// Use this setting for the copies instead of the source's, or omit it with KEY=; stored with the link; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(super) config: Vec<(String, String)>,
-    /// Copy the offsets of the consumer groups whose whole name matches
+    /// Remove this stored --config, so that the copies follow the source again; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(super) reset_config: Vec<String>,
+    /// Copy the offsets of the consumer groups whose whole name matches; '' selects none [default: the stored pattern]
     #[arg(long, value_name = "PATTERN", value_parser = whole_name)]
     pub(super) groups: Option<Regex>,
     /// Copy the source's ACLs
@@ -173,6 +176,7 @@ impl RunArgs {
             exclude: self.exclude.clone(),
             includes_schemas: self.registry.is_none(),
             settings,
+            reset_settings: self.reset_config.clone(),
             groups: self.groups.clone(),
             copies_acls: self.acls,
             replace: self.replace.clone(),

@@ -18,6 +18,7 @@ use cairn_link::{
     Options, Origin,
     check::{self, Access, Severity},
 };
+use cairn_proto::v1::{BrokerReportRequest, peer_probes_client::PeerProbesClient};
 use cairn_values::text::shell_word;
 use clap::Args;
 use regex_lite::Regex;
@@ -28,6 +29,10 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use tokio::time::timeout;
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_BYTES_MAX: usize = 64 << 20;
 
 /// Arguments of `link check`, apart from the source.
 #[derive(Clone, Debug, Args)]
@@ -70,6 +75,7 @@ impl CheckArgs {
             groups: self.groups.clone(),
             copies_acls: true,
             replace: Vec::new(),
+            reset_settings: Vec::new(),
             bytes_per_second_max: None,
             buffer_bytes: 0,
             refresh_interval: Duration::ZERO,
@@ -85,9 +91,10 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     let options = args.options()?;
-    let target = Box::pin(session::connect(target)).await;
+    let (target, creates_topics) =
+        tokio::join!(Box::pin(session::connect(target)), Box::pin(creates_topics(target)));
     let target = target.as_ref().map_err(|failure| failure.message.clone());
-    let mut assessment = Box::pin(check::run(source, target, &options)).await?;
+    let mut assessment = Box::pin(check::run(source, target, creates_topics, &options)).await?;
     schemas::check_records(&assessment.schema_records, &mut assessment.findings);
     output.print(&assessment, || report::render(&assessment))?;
     if let Some(path) = &args.access_file {
@@ -102,6 +109,20 @@ pub(super) async fn run(
         count => Err(Failure::failed(format!("the check found {}", counted(count, "blocker")))
             .detail("blockers", count)),
     }
+}
+
+/// Returns `auto-create-topics` of the first broker that reports it.
+async fn creates_topics(target: &GlobalArgs) -> Option<bool> {
+    for address in &target.broker {
+        let channel = target.security.channel(address, "cairn-cli").ok()?;
+        let mut client = PeerProbesClient::new(channel).max_decoding_message_size(REPORT_BYTES_MAX);
+        if let Ok(Ok(report)) =
+            timeout(REPORT_TIMEOUT, client.get_report(BrokerReportRequest::default())).await
+        {
+            return report.get_ref().settings.get("auto-create-topics")?.parse().ok();
+        }
+    }
+    None
 }
 
 /// Keeps a file with other contents, because the operator may have edited it.

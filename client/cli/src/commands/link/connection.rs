@@ -5,13 +5,14 @@ use crate::{
     commands::profile,
     support::{
         credentials::CredentialArgs,
+        exit::Exit,
         failure::Failure,
         global_args::{CommonOptions, GlobalArgs},
-        session,
+        session, values,
     },
 };
 use cairn_client::Client;
-use cairn_kafka_client::{Config, Overrides};
+use cairn_kafka_client::{Config, ConfigError, Overrides};
 use cairn_link::Origin;
 
 enum Source {
@@ -47,7 +48,7 @@ impl Clusters {
         match &self.source {
             Some(Source::Kafka(client)) => Ok(Origin::kafka(client.clone())),
             Some(Source::Cairn(global)) => {
-                Box::pin(session::connect(global)).await.map(Origin::cairn).map_err(|failure| on_side("source", failure))
+                Box::pin(session::connect(global)).await.map(Origin::cairn).map_err(unreachable_source)
             }
             None => Err(Failure::usage("the command needs the link's source")
                 .advise("add --source-kafka FILE or set CAIRN_SOURCE_KAFKA; for Cairn, add --source-profile NAME or --source HOST:PORT")),
@@ -63,12 +64,37 @@ fn on_side(side: &str, failure: Failure) -> Failure {
     Failure { message: format!("{side}: {}", failure.message), ..failure }
 }
 
+/// Replaces the advice about the global options, which select the target.
+fn unreachable_source(failure: Failure) -> Failure {
+    let failure = on_side("source", failure);
+    if failure.exit != Exit::Unreachable {
+        return failure;
+    }
+    failure.advise(
+        "for Cairn, give --source a gRPC address, on port 9095 by default, and put TLS options in --source-profile; for Kafka, \
+         use --source-kafka FILE, with the address either in its bootstrap.servers or in --source",
+    )
+}
+
+/// A file with addresses describes another cluster than `--source`, which must not get its credentials.
+fn kafka_config(args: &SourceArgs) -> Result<Option<Config>, ConfigError> {
+    let Some(path) = &args.source_kafka else { return Ok(None) };
+    let token_command = args.token_command.clone();
+    if args.source.is_empty() {
+        return Config::load(path, &Overrides { bootstrap: None, token_command }).map(Some);
+    }
+    Config::load_without_addresses(path, &Overrides { bootstrap: Some(args.source.join(",")), token_command })
+}
+
 /// `given` has the options of the command line. Only its timeouts apply to the source.
 fn resolve_source(given: &GlobalArgs, args: &SourceArgs) -> Result<Option<Source>, Failure> {
-    if args.source.is_empty() && args.source_profile.is_none() {
-        let Some(path) = &args.source_kafka else { return Ok(None) };
-        let overrides = Overrides { token_command: args.token_command.clone(), ..Overrides::default() };
-        return Ok(Some(Source::Kafka(cairn_kafka_client::Client::new(Config::load(path, &overrides)?))));
+    if args.source_profile.is_none() {
+        if let Some(config) = kafka_config(args)? {
+            return Ok(Some(Source::Kafka(cairn_kafka_client::Client::new(config))));
+        }
+        if args.source.is_empty() {
+            return Ok(None);
+        }
     }
     if args.token_command.is_some() {
         return Err(Failure::usage("--token-command applies only to --source-kafka")
@@ -81,7 +107,8 @@ fn resolve_source(given: &GlobalArgs, args: &SourceArgs) -> Result<Option<Source
     profile::apply(&mut line)?;
     let mut global = line.global;
     if !args.source.is_empty() {
-        global.broker.clone_from(&args.source);
+        let addresses = args.source.iter().map(|text| values::address(text).map_err(Failure::usage));
+        global.broker = addresses.collect::<Result<_, _>>()?;
     }
     if global.broker.is_empty() {
         return Err(Failure::usage("the source's profile has no broker").advise("add --source HOST:PORT"));
