@@ -49,6 +49,10 @@ pub(crate) async fn follow(
             sleep(REQUEST_POLL_INTERVAL).await;
             // The watcher reports a state that cannot be read.
             drop(context.store.refresh().await);
+            // Another instance may have started without a registry. A promotion must still wait for this one.
+            if context.store.with(State::schemas_imported).is_none() {
+                drop(context.store.write(context.store.with(|state| on_start(state, true))).await);
+            }
         }
     }
 }
