@@ -9,7 +9,7 @@ use crate::json::JsonSchema;
 use crate::limits::{MAX_JSON_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
 use crate::output::Output;
 use crate::protobuf::Protobuf;
-use crate::shape::{Kind, Shape};
+use crate::shape::Shape;
 use crate::{
     Dependency, Form, Format, Incompatibility, Level, Match, Numbers, RecordError, SchemaError, wire,
 };
@@ -174,12 +174,13 @@ impl Schema {
     }
 
     /// Returns the types in the text that [`decode`](Self::decode) returns for this body. They are the same for all
-    /// bodies with the same [`message_name`](Self::message_name). A JSON Schema is [`Kind::Json`].
+    /// bodies with the same [`message_name`](Self::message_name). A JSON Schema is a record of its top-level
+    /// properties that state a type, in the order of their names. Its bodies may differ, because decoding does not validate.
     pub fn shape(&self, body: &[u8]) -> Result<Shape, RecordError> {
         match &self.parsed {
             Parsed::Avro(schema) => Ok(schema.shape()),
             Parsed::Protobuf(schema) => schema.shape(body),
-            Parsed::Json(_) => Ok(Shape { root: Kind::Json, records: Vec::new() }),
+            Parsed::Json(schema) => Ok(schema.shape()),
         }
     }
 

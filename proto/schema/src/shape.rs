@@ -11,11 +11,13 @@ pub struct Shape {
     pub records: Vec<Vec<Member>>,
 }
 
-/// A field of an Avro record or a Protobuf message.
+/// A field of a record or a message, a property of an object, or a branch of a union.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The key in JSON.
     pub name: String,
+    /// The former names of an Avro field.
+    pub aliases: Vec<String>,
     /// The type.
     pub kind: Kind,
 }
@@ -58,7 +60,9 @@ pub enum Kind {
     Map(Box<Kind>),
     /// An object whose members are in [`Shape::records`] at this index.
     Record(usize),
-    /// Any JSON, such as a union of several types.
+    /// An Avro union of several types besides `null`: an object with exactly one of these members.
+    Union(Vec<Member>),
+    /// Any JSON.
     Json,
 }
 
@@ -107,11 +111,12 @@ mod tests {
             {"name":"g","type":"bytes"}]}"#;
         let shape = Schema::parse(Format::Avro, text, &[]).unwrap().shape(&[]).unwrap();
         assert_eq!(shape.root, Kind::Record(0));
+        let branch = |name: &str, kind| Member { name: name.to_owned(), aliases: Vec::new(), kind };
         let expected = [
             Kind::List(Box::new(Kind::Temporal(Temporal::Date))),
             Kind::Map(Box::new(Kind::Temporal(Temporal::Timestamp(Unit::Nanos)))),
             Kind::Int,
-            Kind::Json,
+            Kind::Union(vec![branch("int", Kind::Int), branch("string", Kind::String)]),
             Kind::Record(0),
             Kind::Decimal { precision: 5, scale: 0 },
             Kind::Latin1Bytes,

@@ -36,15 +36,21 @@ fn members(model: &Model, definition: &Definition) -> Vec<Member> {
     let Body::Record(fields) = &definition.body else { return Vec::new() };
     let entries = fields.entries().iter();
     entries
-        .map(|(name, field)| Member { name: name.to_string(), kind: kind(model, &field.ty, field.temporal) })
+        .map(|(name, field)| Member {
+            name: name.to_string(),
+            aliases: field.aliases.iter().map(ToString::to_string).collect(),
+            kind: kind(model, &field.ty, field.temporal),
+        })
         .collect()
 }
 
 fn kind(model: &Model, ty: &Type, temporal: Option<Temporal>) -> Kind {
+    // A union can have both kinds of integer, and only one of them has the logical type.
+    let is_int = |temporal: &Temporal| matches!(temporal, Temporal::Date | Temporal::Time(Unit::Millis));
     match ty {
         Type::Boolean => Kind::Boolean,
-        Type::Int => temporal.map_or(Kind::Int, Kind::Temporal),
-        Type::Long => temporal.map_or(Kind::Long, Kind::Temporal),
+        Type::Int => temporal.filter(is_int).map_or(Kind::Int, Kind::Temporal),
+        Type::Long => temporal.filter(|temporal| !is_int(temporal)).map_or(Kind::Long, Kind::Temporal),
         Type::Float => Kind::Float,
         Type::Double => Kind::Double,
         Type::Bytes(content) => bytes(*content),
@@ -55,7 +61,15 @@ fn kind(model: &Model, ty: &Type, temporal: Option<Temporal>) -> Kind {
             let branch = branches.iter().find(|branch| **branch != Type::Null);
             branch.map_or(Kind::Json, |branch| kind(model, branch, temporal))
         }
-        Type::Null | Type::Union(_) => Kind::Json,
+        Type::Union(branches) => {
+            let member = |branch| Member {
+                name: model.name(branch).to_owned(),
+                aliases: Vec::new(),
+                kind: kind(model, branch, temporal),
+            };
+            Kind::Union(branches.iter().filter(|branch| **branch != Type::Null).map(member).collect())
+        }
+        Type::Null => Kind::Json,
         Type::Named(index) => match &model.definition(*index).body {
             Body::Record(_) => Kind::Record(*index),
             Body::Enum { .. } => Kind::String,

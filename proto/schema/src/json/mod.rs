@@ -5,6 +5,7 @@ mod compare;
 mod compile;
 mod model;
 mod number;
+mod shape;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use crate::document::{self, Node, Value};
 use crate::format::Language;
 use crate::limits::MAX_STEPS;
 use crate::output::Output;
+use crate::shape::Shape;
 use crate::{Dependency, Numbers, RecordError, SchemaError};
 
 pub(crate) struct JsonSchema {
@@ -29,6 +31,10 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
+    pub(crate) fn shape(&self) -> Shape {
+        shape::shape(self.root())
+    }
+
     fn root(&self) -> Subschema<'_> {
         Subschema { graph: &self.graph, id: self.root }
     }

@@ -7,7 +7,7 @@ use crate::RecordError;
 use crate::document::{Node, Value};
 
 /// Every value has exactly one kind. The type `number` covers `Integer` and `Fraction`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Object,
     Array,

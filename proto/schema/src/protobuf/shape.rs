@@ -14,7 +14,11 @@ pub(super) fn shape(message: &MessageDescriptor) -> Shape {
     let mut records = Vec::new();
     // Describing a message can find further ones.
     while let Some(message) = found.in_order.get(records.len()).cloned() {
-        let member = |field: Field| Member { name: field.key().to_owned(), kind: found.field(&field) };
+        let member = |field: Field| Member {
+            name: field.key().to_owned(),
+            aliases: Vec::new(),
+            kind: found.field(&field),
+        };
         let members: Vec<Member> = Field::all(&message).map(member).collect();
         records.push(members);
     }
