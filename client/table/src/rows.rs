@@ -10,10 +10,11 @@
 //! | `_key` | `binary` |
 //! | `_headers` | `list<struct<key: string, value: binary>>` |
 //! | `_value` | `binary`. Set in the format `raw`, and whenever `_error` is. |
-//! | `_error` | `string`: why the record does not fit. |
+//! | `_error` | `string`: why the record, or one of its fields, does not fit. |
 
 mod buffer;
 mod columns;
+mod companion;
 mod convert;
 mod error;
 mod fixed;

@@ -3,8 +3,10 @@
 //! Data files and manifests identify a field by its id, so an id never changes its meaning and is never reused.
 
 mod json;
+mod lineage;
 mod primitive;
 
+pub use lineage::Lineage;
 pub use primitive::{Primitive, UnknownType};
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,9 @@ pub struct Schema {
     pub identifier_field_ids: Option<Vec<i32>>,
     /// The top-level columns.
     pub fields: Vec<Field>,
+    /// The history of the columns, which the table stores outside its schemas.
+    #[serde(skip)]
+    pub lineage: Lineage,
 }
 
 impl Schema {

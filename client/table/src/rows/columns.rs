@@ -1,13 +1,15 @@
 //! The table's schema while a writer extends it, with an index of its top-level columns.
 
 use super::{
+    companion,
     error::WriteError,
     fixed,
     misfit::Misfit,
     names::{Names, Resolved},
     options::Column,
 };
-use crate::schema::{Field, Primitive, Schema, Type};
+use crate::schema::{Field, Lineage, Primitive, Schema, Type};
+use std::collections::HashMap;
 
 /// Records add no Parquet column beyond this number.
 pub(super) const LEAVES_MAX: usize = 1000;
@@ -27,11 +29,19 @@ pub(super) struct Slot {
     pub(super) leaf: usize,
     /// `None` for a struct, list or map.
     pub(super) primitive: Option<Primitive>,
-    /// Whether its type comes from JSON values and is in no file yet, so that it may still change.
+    /// Whether it is an inferred `double` that has only integers and is in no file yet, so that it may still become `long`.
     pub(super) is_tentative: bool,
 }
 
+/// A field with a declared type, which overrides the type in its schema.
+#[derive(Clone, Copy)]
+pub(super) struct Declared {
+    /// The position of the column with that type, if the field's first column has another one.
+    pub(super) companion: Option<usize>,
+}
+
 pub(super) struct Columns {
+    declared: HashMap<String, Declared>,
     schema: Schema,
     last_id: i32,
     names: Names,
@@ -54,36 +64,58 @@ impl Columns {
                 "the table has no field ids left: use another table",
             ));
         }
+        let names = Names::of_struct(Lineage::ROOT, &schema.fields, &schema.lineage);
         for (name, ty) in fixed::COLUMNS {
             let id = last_id + 1;
             let wanted = ty.map_or_else(|| fixed::headers_field(id), |ty| Field::optional(id, name, ty));
             match schema.fields.iter_mut().find(|field| field.name == name) {
                 Some(field) => adapt(field, &wanted.ty)?,
+                None if fixed::DROPPABLE.contains(&name) && names.resolve(name) == Ok(Resolved::Dropped) => {}
                 None => {
                     last_id = wanted.highest_id();
                     schema.fields.push(wanted);
                 }
             }
         }
-        let mut names = Names::of_table(&schema.fields);
+        let mut columns = Self::index(schema, last_id, HashMap::new());
         for Column { name, ty } in declared {
-            match names.resolve(name).map_err(|misfit| WriteError::schema(name, misfit.to_string()))? {
-                Resolved::Existing(position) => {
-                    if let Some(field) = schema.fields.get_mut(position) {
-                        adapt(field, &Type::Primitive(*ty))?;
-                    }
-                }
-                Resolved::New(column) => {
-                    last_id += 1;
-                    names.insert(&column, schema.fields.len());
-                    schema.fields.push(Field::optional(last_id, column, *ty));
-                }
+            if declared
+                .iter()
+                .any(|other| other.name == *name && !other.ty.includes(*ty) && !ty.includes(other.ty))
+            {
+                return Err(WriteError::schema(name, "it is declared with two types: keep one"));
             }
+            let first = columns.declare(name, *ty, true)?;
+            let present = first.and_then(|position| columns.slot(position)?.primitive);
+            let companion = if present.is_some_and(|present| present.includes(*ty)) {
+                None
+            } else {
+                columns.declare(&companion::name(name, *ty), *ty, first.is_some())?
+            };
+            columns.declared.insert(name.clone(), Declared { companion });
         }
-        Ok(Self::index(schema, last_id))
+        Ok(columns)
     }
 
-    fn index(schema: Schema, last_id: i32) -> Self {
+    /// Finds or adds the column with a declared type, promotes it if Iceberg can, and returns its position.
+    fn declare(&mut self, name: &str, ty: Primitive, may_add: bool) -> Result<Option<usize>, WriteError> {
+        Ok(match self.names.resolve(name).map_err(|misfit| WriteError::schema(name, misfit.to_string()))? {
+            Resolved::Existing(position) => {
+                if self
+                    .slot(position)
+                    .and_then(|slot| slot.primitive)
+                    .is_some_and(|present| present.promotes_to(ty))
+                {
+                    self.finalize_type(position, ty);
+                }
+                Some(position)
+            }
+            Resolved::New(column) if may_add => Some(self.push(column, ty, false)),
+            Resolved::New(_) | Resolved::Dropped => None,
+        })
+    }
+
+    fn index(schema: Schema, last_id: i32, declared: HashMap<String, Declared>) -> Self {
         let mut slots = Vec::new();
         let mut leaves = 0;
         for field in &schema.fields {
@@ -93,9 +125,10 @@ impl Columns {
         }
         let fixed_leaves = fixed::COLUMNS.map(|(name, _)| {
             let found = schema.fields.iter().zip(&slots).find(|(field, _)| field.name == name);
-            found.map_or(0, |(_, slot)| slot.leaf)
+            found.map_or(fixed::DROPPED, |(_, slot)| slot.leaf)
         });
-        Self { names: Names::of_table(&schema.fields), schema, last_id, slots, leaves, fixed_leaves }
+        let names = Names::of_table(&schema.fields, &schema.lineage);
+        Self { declared, names, schema, last_id, slots, leaves, fixed_leaves }
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -122,18 +155,28 @@ impl Columns {
         self.slots.get(position).copied()
     }
 
-    /// Appends a tentative column, and returns its position. The other Parquet columns keep theirs.
-    pub(super) fn add(&mut self, name: String, ty: Primitive) -> Result<usize, Misfit> {
+    /// Returns the declaration that names a field, or its column at `position`.
+    pub(super) fn declared(&self, field: &str, position: Option<usize>) -> Option<Declared> {
+        let column = || self.schema.fields.get(position?).filter(|column| column.name != field);
+        self.declared.get(field).or_else(|| self.declared.get(&column()?.name)).copied()
+    }
+
+    /// Appends a column, and returns its position. The other Parquet columns keep theirs.
+    pub(super) fn add(&mut self, name: String, ty: Primitive, is_tentative: bool) -> Result<usize, Misfit> {
         if self.leaves >= LEAVES_MAX {
             return Err(too_many_columns());
         }
+        Ok(self.push(name, ty, is_tentative))
+    }
+
+    fn push(&mut self, name: String, ty: Primitive, is_tentative: bool) -> usize {
         let position = self.slots.len();
         self.last_id += 1;
         self.names.insert(&name, position);
         self.schema.fields.push(Field::optional(self.last_id, name, ty));
-        self.slots.push(Slot { leaf: self.leaves, primitive: Some(ty), is_tentative: true });
+        self.slots.push(Slot { leaf: self.leaves, primitive: Some(ty), is_tentative });
         self.leaves += 1;
-        Ok(position)
+        position
     }
 
     /// Undoes the calls of [`add`](Self::add) since the table had this number of top-level columns.
@@ -146,11 +189,12 @@ impl Columns {
         }
     }
 
-    /// Changes the type of a tentative column.
-    pub(super) fn retype(&mut self, position: usize, ty: Primitive) {
+    /// Sets the final type of a primitive column.
+    pub(super) fn finalize_type(&mut self, position: usize, ty: Primitive) {
         if let Some((field, slot)) = self.schema.fields.get_mut(position).zip(self.slots.get_mut(position)) {
             field.ty = Type::Primitive(ty);
             slot.primitive = Some(ty);
+            slot.is_tentative = false;
         }
     }
 
@@ -161,10 +205,9 @@ impl Columns {
         }
     }
 
-    /// Replaces the fields by an extension of them. This can move any Parquet column.
-    pub(super) fn replace(&mut self, fields: Vec<Field>, last_id: i32) {
-        let schema = Schema { fields, ..std::mem::take(&mut self.schema) };
-        *self = Self::index(schema, last_id);
+    /// Replaces the schema by an extension of it. This can move any Parquet column.
+    pub(super) fn replace(&mut self, schema: Schema, last_id: i32) {
+        *self = Self::index(schema, last_id, std::mem::take(&mut self.declared));
     }
 }
 
@@ -190,7 +233,7 @@ fn check_type(ty: &Type, column: &str) -> Result<(), WriteError> {
     }
 }
 
-/// Promotes a column to the wanted type, unless it can already hold all values of that type.
+/// Promotes a fixed column to the wanted type, unless it can already hold all values of that type.
 fn adapt(field: &mut Field, wanted: &Type) -> Result<(), WriteError> {
     let reason = match (&field.ty, wanted) {
         _ if holds(&field.ty, wanted) => return Ok(()),
@@ -208,9 +251,7 @@ fn adapt(field: &mut Field, wanted: &Type) -> Result<(), WriteError> {
 
 fn holds(present: &Type, wanted: &Type) -> bool {
     match (present, wanted) {
-        (Type::Primitive(present), Type::Primitive(wanted)) => {
-            present == wanted || wanted.promotes_to(*present)
-        }
+        (Type::Primitive(present), Type::Primitive(wanted)) => present.includes(*wanted),
         (Type::List(_), Type::List(_)) | (Type::Struct(_), Type::Struct(_)) => {
             let mut pairs = present.children().iter().zip(wanted.children());
             present.children().len() == wanted.children().len()

@@ -8,6 +8,7 @@ use crate::schema::Primitive;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cairn_schema::shape::{Kind, Temporal, Unit};
 use jiff::{
+    SignedDuration,
     civil::{Date, Time},
     fmt::temporal::Pieces,
 };
@@ -17,6 +18,10 @@ const EPOCH: Date = Date::constant(1970, 1, 1);
 const DAY_MICROS: i128 = 86_400_000_000;
 /// The years 1 to 9999, in days since the epoch. Some readers fail a whole query for one date outside them.
 const DAYS: Range<i128> = -719_162..2_932_897;
+/// A double holds every integer up to this magnitude.
+const EXACT_INTEGER_MAX: u64 = 1 << 53;
+/// A smaller number without a unit is more likely seconds, up to the year 5138, than milliseconds before March 1973.
+const EPOCH_MILLIS_MIN: u128 = 100_000_000_000;
 
 /// Returns the column type for a field of a registered schema, or `None` if the field is a list, map or record.
 pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
@@ -30,10 +35,10 @@ pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
         Kind::Decimal { precision, scale } => {
             Primitive::decimal(*precision, u32::from(*scale)).unwrap_or(Primitive::String)
         }
-        Kind::String | Kind::Json => Primitive::String,
+        // Spark cannot read a table that has a `time` column.
+        Kind::String | Kind::Json | Kind::Union(_) | Kind::Temporal(Temporal::Time(_)) => Primitive::String,
         Kind::Latin1Bytes | Kind::Base64Bytes => Primitive::Binary,
         Kind::Temporal(Temporal::Date) => Primitive::Date,
-        Kind::Temporal(Temporal::Time(_)) => Primitive::Time,
         Kind::Temporal(Temporal::LocalTimestamp(_)) => Primitive::Timestamp,
         Kind::Temporal(Temporal::Timestamp(_)) | Kind::Rfc3339 => Primitive::Timestamptz,
         Kind::List(_) | Kind::Map(_) | Kind::Record(_) => return None,
@@ -42,10 +47,11 @@ pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
 
 /// Returns the column type for a value without a schema. `text` is valid JSON other than `null`.
 pub(super) fn infer_type(text: &str) -> Primitive {
+    let is_exact = |integer: i64| integer.unsigned_abs() <= EXACT_INTEGER_MAX;
     match text.bytes().next() {
         Some(b't' | b'f') => Primitive::Boolean,
         Some(b'"' | b'{' | b'[') => Primitive::String,
-        _ if is_float(text) => Primitive::Double,
+        _ if is_float(text) || text.parse::<i64>().is_ok_and(is_exact) => Primitive::Double,
         _ if text.parse::<i64>().is_ok() => Primitive::Long,
         _ if text.trim_start_matches('-').len() <= 38 => Primitive::Decimal { precision: 38, scale: 0 },
         _ => Primitive::String,
@@ -53,7 +59,7 @@ pub(super) fn infer_type(text: &str) -> Primitive {
 }
 
 /// Returns whether valid JSON is a number with a fraction or an exponent.
-pub(super) fn is_float(text: &str) -> bool {
+fn is_float(text: &str) -> bool {
     is_number(text) && text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E'))
 }
 
@@ -73,8 +79,14 @@ pub(super) fn convert<'a>(text: &'a str, kind: Option<&Kind>, ty: Primitive) -> 
         let content = json_text::string(text);
         string = Some(content.ok_or_else(|| Misfit::new("the string is not valid Unicode"))?);
     }
+    let input = Input { text, string, kind };
+    if matches!(ty, Primitive::Timestamp | Primitive::Timestamptz) && input.looks_like_seconds() {
+        return Err(Misfit::new(
+            "the number looks like seconds since 1970: send milliseconds, or declare the column as long",
+        ));
+    }
     // The reason names no value, because statuses and logs repeat it for readers who may lack access to the topic.
-    Input { text, string, kind }.convert(ty).ok_or_else(|| {
+    input.convert(ty).ok_or_else(|| {
         let found = match text.bytes().next() {
             Some(b't' | b'f') => "Boolean",
             Some(b'"') => "string",
@@ -100,6 +112,11 @@ impl<'a> Input<'a, '_> {
             Primitive::Binary => return self.binary().map(Value::Bytes),
             Primitive::String if is_bytes => {
                 return self.binary().filter(|bytes| str::from_utf8(bytes).is_ok()).map(Value::Bytes);
+            }
+            Primitive::String if matches!(self.temporal(), Some(Temporal::Time(_))) => {
+                let since_midnight = SignedDuration::from_micros(self.time()?.try_into().ok()?);
+                let time = Time::midnight().checked_add(since_midnight).ok()?;
+                return Some(Value::Bytes(format!("{time:.6}").into_bytes().into()));
             }
             Primitive::String => {
                 return Some(Value::Bytes(into_bytes(self.string.unwrap_or(Cow::Borrowed(self.text)))));
@@ -140,6 +157,11 @@ impl<'a> Input<'a, '_> {
 
     fn integer(&self) -> Option<i128> {
         let number = self.number()?;
+        // The shortest text of a large float is another integer than its value.
+        if let Some(kind @ (Kind::Float | Kind::Double)) = self.kind {
+            let value = float(number, *kind == Kind::Float).filter(|value| value.fract() == 0.0)?;
+            return format!("{value:.0}").parse().ok();
+        }
         number.parse::<i64>().ok().map(i128::from).or_else(|| scaled(number, 0))
     }
 
@@ -148,6 +170,12 @@ impl<'a> Input<'a, '_> {
             Some(Kind::Temporal(temporal)) => Some(*temporal),
             _ => None,
         }
+    }
+
+    /// Zero is the same instant in every unit.
+    fn looks_like_seconds(&self) -> bool {
+        self.temporal().is_none()
+            && self.integer().is_some_and(|count| (1..EPOCH_MILLIS_MIN).contains(&count.unsigned_abs()))
     }
 
     fn days(&self) -> Option<i128> {
@@ -281,7 +309,8 @@ mod tests {
             ("1.5E+1", "decimal(38,1)", 150),
             (r#""1969-12-31""#, "date", -1),
             (r#""00:00:01.5""#, "time", 1_500_000),
-            ("1500", "timestamptz", 1_500_000),
+            ("1900000000000", "timestamptz", 1_900_000_000_000_000),
+            ("0", "timestamptz", 0),
             (r#""1970-01-01T01:00:00+01:00""#, "timestamptz", 0),
             (r#""1969-12-31T23:59:59.9999999Z""#, "timestamptz", -1),
             (r#""9999-12-31T23:59:59Z""#, "timestamptz", 253_402_300_799_000_000),
@@ -310,6 +339,8 @@ mod tests {
             ("2932897", "date"),
             (r#""2030-01-01T10:00:00""#, "date"),
             ("86400000", "time"),
+            ("1900000000", "timestamptz"),
+            ("-1900000000", "timestamp"),
             (r#""10:00:00+01:00""#, "time"),
             (r#""2030-01-01T10:00:00""#, "timestamptz"),
             (r#""2030-01-01T10:00:00Z""#, "timestamp"),
@@ -328,6 +359,8 @@ mod tests {
         assert_eq!(typed("-1", nanos.clone(), Primitive::Timestamptz), Some(Value::Integer(-1)));
         assert_eq!(typed("1", nanos, Primitive::Date), None);
         assert_eq!(typed("0.1", Kind::Float, Primitive::Double), Some(Value::Float(f64::from(0.1_f32))));
+        let exact = typed("1.0737418e9", Kind::Float, Primitive::Long);
+        assert_eq!(exact, Some(Value::Integer(1 << 30)));
         let infinity = typed(r#""-Infinity""#, Kind::Double, Primitive::Double);
         assert_eq!(infinity, Some(Value::Float(f64::NEG_INFINITY)));
         assert_eq!(typed(r#""\u00ff""#, Kind::Latin1Bytes, Primitive::String), None);

@@ -12,14 +12,19 @@ use std::borrow::Cow;
 
 /// The name of the column of offsets.
 pub(super) const OFFSET: &str = "_offset";
+const KEY: &str = "_key";
 const HEADERS: &str = "_headers";
+/// The fixed columns that another engine may drop. The others identify a row, or keep what does not fit.
+pub(super) const DROPPABLE: [&str; 2] = [KEY, HEADERS];
+/// Takes the place of the Parquet column of a dropped one.
+pub(super) const DROPPED: usize = usize::MAX;
 
 /// The names and types in order. `None` is the type of the headers.
 pub(super) const COLUMNS: [(&str, Option<Primitive>); 7] = [
     ("_topic_partition", Some(Primitive::Int)),
     (OFFSET, Some(Primitive::Long)),
     ("_timestamp", Some(Primitive::Timestamptz)),
-    ("_key", Some(Primitive::Binary)),
+    (KEY, Some(Primitive::Binary)),
     (HEADERS, None),
     ("_value", Some(Primitive::Binary)),
     ("_error", Some(Primitive::String)),
@@ -59,10 +64,10 @@ impl FixedRow<'_> {
         self.buffer.push(partition, PRESENT, Some(Value::Integer(record.partition.into())));
         self.buffer.push(offset, PRESENT, Some(Value::Integer(record.offset.into())));
         let timestamp_misfit = self.timestamp(timestamp, record.timestamp_ms);
-        if let Some(bytes) = &record.key {
+        if let Some(bytes) = record.key.as_ref().filter(|_| key != DROPPED) {
             self.bytes(key, PRESENT, bytes);
         }
-        let headers_misfit = self.headers(headers, &record.headers);
+        let headers_misfit = if headers == DROPPED { None } else { self.headers(headers, &record.headers) };
         let misfits = [misfit, timestamp_misfit, headers_misfit].into_iter().flatten();
         let reason = misfits.map(|misfit| misfit.to_string()).reduce(|all, next| format!("{all}; {next}"));
         if let Some(reason) = &reason {

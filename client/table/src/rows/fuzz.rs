@@ -26,8 +26,10 @@ pub fn values(data: &[u8]) -> bool {
     let records: Vec<_> = (0..).zip(values).map(|(offset, value)| record(offset, value)).collect();
     let (_, typed) = write(Format::Registry, &records);
     let (schema, rows) = write(Format::Json, &records);
-    // A record that does not fit changes neither the columns nor another row.
-    let fitting = records.into_iter().zip(rows).filter(|(_, row)| fits(row));
+    // A value that is not a JSON object changes neither the columns nor another row.
+    let is_object =
+        |row: &Row| !matches!(column(row, "_error"), Field::Str(error) if !error.starts_with("field `"));
+    let fitting = records.into_iter().zip(rows).filter(|(_, row)| is_object(row));
     let (records, rows): (Vec<_>, Vec<_>) = fitting.unzip();
     assert_eq!(write(Format::Json, &records), (schema, rows));
     !records.is_empty() || typed.iter().any(fits)
@@ -110,7 +112,7 @@ fn write(format: Format, records: &[ConsumedRecord]) -> (Schema, Vec<Row>) {
     }
     // The next commit's writer must accept the table.
     let json = serde_json::to_string(&schema).expect("a schema has a JSON form");
-    assert_eq!(serde_json::from_str::<Schema>(&json).expect("the JSON form parses"), schema);
+    assert_eq!(serde_json::from_str::<Schema>(&json).expect("the JSON form parses").fields, schema.fields);
     assert_eq!(last_column_id, schema.highest_field_id());
     assert!(Writer::new(&options, &schema, last_column_id).is_ok());
     (schema, rows)
@@ -148,5 +150,5 @@ message M { int64 a=1; repeated S b=2; google.protobuf.Timestamp t=3; oneof o { 
 message S { map<int32,double> c=1; repeated bool d=2; }"#,
         r#"{"a":"2","b":[{"c":{"1":0.5},"d":[true]},{}],"t":"2030-01-31T12:00:00Z","u":"7"}"#,
     ),
-    (Language::Json, r#"{"type":"object"}"#, r#"{"a":3,"j":[1]}"#),
+    (Language::Json, r#"{"properties":{"a":{"type":"number"}}}"#, r#"{"a":3,"j":[1]}"#),
 ];

@@ -1,18 +1,31 @@
-//! Writes the fields of a JSON object without a schema, and adds a column for each new one.
+//! Writes the top-level fields of a JSON object, and adds a column for each new one.
+//!
+//! Many programs write 10.0 as 10, and Iceberg cannot change a stored `long` to a `double`. A number without a stated type
+//! therefore starts a `double` column. Until a file or a fraction is in it, an integer beyond 2^53 can still make it `long`.
 
 use super::{
-    buffer::{Levels, RowBuffer},
-    columns::Columns,
-    convert::{convert, infer_type, is_float},
+    buffer::{Levels, RowBuffer, Value},
+    columns::{Columns, too_many_columns},
+    companion,
+    convert::{convert, infer_type},
     json_text,
-    misfit::Misfit,
+    misfit::{Misfit, Misfits},
     names::Resolved,
 };
 use crate::schema::Primitive;
 use cairn_schema::limits::MAX_DEPTH;
+use std::collections::HashMap;
 
-/// Appends entries to the current row. After a failure the columns are unchanged, and the caller discards the entries.
-pub(super) fn write(value: &[u8], columns: &mut Columns, buffer: &mut RowBuffer) -> Result<(), Misfit> {
+/// The types that a JSON Schema states for its properties.
+pub(super) type JsonTypes = HashMap<String, Primitive>;
+
+/// Appends the fields that fit to the current row. A value that is not a JSON object changes neither the row nor the columns.
+pub(super) fn write(
+    value: &[u8],
+    types: Option<&JsonTypes>,
+    columns: &mut Columns,
+    buffer: &mut RowBuffer,
+) -> Result<(), Misfit> {
     if value.starts_with(&[0]) {
         return Err(Misfit::new(
             "the value starts with a zero byte: if a schema id follows, use the format `registry`",
@@ -20,29 +33,42 @@ pub(super) fn write(value: &[u8], columns: &mut Columns, buffer: &mut RowBuffer)
     }
     let text = str::from_utf8(value).map_err(|error| Misfit::new(format_args!("invalid JSON: {error}")))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let known = columns.schema().fields.len();
-    let mut row = JsonRow { columns, buffer, widened: Vec::new() };
-    let result = json_text::members(text, &mut |name, value| {
-        row.member(&name, value).map_err(|misfit| misfit.in_field(&name))
-    });
-    if let Err(misfit) = result {
-        row.columns.truncate(known);
-        return Err(misfit);
-    }
-    for position in row.widened {
-        row.columns.retype(position, Primitive::Double);
-    }
-    Ok(())
+    JsonRow { types, columns, buffer, final_types: Vec::new(), is_too_wide: false }.object(text)
 }
 
 struct JsonRow<'a> {
+    types: Option<&'a JsonTypes>,
     columns: &'a mut Columns,
     buffer: &'a mut RowBuffer,
-    /// The columns that change from `long` to `double` if the whole record fits.
-    widened: Vec<usize>,
+    /// The tentative columns whose type this record decides, if it is valid JSON.
+    final_types: Vec<(usize, Primitive)>,
+    /// Whether the record's new fields exceed the limit of columns.
+    is_too_wide: bool,
 }
 
 impl JsonRow<'_> {
+    fn object(mut self, text: &str) -> Result<(), Misfit> {
+        let known = self.columns.schema().fields.len();
+        let mut misfits = Misfits::default();
+        let parsed = json_text::members(text, &mut |name, value| {
+            if let Err(misfit) = self.member(&name, value) {
+                misfits.add(misfit.in_field(&name));
+            }
+            Ok(())
+        });
+        // One wide record must not use up the table's columns, so a second pass fills only the existing ones.
+        if parsed.is_err() || (self.is_too_wide && self.columns.schema().fields.len() > known) {
+            self.buffer.discard_row();
+            self.columns.truncate(known);
+            self.final_types.clear();
+            return parsed.and_then(|()| self.object(text));
+        }
+        for (position, ty) in self.final_types {
+            self.columns.finalize_type(position, ty);
+        }
+        misfits.into_result()
+    }
+
     fn member(&mut self, name: &str, text: &str) -> Result<(), Misfit> {
         // A null has no type, so it adds no column.
         if text == "null" {
@@ -53,25 +79,61 @@ impl JsonRow<'_> {
         {
             return Err(Misfit::new(format_args!("the record is nested more than {MAX_DEPTH} levels deep")));
         }
+        let in_schema = self.types.and_then(|types| types.get(name).copied());
         let position = match self.columns.names().resolve(name)? {
-            Resolved::Existing(position) => position,
-            Resolved::New(column) => self.columns.add(column, infer_type(text))?,
+            Resolved::Existing(position) => Some(position),
+            Resolved::New(column) => Some(self.add(column, in_schema, text)?),
+            Resolved::Dropped => None,
         };
-        let nested =
-            || Misfit::new("the column is a struct, list or map, which only a registered schema can fill");
-        let slot = self.columns.slot(position).ok_or_else(nested)?;
-        let mut ty = slot.primitive.ok_or_else(nested)?;
-        self.check_unused(slot.leaf)?;
-        // Many programs write 10.0 as 10, and Iceberg cannot make this change once a file has the column.
-        if slot.is_tentative
-            && ty == Primitive::Long
-            && is_float(text)
-            && !self.buffer.has_large_integer(slot.leaf)
-        {
-            ty = Primitive::Double;
-            self.widened.push(position);
+        let first = position.map(|position| self.fill(position, text));
+        let companion = match (self.columns.declared(name, position), in_schema) {
+            (Some(declared), _) => declared.companion,
+            (None, Some(ty)) => self.companion(name, position, ty, text),
+            (None, None) => None,
+        };
+        let second = companion.map(|position| self.fill(position, text));
+        first.into_iter().chain(second).reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    /// Returns the companion of a field whose first column does not suit the type in its schema.
+    fn companion(&mut self, name: &str, first: Option<usize>, ty: Primitive, text: &str) -> Option<usize> {
+        let present = first.and_then(|position| self.columns.slot(position)?.primitive);
+        if present.is_some_and(|present| companion::holds(present, ty)) {
+            return None;
         }
-        self.buffer.push(slot.leaf, Levels { definition: 1, repetition: 0 }, Some(convert(text, None, ty)?));
+        match self.columns.names().resolve(&companion::name(name, ty)).ok()? {
+            Resolved::Existing(position) => Some(position),
+            Resolved::New(column) if first.is_some() => self.add(column, Some(ty), text).ok(),
+            Resolved::New(_) | Resolved::Dropped => None,
+        }
+    }
+
+    fn add(&mut self, column: String, stated: Option<Primitive>, text: &str) -> Result<usize, Misfit> {
+        if self.is_too_wide {
+            return Err(too_many_columns());
+        }
+        let ty = stated.unwrap_or_else(|| infer_type(text));
+        let is_tentative = stated.is_none() && ty == Primitive::Double;
+        self.columns.add(column, ty, is_tentative).inspect_err(|_| self.is_too_wide = true)
+    }
+
+    fn fill(&mut self, position: usize, text: &str) -> Result<(), Misfit> {
+        let nested =
+            || Misfit::new("the column is a struct, list or map, which only Avro and Protobuf can fill");
+        let slot = self.columns.slot(position).ok_or_else(nested)?;
+        let ty = slot.primitive.ok_or_else(nested)?;
+        self.check_unused(slot.leaf)?;
+        let value = if !slot.is_tentative {
+            convert(text, None, ty)?
+        } else if let Ok(integer) = text.parse::<i64>() {
+            if infer_type(text) == Primitive::Long {
+                self.final_types.push((position, Primitive::Long));
+            }
+            Value::Integer(integer.into())
+        } else {
+            convert(text, None, ty).inspect(|_| self.final_types.push((position, ty)))?
+        };
+        self.buffer.push(slot.leaf, Levels { definition: 1, repetition: 0 }, Some(value));
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The reason why a record does not fit its table.
+//! The reason why a record, or one of its fields, does not fit its table.
 
 use std::fmt;
 
@@ -36,6 +36,40 @@ impl fmt::Display for Misfit {
             write!(f, "field `{}`: ", self.path)?;
         }
         f.write_str(&self.reason)
+    }
+}
+
+/// The values of one record that do not fit. Only the first one keeps its reason, because a record chooses their number.
+#[derive(Default)]
+pub(super) struct Misfits {
+    first: Option<Misfit>,
+    count: usize,
+}
+
+impl Misfits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+
+    pub(super) fn add(&mut self, misfit: Misfit) {
+        self.first.get_or_insert(misfit);
+        self.count += 1;
+    }
+
+    /// Adds the misfits inside a field.
+    pub(super) fn add_field(&mut self, name: &str, inner: Self) {
+        if self.is_empty() {
+            self.first = inner.first.map(|misfit| misfit.in_field(name));
+        }
+        self.count += inner.count;
+    }
+
+    pub(super) fn into_result(self) -> Result<(), Misfit> {
+        let Some(mut first) = self.first else { return Ok(()) };
+        if self.count > 1 {
+            first.reason = format!("{} (the first of {} values that do not fit)", first.reason, self.count);
+        }
+        Err(first)
     }
 }
 

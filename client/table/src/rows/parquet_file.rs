@@ -234,7 +234,7 @@ impl Leaf {
     /// Adds a value to the metrics, and returns it in the column's final type.
     fn measure(&mut self, value: Stored) -> Stored {
         let value = match value {
-            // The column was a tentative `long`, and had only integers that a double holds exactly.
+            // The column was tentative, and a double holds this integer exactly.
             Stored::Integer(integer) if self.ty == Primitive::Double => Stored::Float(integer as f64),
             other => other,
         };

@@ -1,6 +1,6 @@
 //! The registered schemas that a writer has received, and their plans, within a limit of memory.
 
-use super::{misfit::Misfit, plan::Plan};
+use super::{convert::column_type, json_row::JsonTypes, misfit::Misfit, plan::Plan};
 use cairn_record::schema_id::SchemaId;
 use cairn_schema::Schema;
 use std::{collections::HashMap, sync::Arc};
@@ -18,6 +18,8 @@ pub(super) struct SchemaCache {
     schemas: HashMap<SchemaId, Result<Arc<Schema>, Misfit>>,
     schema_bytes: usize,
     plans: HashMap<PlanKey, Result<Arc<Plan>, Misfit>>,
+    json_types: HashMap<SchemaId, JsonTypes>,
+    /// The size of `plans` and `json_types`.
     plan_bytes: usize,
 }
 
@@ -50,8 +52,22 @@ impl SchemaCache {
         self.plans.insert(key, plan);
     }
 
+    pub(super) fn json_types(&mut self, id: SchemaId, schema: &Schema) -> &JsonTypes {
+        if self.plan_bytes >= MAP_BYTES_MAX && !self.json_types.contains_key(&id) {
+            self.clear_plans();
+        }
+        self.json_types.entry(id).or_insert_with(|| {
+            let members = schema.shape(&[]).into_iter().flat_map(|shape| shape.records).flatten();
+            let types: JsonTypes =
+                members.filter_map(|member| Some((member.name, column_type(&member.kind)?))).collect();
+            self.plan_bytes += ENTRY_BYTES + types.keys().map(|name| ENTRY_BYTES + name.len()).sum::<usize>();
+            types
+        })
+    }
+
     pub(super) fn clear_plans(&mut self) {
         self.plans.clear();
+        self.json_types.clear();
         self.plan_bytes = 0;
     }
 

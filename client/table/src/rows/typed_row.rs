@@ -4,7 +4,7 @@ use super::{
     buffer::{Levels, RowBuffer, Value},
     convert::convert,
     json_text,
-    misfit::Misfit,
+    misfit::{Misfit, Misfits},
     plan::{Member, Node, Plan, Step},
 };
 use std::borrow::Cow;
@@ -13,15 +13,17 @@ use std::borrow::Cow;
 /// can expand to any number.
 const ENTRIES_MAX: usize = 500_000;
 
-/// Appends entries to the current row. After a failure, the caller discards them.
+/// Appends the values that fit to the current row, and null for the others. A row that is too large gets no entry.
 pub(super) fn write(text: &str, plan: &Plan, buffer: &mut RowBuffer) -> Result<(), Misfit> {
-    let mut row = TypedRow { buffer, entries: 0 };
+    let mut row = TypedRow { buffer, entries: 0, misfits: Misfits::default() };
     let start = Position::default();
-    match plan.members.first() {
-        Some(whole) if plan.is_whole_value => row.node(&whole.node, text, start.shifted(whole.offset)),
+    let written = match plan.members.first() {
+        Some(whole) if plan.is_whole_value => row.member(whole, text, start),
         _ if text == "null" => Ok(()),
         _ => row.members(&plan.members, text, start),
-    }
+    };
+    written.inspect_err(|_| row.buffer.discard_row())?;
+    row.misfits.into_result()
 }
 
 /// Where the next value goes.
@@ -56,9 +58,12 @@ impl Position {
     }
 }
 
+/// An `Err` of its methods rejects the whole row.
 struct TypedRow<'a> {
     buffer: &'a mut RowBuffer,
     entries: usize,
+    /// The rejected values inside the current field.
+    misfits: Misfits,
 }
 
 impl TypedRow<'_> {
@@ -68,7 +73,10 @@ impl TypedRow<'_> {
         }
         let inside = at.inside();
         match &node.step {
-            Step::Primitive(kind, ty) => self.push(inside, Some(convert(text, Some(kind), *ty)?)),
+            Step::Primitive(kind, ty) => match convert(text, Some(kind), *ty) {
+                Ok(value) => self.push(inside, Some(value)),
+                Err(misfit) => self.reject(node, at, misfit),
+            },
             Step::Struct(members, unfilled) => {
                 self.members(members, text, inside)?;
                 unfilled.iter().try_for_each(|leaves| self.nulls(inside.shifted(leaves.start), leaves.len()))
@@ -83,44 +91,77 @@ impl TypedRow<'_> {
                 })
             }
             Step::Map(_) if text == "{}" => self.nulls(inside, node.leaves),
+            // Some readers fail a whole query for one repeated key.
+            Step::Map(_) if repeats_key(text)? => {
+                self.reject(node, at, Misfit::new("the map has a key twice"))
+            }
             Step::Map(value) => self.map(value, text, inside.first_item()),
-            Step::Mismatch => Err(Misfit::new("the column has another structure than the field")),
+            Step::Branch(name, branch) => json_text::members(text, &mut |found, value| {
+                if found == *name {
+                    self.node(branch, value, at)
+                } else {
+                    self.reject(node, at, Misfit::new("the column holds another branch of the union"))
+                }
+            }),
+            Step::Mismatch => {
+                self.reject(node, at, Misfit::new("the column has another structure than the field"))
+            }
         }
+    }
+
+    /// Writes null for a value that does not fit.
+    fn reject(&mut self, node: &Node, at: Position, misfit: Misfit) -> Result<(), Misfit> {
+        self.misfits.add(misfit);
+        self.nulls(at, node.leaves)
     }
 
     fn members(&mut self, members: &[Member], text: &str, at: Position) -> Result<(), Misfit> {
         let mut remaining = members.iter();
         json_text::members(text, &mut |name, value| {
             for member in remaining.by_ref() {
-                let at = at.shifted(member.offset);
                 if member.name == name {
-                    return self.node(&member.node, value, at).map_err(|misfit| misfit.in_field(&name));
+                    return self.member(member, value, at);
                 }
-                self.nulls(at, member.node.leaves)?;
+                self.member(member, "null", at)?;
             }
             Err(Misfit::new("the schema has no such field").in_field(&name))
         })?;
-        remaining.try_for_each(|member| self.nulls(at.shifted(member.offset), member.node.leaves))
+        remaining.try_for_each(|member| self.member(member, "null", at))
+    }
+
+    /// Writes a field to each of its columns. It fits if one of them holds all of it.
+    fn member(&mut self, member: &Member, text: &str, at: Position) -> Result<(), Misfit> {
+        let targets = match &member.targets {
+            Ok(targets) => targets,
+            Err(misfit) => {
+                if text != "null" {
+                    self.misfits.add(misfit.clone().in_field(&member.name));
+                }
+                return self.count_entry();
+            }
+        };
+        let outer = std::mem::take(&mut self.misfits);
+        let mut fits = false;
+        for target in targets {
+            self.misfits = Misfits::default();
+            self.node(&target.node, text, at.shifted(target.offset))?;
+            fits |= self.misfits.is_empty();
+        }
+        let inner = std::mem::replace(&mut self.misfits, outer);
+        if !fits {
+            self.misfits.add_field(&member.name, inner);
+        }
+        Ok(())
     }
 
     fn map(&mut self, node: &Node, text: &str, mut next: Position) -> Result<(), Misfit> {
-        let mut keys = Vec::new();
         json_text::members(text, &mut |key, value| {
             // A key is required, so it adds no level.
             self.push(next, Some(Value::Bytes(Cow::Borrowed(key.as_bytes()))))?;
             self.node(node, value, next.shifted(1))?;
-            keys.push(key);
             next = next.next_item();
             Ok(())
-        })?;
-        // Some readers fail a whole query for one repeated key.
-        let count = keys.len();
-        keys.sort_unstable();
-        keys.dedup();
-        if keys.len() < count {
-            return Err(Misfit::new("the map has a key twice"));
-        }
-        Ok(())
+        })
     }
 
     fn nulls(&mut self, at: Position, leaves: usize) -> Result<(), Misfit> {
@@ -132,11 +173,28 @@ impl TypedRow<'_> {
     }
 
     fn push(&mut self, at: Position, value: Option<Value<'_>>) -> Result<(), Misfit> {
+        self.buffer.push(at.leaf, at.levels, value);
+        self.count_entry()
+    }
+
+    fn count_entry(&mut self) -> Result<(), Misfit> {
         self.entries += 1;
         if self.entries > ENTRIES_MAX {
             return Err(Misfit::new(format_args!("the row would have more than {ENTRIES_MAX} values")));
         }
-        self.buffer.push(at.leaf, at.levels, value);
         Ok(())
     }
+}
+
+fn repeats_key(map: &str) -> Result<bool, Misfit> {
+    let mut keys = Vec::new();
+    json_text::members(map, &mut |key, _| {
+        // A larger map fails the whole row anyway.
+        if keys.len() < ENTRIES_MAX {
+            keys.push(key);
+        }
+        Ok(())
+    })?;
+    keys.sort_unstable();
+    Ok(!keys.is_sorted_by(|earlier, later| earlier < later))
 }

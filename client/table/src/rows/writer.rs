@@ -33,7 +33,7 @@ const HEADER_BYTES: usize = 100;
 /// What a value with a schema needs, whatever its size: the largest JSON, and its copies.
 const DECODED_BYTES_MAX: usize = (1 + COPIES_MAX) * MAX_JSON_BYTES;
 
-/// Whether a value has filled its columns.
+/// Whether all of a value is in its columns.
 type Written = Result<(), Misfit>;
 
 /// Returns the schema with which to create a table: the fixed columns and the declared ones.
@@ -93,7 +93,7 @@ impl Writer {
     /// Creates a writer for a table with this current schema and `last-column-id`.
     ///
     /// # Errors
-    /// Fails with [`WriteError::Schema`] if the table has a required column, or if a fixed or declared column has a type that
+    /// Fails with [`WriteError::Schema`] if the table has a required column, or if a fixed column has a type that
     /// Iceberg cannot promote to the expected one.
     pub fn new(options: &Options, schema: &Schema, last_column_id: i32) -> Result<Self, WriteError> {
         Ok(Self {
@@ -142,7 +142,7 @@ impl Writer {
             (_, Some(value)) if value.len() > MAX_JSON_BYTES => {
                 Err(Misfit::new(format_args!("the value is larger than {MAX_JSON_BYTES} bytes")))
             }
-            (Format::Json, Some(value)) => json_row::write(value, &mut self.columns, &mut self.buffer),
+            (Format::Json, Some(value)) => json_row::write(value, None, &mut self.columns, &mut self.buffer),
             (Format::Registry, Some(value)) => {
                 let header = record.headers.last(Part::Value.header()).and_then(|header| header.value);
                 match Framed::parse(header.as_deref(), value) {
@@ -158,9 +158,6 @@ impl Writer {
                 }
             }
         };
-        if written.is_err() {
-            self.buffer.discard_row();
-        }
         let row = FixedRow {
             buffer: &mut self.buffer,
             leaves: self.columns.fixed_leaves(),
@@ -230,7 +227,8 @@ impl Writer {
         let body = framed.body();
         let body: &[u8] = &body;
         if schema.format() == cairn_schema::Format::Json {
-            return Ok(Some(json_row::write(body, &mut self.columns, &mut self.buffer)));
+            let types = self.cache.json_types(id, schema);
+            return Ok(Some(json_row::write(body, Some(types), &mut self.columns, &mut self.buffer)));
         }
         // Decoding comes first, so that random bytes after a schema's id do not add its columns.
         let decoded = if is_reserved {
@@ -263,10 +261,12 @@ impl Writer {
 
     /// Changes the columns to those that a plan needs.
     fn adopt(&mut self, planned: Planned) -> Result<Arc<Plan>, WriteError> {
-        if planned.fields != self.columns.schema().fields {
+        if planned.schema.fields != self.columns.schema().fields {
             // A new member of a struct would need levels for the buffered rows, and moves the Parquet columns after it.
             self.write_row_group()?;
-            self.columns.replace(planned.fields, planned.last_id);
+        }
+        if planned.schema != *self.columns.schema() {
+            self.columns.replace(planned.schema, planned.last_id);
             self.cache.clear_plans();
         }
         self.columns.finalize_types();

@@ -64,6 +64,11 @@ impl Primitive {
         Some(Self::Decimal { precision, scale })
     }
 
+    /// Returns whether this type is `other`, or a promotion of it.
+    pub(crate) fn includes(self, other: Self) -> bool {
+        self == other || other.promotes_to(self)
+    }
+
     /// Returns whether a column of this type may change to the different type `wider` without rewriting its files.
     #[must_use]
     pub fn promotes_to(self, wider: Self) -> bool {

@@ -128,9 +128,10 @@ pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
             table
                 .finding(FindingId::TableRecordsFailing, &predicate)
                 .evidence([last])
-                .impact("their rows have only the record's bytes in _value, and the reason in _error")
+                .impact("each field that does not fit is null; the row has the record's bytes in _value, and the reason in _error")
                 .remedy(
-                    "Query the column _error. Then correct the producer, or the table's format or columns.",
+                    "Query the column _error. Then correct the producer or the table's format, or declare the field's type with \
+                     --column NAME:TYPE, which adds a column if needed. Keep the old column, because it has the earlier values.",
                     table.command("describe"),
                 )
         })

@@ -1,6 +1,6 @@
 //! Columns from JSON without a schema.
 
-use super::{Table, assert_misfit};
+use super::{Table, beside_misfit};
 use crate::rows::Format;
 use serde_json::json;
 
@@ -17,53 +17,64 @@ fn each_top_level_field_is_a_column_and_nested_values_are_text() {
         "{}",
     ]);
     let second = json!({"ok": true, "tags": "[1, 2.50]", "name": "5", "big": "18446744073709551615"});
-    assert_eq!(rows, [json!({"id": 1, "name": "a\n"}), second, json!({})]);
+    assert_eq!(rows, [json!({"id": 1.0, "name": "a\n"}), second, json!({})]);
     assert_eq!(
         table.columns(),
-        ["id: long", "name: string", "ok: boolean", "tags: string", "big: decimal(38, 0)"]
+        ["id: double", "name: string", "ok: boolean", "tags: string", "big: decimal(38, 0)"]
     );
 }
 
 #[test]
-fn long_becomes_double_only_before_a_file_has_it_and_without_rounding() {
+fn whole_number_may_become_fractional_and_no_integer_is_rounded() {
     let mut table = table(&[]);
-    let rows = table.commit(&[r#"{"a":1,"b":1,"c":9007199254740993}"#, r#"{"a":1.5}"#, r#"{"c":1.5}"#]);
-    assert_eq!(rows[..2], [json!({"a": 1.0, "b": 1, "c": 9_007_199_254_740_993_i64}), json!({"a": 1.5})]);
-    assert_misfit(&rows[2], "field `c`: the column's type long cannot hold this number");
-    let rows = table.commit(&[r#"{"b":1.5}"#, r#"{"b":2.0}"#]);
-    assert_misfit(&rows[0], "field `b`");
-    assert_eq!(rows[1], json!({"b": 2}));
-    assert_eq!(table.columns(), ["a: double", "b: long", "c: long"]);
+    let large = 9_007_199_254_740_993_i64;
+    let values = [json!({"a": 2, "id": 1, "c": 0.5}), json!({"id": large, "c": large})];
+    let rows = table.commit(&values.map(|value| value.to_string()));
+    assert_eq!(rows[0], json!({"a": 2.0, "id": 1, "c": 0.5}));
+    assert_eq!(beside_misfit(&rows[1], "field `c`"), json!({"id": large}));
+    let values = [json!({"a": 1.5}), json!({"a": large, "id": 0.5})];
+    let rows = table.commit(&values.map(|value| value.to_string()));
+    assert_eq!(rows[0], json!({"a": 1.5}));
+    assert_eq!(beside_misfit(&rows[1], "the first of 2 values"), json!({}));
 }
 
 #[test]
-fn misfit_keeps_its_bytes_and_changes_no_column() {
+fn odd_field_leaves_the_other_columns_filled() {
     let wide: Vec<_> = (0..1000).map(|index| format!(r#""f{index}":1"#)).collect();
+    for (field, reason) in [
+        (r#""b":"text""#.to_owned(), "field `b`: the column's type boolean cannot hold this string"),
+        (r#""b":"\udc00""#.to_owned(), "not valid Unicode"),
+        (r#""at":1900000000"#.to_owned(), "looks like seconds"),
+        (r#""x.y":2"#.to_owned(), "the same column"),
+        (r#""x_y":null"#.to_owned(), "the same column"),
+        (format!(r#""{}":1"#, "n".repeat(256)), "longer than 255"),
+        (format!(r#""new":{}{}"#, "[".repeat(64), "]".repeat(64)), "64 levels"),
+        (wide.join(","), "more than 1000 columns"),
+    ] {
+        let mut table = table(&["x_y:long", "b:boolean", "at:timestamptz", "z:long"]);
+        let rows = table.commit(&[format!(r#"{{"x_y":1,{field},"z":3}}"#)]);
+        assert_eq!(beside_misfit(&rows[0], reason), json!({"x_y": 1, "z": 3}));
+        assert_eq!(table.columns().len(), 4);
+    }
+}
+
+#[test]
+fn value_that_is_no_object_keeps_its_bytes_and_changes_no_column() {
     let misfits = [
-        (
-            br#"{"new":1,"a":0.5,"b":"text"}"#.to_vec(),
-            "field `b`: the column's type boolean cannot hold this string",
-        ),
-        (br#"{"new":1,"a":0.5,"#.to_vec(), "invalid JSON"),
+        (br#"{"new":1,"a":9007199254740993,"#.to_vec(), "invalid JSON"),
         (br#"{"a":0.5} x"#.to_vec(), "invalid JSON"),
         (b"{\"a\":\"\xff\"}".to_vec(), "invalid JSON"),
-        (br#"{"new":"\udc00"}"#.to_vec(), "not valid Unicode"),
-        (br#"{"a":1,"a":2}"#.to_vec(), "the same column"),
-        (br#"{"a":1,"a":null}"#.to_vec(), "the same column"),
-        (br#"{"x.y":1,"x_y":2}"#.to_vec(), "the same column"),
         (b"[1]".to_vec(), "not a JSON object"),
         (Vec::new(), "not a JSON object"),
         (b"\0\0\0\0\x01{}".to_vec(), "the format `registry`"),
-        (format!(r#"{{"new":{}{}}}"#, "[".repeat(64), "]".repeat(64)).into_bytes(), "64 levels"),
         (format!(r#"{{"new":{}"#, "[".repeat(100_000)).into_bytes(), "invalid JSON"),
-        (format!("{{{}}}", wide.join(",")).into_bytes(), "more than 1000 columns"),
     ];
     for (value, reason) in misfits {
         let mut table = table(&[]);
         let rows = table.commit(&[br#"{"a":1,"b":true}"#.to_vec(), value, br#"{"a":2,"new":"x"}"#.to_vec()]);
-        assert_misfit(&rows[1], reason);
-        assert_eq!([&rows[0], &rows[2]], [&json!({"a": 1, "b": true}), &json!({"a": 2, "new": "x"})]);
-        assert_eq!(table.columns(), ["a: long", "b: boolean", "new: string"]);
+        assert_eq!(beside_misfit(&rows[1], reason), json!({}));
+        assert_eq!([&rows[0], &rows[2]], [&json!({"a": 1.0, "b": true}), &json!({"a": 2.0, "new": "x"})]);
+        assert_eq!(table.columns(), ["a: double", "b: boolean", "new: string"]);
         assert_eq!(table.last_id, 13);
     }
 }
@@ -73,7 +84,7 @@ fn field_cannot_overwrite_a_fixed_column_or_a_column_of_another_case() {
     let mut table = table(&[]);
     let value = r#"{"_offset":9,"_error":"no","p":1,"P":2}"#;
     for _ in 0..2 {
-        assert_eq!(table.commit(&[value]), [json!({"_offset_": 9, "_error_": "no", "p": 1, "P_": 2})]);
+        assert_eq!(table.commit(&[value]), [json!({"_offset_": 9.0, "_error_": "no", "p": 1.0, "P_": 2.0})]);
     }
 }
 

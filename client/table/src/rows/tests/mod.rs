@@ -1,5 +1,6 @@
 //! Tests of the writer, which read its files with Parquet's own reader.
 
+mod evolution;
 mod files;
 mod json;
 mod random;
@@ -56,7 +57,7 @@ impl Table {
         finished
     }
 
-    /// Returns each row's own columns that are not null, or the `_error` of a record that does not fit.
+    /// Returns each row's own columns that are not null, and its `_error`.
     fn commit<V: AsRef<[u8]>>(&mut self, values: &[V]) -> Vec<Value> {
         let records: Vec<_> =
             (0..).zip(values).map(|(offset, value)| record(offset, value.as_ref())).collect();
@@ -78,9 +79,17 @@ fn own_columns(mut row: Map<String, Value>, value: &[u8]) -> Value {
     for name in ["_topic_partition", "_offset", "_headers"] {
         row.remove(name).unwrap();
     }
-    let Some(error) = row.remove("_error") else { return Value::Object(row) };
-    assert_eq!(Value::Object(row), json!({"_value": hex(value)}), "{error}");
-    error
+    assert_eq!(row.remove("_value"), row.get("_error").map(|_| json!(hex(value))));
+    Value::Object(row)
+}
+
+/// Returns the columns of a row whose `_error` contains `part`.
+#[track_caller]
+fn beside_misfit(row: &Value, part: &str) -> Value {
+    assert_misfit(row, part);
+    let mut row = row.clone();
+    row.as_object_mut().unwrap().remove("_error");
+    row
 }
 
 fn describe(ty: &Type) -> String {
@@ -147,5 +156,5 @@ fn hex(bytes: &[u8]) -> String {
 
 #[track_caller]
 fn assert_misfit(row: &Value, part: &str) {
-    assert!(row.as_str().is_some_and(|error| error.contains(part)), "{row}");
+    assert!(row["_error"].as_str().is_some_and(|error| error.contains(part)), "{row}");
 }

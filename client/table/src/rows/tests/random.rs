@@ -1,6 +1,6 @@
 //! Random nested schemas and mutated records.
 
-use super::Table;
+use super::{Table, beside_misfit};
 use crate::rows::{Format, fuzz};
 use cairn_schema::Format as Language;
 use proptest::{collection::vec, prelude::*, sample::Index};
@@ -78,13 +78,15 @@ proptest! {
         let mut expected = Vec::new();
         for choices in records {
             let value = tree.value(&mut choices.into_iter());
-            // The date is out of range, so the writer must take back the entries of `v`.
+            // The date is out of range, which must not affect `v`.
             values.push(table.encode(id, &json!({"v": value, "day": i32::MAX})));
             values.push(table.encode(id, &json!({"v": value, "day": 1})));
             expected.push(if value.is_null() { json!({"day": 1}) } else { json!({"v": value, "day": 1}) });
         }
         let rows = table.commit(&values);
-        prop_assert!(rows.iter().step_by(2).all(Value::is_string));
+        for (row, expected) in rows.iter().step_by(2).zip(&expected) {
+            prop_assert_eq!(&beside_misfit(row, "field `day`")["v"], &expected["v"]);
+        }
         prop_assert_eq!(rows.into_iter().skip(1).step_by(2).collect::<Vec<_>>(), expected);
     }
 

@@ -1,6 +1,6 @@
 //! Columns from registered schemas.
 
-use super::{Table, assert_misfit, record, rows};
+use super::{Table, assert_misfit, beside_misfit, record, rows};
 use crate::rows::{Appended, Format};
 use bytes::Bytes;
 use cairn_client::Header;
@@ -8,16 +8,16 @@ use cairn_record::schema_id::SchemaId;
 use cairn_schema::Format as Language;
 use serde_json::{Value, json};
 
-fn avro_record(name: &str, fields: &[(&str, Value)]) -> Value {
+pub(super) fn avro_record(name: &str, fields: &[(&str, Value)]) -> Value {
     let fields: Vec<_> = fields.iter().map(|(name, ty)| json!({"name": name, "type": ty})).collect();
     json!({"type": "record", "name": name, "fields": fields})
 }
 
-fn avro(table: &mut Table, fields: &[(&str, Value)]) -> i32 {
+pub(super) fn avro(table: &mut Table, fields: &[(&str, Value)]) -> i32 {
     table.register(Language::Avro, &avro_record("Root", fields).to_string())
 }
 
-fn array(items: Value) -> Value {
+pub(super) fn array(items: Value) -> Value {
     json!({"type": "array", "items": items})
 }
 
@@ -41,10 +41,10 @@ fn avro_types_become_typed_columns() {
         ],
     );
     let value = json!({"b": "\u{ff}a", "m": "-1.25", "d": 3, "t": 4, "l": 5999, "x": "NaN", "u": {"int": 6}, "next": null, "e": {}});
-    let expected = json!({"b": "ff61", "m": "-125", "d": 3, "t": 4000, "l": 5, "x": "NaN", "u": r#"{"int":6}"#, "e": "{}"});
+    let expected = json!({"b": "ff61", "m": "-125", "d": 3, "t": "00:00:00.004000", "l": 5, "x": "NaN", "u": r#"{"int":6}"#, "e": "{}"});
     let encoded = table.encode(id, &value);
     assert_eq!(table.commit(&[encoded]), [expected]);
-    let expected = "b: binary; m: decimal(25, 2); d: date; t: time; l: timestamp; x: double; u: string; next: string; e: string";
+    let expected = "b: binary; m: decimal(25, 2); d: date; t: string; l: timestamp; x: double; u: string; next: string; e: string";
     assert_eq!(table.columns().join("; "), expected);
 }
 
@@ -96,21 +96,18 @@ fn new_versions_add_and_promote_columns_and_keep_every_id() {
 }
 
 #[test]
-fn other_changes_of_type_keep_the_column_and_fit_value_by_value() {
+fn odd_nested_value_and_field_without_a_column_cost_only_themselves() {
     let mut table = Table::new(Format::Registry, &[]);
-    let old = avro(&mut table, &[("n", json!("long")), ("s", array(json!("int")))]);
-    let new = avro(&mut table, &[("n", json!("double")), ("s", json!(["null", "string"]))]);
-    let values = [
-        table.encode(old, &json!({"n": 1, "s": [1]})),
-        table.encode(new, &json!({"n": 2.0, "s": null})),
-        table.encode(new, &json!({"n": 2.5, "s": null})),
-        table.encode(new, &json!({"n": 3.0, "s": "text"})),
-    ];
-    let rows = table.commit(&values);
-    assert_eq!(rows[..2], [json!({"n": 1, "s": [1]}), json!({"n": 2})]);
-    assert_misfit(&rows[2], "field `n`");
-    assert_misfit(&rows[3], "field `s`: the column has another structure");
-    assert_eq!(table.columns(), ["n: long", "s: list<int>"]);
+    let long_name = "n".repeat(256);
+    let item =
+        avro_record("Item", &[("day", json!({"type": "int", "logicalType": "date"})), ("n", json!("int"))]);
+    let id = avro(&mut table, &[("items", array(item)), (&long_name, json!("int"))]);
+    let value =
+        table.encode(id, &json!({"items": [{"day": i32::MAX, "n": 1}, {"day": 2, "n": 3}], long_name: 4}));
+    let rows = table.commit(&[value]);
+    let expected = json!({"items": [{"day": null, "n": 1}, {"day": 2, "n": 3}]});
+    assert_eq!(beside_misfit(&rows[0], "field `items.day`"), expected);
+    assert_misfit(&rows[0], "the first of 2 values");
 }
 
 #[test]
@@ -158,11 +155,21 @@ fn small_record_with_large_json_needs_memory_but_an_invalid_one_does_not() {
 }
 
 #[test]
-fn record_with_a_json_schema_is_treated_as_json() {
+fn json_schema_states_the_types_of_its_properties() {
     let mut table = Table::new(Format::Registry, &[]);
-    let id = table.register(Language::Json, r#"{"type":"object"}"#);
-    let encoded = table.encode(id, &json!({"a": [1]}));
-    assert_eq!(table.commit(&[encoded]), [json!({"a": "[1]"})]);
+    let properties = json!({
+        "a": {"type": "number"},
+        "b": {"oneOf": [{"type": "null"}, {"$ref": "#/definitions/id"}]},
+        "c": {"type": ["integer", "string"]},
+        "d": {"enum": [1, 2]},
+    });
+    let schema = json!({"allOf": [{"properties": properties}], "definitions": {"id": {"type": "integer"}}});
+    let id = table.register(Language::Json, &schema.to_string());
+    let encoded = table.encode(id, &json!({"a": 1, "b": 1, "c": 1, "d": 1, "e": [1]}));
+    assert_eq!(table.commit(&[encoded]), [json!({"a": 1.0, "b": 1, "c": "1", "d": 1, "e": "[1]"})]);
+    let id = table.register(Language::Json, r#"{"properties":{"b":{"type":"number"}}}"#);
+    let encoded = table.encode(id, &json!({"b": 1.5}));
+    assert_eq!(table.commit(&[encoded]), [json!({"b__double": 1.5})]);
 }
 
 #[test]
