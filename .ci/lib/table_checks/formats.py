@@ -20,6 +20,7 @@ RECORDS_PER_VERSION = 25
 TIERED = ("remote.storage.enable=true", "segment.bytes=64KiB", "local.retention.bytes=64KiB")
 
 DECLARED = {
+    "id": "long",
     "price": "decimal(9, 2)",
     "day": "date",
     "at": "time",
@@ -29,14 +30,14 @@ DECLARED = {
     "small": "int",
     "ratio": "float",
 }
-INFERRED = {"id": "long", "name": "string", "ok": "boolean", "amount": "double", "big": "decimal(38, 0)", "nested": "string"}
-RENAMED = {"user_name": "string", "ID_": "long", "_offset_": "long", "_file_": "string", "größe mit Raum": "long"}
+INFERRED = {"serial": "long", "name": "string", "ok": "boolean", "amount": "double", "big": "decimal(38, 0)", "nested": "string"}
+RENAMED = {"user_name": "string", "ID_": "double", "_offset_": "double", "_file_": "string", "größe mit Raum": "double"}
 FIRST_JSON: dict[bytes, Row] = {
-    b'{"id": 1, "name": "tea", "ok": true, "amount": 4.5, "big": 18446744073709551616, "nested": {"a": [1, null]}, "unset": null}': {
+    b'{"id": 1, "name": "tea", "ok": true, "amount": 4, "big": 18446744073709551616, "nested": {"a": [1, null]}, "unset": null}': {
         "id": 1,
         "name": "tea",
         "ok": True,
-        "amount": 4.5,
+        "amount": 4.0,
         "big": Decimal(1 << 64),
         "nested": '{"a": [1, null]}',
     },
@@ -48,27 +49,31 @@ FIRST_JSON: dict[bytes, Row] = {
         "paid": datetime.fromisoformat("2030-01-31T10:00:00Z"),
     },
     b'{"photo": "/wA=", "small": 5.0, "ratio": 0.25, "price": 3}': {"photo": b"\xff\0", "small": 5, "ratio": 0.25, "price": Decimal(3)},
+    b'{"serial": 9007199254740993}': {"serial": (1 << 53) + 1},
     b"{}": {},
 }
 LATER_JSON: dict[bytes, Row] = {
-    b'{"amount": 3, "nested": 7, "ok": null}': {"amount": 3.0, "nested": "7"},
+    b'{"amount": 3.5, "nested": 7, "ok": null}': {"amount": 3.5, "nested": "7"},
     b'{"user.name": "a", "ID": 2, "_offset": -1, "_file": "b"}': {"user_name": "a", "ID_": 2, "_offset_": -1, "_file_": "b"},
     '{"größe mit Raum": 3}'.encode(): {"größe mit Raum": 3},
 }
-JSON_MISFITS = (
-    b"",
-    b"not JSON",
-    b"\xff\xfe",
-    b"[1]",
-    b'{"id": 1',
-    b'{"id": 1.5}',
-    b'{"id": 1, "id": 2}',
-    b'{"never": 1, "ok": "yes"}',
-    b'{"price": 0.001}',
-    b'{"small": 2147483648}',
-    b'{"day": "2030-02-30"}',
-    b'{"nested": ' + b"[" * 100 + b"]" * 100 + b"}",
-)
+# With the columns that each record still fills.
+JSON_MISFITS: dict[bytes, Row] = {
+    b"": {},
+    b"not JSON": {},
+    b"\xff\xfe": {},
+    b"[1]": {},
+    b'{"never": 1': {},
+    b'{"id": 1.5, "name": "cake"}': {"name": "cake"},
+    b'{"id": 1, "id": 2}': {"id": 1},
+    b'{"id": 2, "ok": "yes"}': {"id": 2},
+    b'{"amount": 9007199254740993}': {},
+    b'{"paid": 1900000000}': {},
+    b'{"price": 0.001}': {},
+    b'{"small": 2147483648}': {},
+    b'{"day": "2030-02-30"}': {},
+    b'{"nested": ' + b"[" * 100 + b"]" * 100 + b"}": {},
+}
 
 
 def check_raw(site: Site) -> None:
@@ -98,7 +103,7 @@ def _check_json(warehouse: Warehouse) -> None:
     # Partitions have no common order, so the records that choose the types get their own commit.
     feed.write(FIRST_JSON)
     feed.wait()
-    feed.write(LATER_JSON | {value: misfit(value) for value in JSON_MISFITS})
+    feed.write(LATER_JSON | {value: misfit(value) | row for value, row in JSON_MISFITS.items()})
     added = {}
     for commit in range(3):
         feed.wait()
@@ -138,9 +143,12 @@ def check_json(site: Site) -> None:
     _check_json(warehouse)
     feed = Feed(warehouse, "json_schema")
     feed.create_table("--format=registry")
-    prefix = feed.register("JSON", '{"type": "object"}')
+    prefix = feed.register("JSON", '{"properties": {"id": {"type": "integer"}}}')
     feed.write({prefix + b'{"id": 1}': {"id": 1}, b'{"id": 2}': misfit(b'{"id": 2}')})
-    feed.check({".id": "long"})
+    feed.wait()
+    prefix = feed.register("JSON", '{"properties": {"id": {"type": "number"}}}')
+    feed.write({prefix + b'{"id": 3}': {"id": 3, "id__double": 3.0}, prefix + b'{"id": 3.5}': {"id__double": 3.5}})
+    feed.check({".id": "long", ".id__double": "double"})
 
 
 def check_schemas(site: Site, language: type[Format]) -> None:

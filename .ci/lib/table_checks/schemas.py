@@ -200,6 +200,10 @@ def _timestamps(per_second: int, encode: Callable[[int], bytes], *, has_zone: bo
     return _integers(-limit, limit, encode, lambda count: epoch + timedelta(microseconds=count * 1_000_000 // per_second))
 
 
+def _time_text(micros: int) -> str:
+    return (EPOCH + timedelta(microseconds=micros)).time().isoformat("microseconds")
+
+
 def _logical(base: str, name: str, column: str, sample: Callable[[Random], Sample]) -> Leaf:
     return Leaf(json.dumps({"type": base, "logicalType": name}), column, sample)
 
@@ -226,8 +230,8 @@ class Avro(Format):
         Leaf('{"type": "fixed", "name": "NAME", "size": 2}', "binary", _one_of(Sample(b"\xff\0", b"\xff\0"), Sample(b"ab", b"ab"))),
         Leaf('{"type": "enum", "name": "NAME", "symbols": ["A", "B"]}', "string", _one_of(Sample(zigzag(0), "A"), Sample(zigzag(1), "B"))),
         _logical("int", "date", "date", _integers(-25_000, 100_000, zigzag, lambda days: EPOCH.date() + timedelta(days))),
-        _logical("int", "time-millis", "time", _integers(0, 86_399_999, zigzag, lambda ms: (EPOCH + timedelta(milliseconds=ms)).time())),
-        _logical("long", "time-micros", "time", _integers(0, DAY_MICROS - 1, zigzag, lambda us: (EPOCH + timedelta(microseconds=us)).time())),
+        _logical("int", "time-millis", "string", _integers(0, 86_399_999, zigzag, lambda ms: _time_text(1000 * ms))),
+        _logical("long", "time-micros", "string", _integers(0, DAY_MICROS - 1, zigzag, _time_text)),
         _logical("long", "timestamp-millis", "timestamptz", _timestamps(10**3, zigzag)),
         _logical("long", "timestamp-nanos", "timestamptz", _timestamps(10**9, zigzag)),
         _logical("long", "local-timestamp-micros", "timestamp", _timestamps(10**6, zigzag, has_zone=False)),
