@@ -9,6 +9,7 @@ mod catalog;
 mod change;
 mod cleanup;
 mod error;
+mod expiry;
 #[doc(hidden)]
 pub mod fuzz;
 mod layout;
@@ -16,6 +17,7 @@ mod manifest;
 mod manifest_list;
 mod metadata;
 mod policy;
+mod rollback;
 mod staging;
 mod table;
 mod warehouse;

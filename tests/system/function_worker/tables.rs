@@ -162,3 +162,31 @@ async fn loss_does_not_wait_for_the_commit_interval() -> Result<()> {
     assert_eq!(losses(&wait_for(&site, "/counters/losses", 1).await?), [r#""deleted" 2 5"#]);
     worker.terminate()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_that_another_engine_rolls_back_regains_the_later_records() -> Result<()> {
+    let site = Site::start().await?;
+    let lake = Lake::new()?;
+    let load = || -> Result<Value> { Ok(serde_json::from_slice(&fs::read(lake.metadata_file()?)?)?) };
+    site.create(&["in"]).await?;
+    site.write("in", objects(0..3)).await?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 3).await?;
+    let earlier = load()?;
+    site.write("in", objects(3..5)).await?;
+    lake.expect_rows(&site, 5).await?;
+
+    let mut metadata = load()?;
+    for key in ["current-snapshot-id", "refs"] {
+        metadata[key] = earlier[key].clone();
+    }
+    fs::write(lake.metadata_file()?, metadata.to_string())?;
+    site.write("in", objects(5..6)).await?;
+    // The total counts the two repeated records again.
+    wait_for(&site, "/counters/rows", 8).await?;
+    let metadata = load()?;
+    let newest = metadata["snapshots"].as_array().and_then(|all| all.last()).context("no snapshot")?;
+    assert_eq!(newest["summary"]["total-records"], "6");
+    worker.terminate()
+}

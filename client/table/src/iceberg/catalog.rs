@@ -23,6 +23,15 @@ pub(super) struct Version {
     files: Vec<MetadataFile>,
 }
 
+/// How much of the directory `metadata` a load without a catalog lists. Each snapshot has two files there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listing {
+    /// Also shows whether the table was forked or partly deleted.
+    Everything,
+    /// Takes one request.
+    Versions,
+}
+
 /// Where one table's metadata is kept.
 pub(super) struct Catalog(Kind);
 
@@ -44,9 +53,9 @@ impl Catalog {
     }
 
     /// Returns `None` if the table does not exist.
-    pub(super) async fn load(&self) -> Result<Option<Version>, Error> {
+    pub(super) async fn load(&self, listing: Listing) -> Result<Option<Version>, Error> {
         match &self.0 {
-            Kind::Files(files) => files.load().await,
+            Kind::Files(files) => files.load(listing).await,
             Kind::Rest(rest) => {
                 Ok(rest.load().await?.map(|metadata| Version { metadata, files: Vec::new() }))
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::metadata::{MAIN_BRANCH, Metadata, Snapshot};
+use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
@@ -62,6 +62,7 @@ impl Change {
         next.schemas.extend(self.new_schema.clone());
         next.current_schema_id = self.schema_id;
         next.last_column_id = self.last_column_id;
+        next.remove_initial_version_limit();
         next.properties.extend(self.properties.clone());
 
         next.snapshots.push(snapshot.clone());
@@ -70,11 +71,11 @@ impl Change {
         next.last_updated_ms = snapshot.timestamp_ms;
         next.refs.insert(MAIN_BRANCH.to_owned(), self.main_branch(base));
         next.snapshot_log
-            .push(json!({"snapshot-id": snapshot.snapshot_id, "timestamp-ms": snapshot.timestamp_ms}));
+            .push(LoggedSnapshot { snapshot_id: snapshot.snapshot_id, timestamp_ms: snapshot.timestamp_ms });
         self.expire(&mut next);
 
         next.metadata_log.push(json!({"metadata-file": base_location, "timestamp-ms": base.last_updated_ms}));
-        let surplus = next.metadata_log.len().saturating_sub(base.previous_versions());
+        let surplus = next.metadata_log.len().saturating_sub(next.previous_versions());
         next.metadata_log.drain(..surplus);
         next
     }
@@ -93,7 +94,7 @@ impl Change {
             |entry: &Value| entry.get("snapshot-id").and_then(Value::as_i64).is_some_and(is_expired);
         metadata.snapshots.retain(|snapshot| !is_expired(snapshot.snapshot_id));
         // With a gap in the log, a query at a time inside the gap would read an older snapshot.
-        if let Some(last) = metadata.snapshot_log.iter().rposition(names_expired) {
+        if let Some(last) = metadata.snapshot_log.iter().rposition(|entry| is_expired(entry.snapshot_id)) {
             metadata.snapshot_log.drain(..=last);
         }
         for key in ["statistics", "partition-statistics"] {

@@ -14,7 +14,7 @@ use crate::data_file::{ColumnMetrics, DataFile};
 pub fn manifests(data: &[u8]) -> bool {
     let list = manifest_list::read(data);
     if let Ok(manifests) = &list {
-        let written = manifest_list::write(manifests, 1, None, 1);
+        let written = manifest_list::write(manifests, 1, None, 1, "");
         // A very long list can exceed the reader's limits once it has every optional field.
         assert!(written.len() > (1 << 20) || manifest_list::read(&written) == list);
     }
@@ -54,5 +54,8 @@ pub fn samples() -> [Vec<u8>; 2] {
     let file = DataFile { bytes: Bytes::new(), rows: 5, split_offsets: vec![4], columns: vec![column; 8] };
     let header = Header { schema: "{}", schema_id: 0, spec_id: 0, snapshot_id: 1 };
     let files = vec![("file:///lake/t/data/a.parquet".to_owned(), &file); 8];
-    [manifest_list::write(&vec![listed; 16], 1, None, 1).to_vec(), manifest::write(&header, &files).to_vec()]
+    [
+        manifest_list::write(&vec![listed; 16], 1, None, 1, "").to_vec(),
+        manifest::write(&header, &files).to_vec(),
+    ]
 }

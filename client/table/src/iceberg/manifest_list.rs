@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use super::avro::{self, Container, Encoder, Malformed, Value};
+use super::metadata::POSITIONS;
 
 const AVRO_SCHEMA: &str = include_str!("manifest_list.avsc");
 const INCOMPLETE: Malformed = "an entry lacks a required field";
@@ -52,11 +53,13 @@ pub(super) fn read(file: &[u8]) -> Result<Vec<ListedManifest>, Malformed> {
     Ok(manifests)
 }
 
+/// The header has the `positions` that the snapshot's rows reach, for a [rollback](super::rollback).
 pub(super) fn write(
     manifests: &[ListedManifest],
     snapshot_id: i64,
     parent_id: Option<i64>,
     sequence_number: i64,
+    positions: &str,
 ) -> Bytes {
     let mut records = Encoder::default();
     for manifest in manifests {
@@ -70,6 +73,7 @@ pub(super) fn write(
         ("parent-snapshot-id", parent_id.as_bytes()),
         ("sequence-number", sequence_number.as_bytes()),
         ("format-version", "2".as_bytes()),
+        (POSITIONS, positions.as_bytes()),
     ];
     avro::container(AVRO_SCHEMA, &properties, manifests.len(), &records.0)
 }

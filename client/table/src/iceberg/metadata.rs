@@ -1,6 +1,7 @@
 //! A table's metadata document. Fields that a worker does not use pass through unchanged. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::iter::successors;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -15,10 +16,15 @@ use crate::schema::Schema;
 pub(super) const POSITIONS: &str = "cairn.positions";
 /// The property with the id of the last commit of a worker.
 pub(super) const COMMIT: &str = "cairn.commit";
+/// The property with the sequence number of that commit.
+pub(super) const SEQUENCE_NUMBER: &str = "cairn.sequence-number";
+/// The key in the summary of a snapshot that repeats the changes of another.
+pub(super) const CHERRY_PICKED_FROM: &str = "source-snapshot-id";
 pub(super) const MAIN_BRANCH: &str = "main";
 const DELETE_VERSIONS: &str = "write.metadata.delete-after-commit.enabled";
 const PREVIOUS_VERSIONS: &str = "write.metadata.previous-versions-max";
-const PREVIOUS_VERSIONS_DEFAULT: usize = 20;
+/// Iceberg's default.
+const PREVIOUS_VERSIONS_DEFAULT: usize = 100;
 /// The limit for the document, where it arrives compressed or from a catalog.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 128 << 20;
 
@@ -46,7 +52,7 @@ pub(super) struct Metadata {
     #[serde(default, deserialize_with = "default_if_null")]
     pub(super) snapshots: Vec<Snapshot>,
     #[serde(default, deserialize_with = "default_if_null")]
-    pub(super) snapshot_log: Vec<Value>,
+    pub(super) snapshot_log: Vec<LoggedSnapshot>,
     #[serde(default, deserialize_with = "default_if_null")]
     pub(super) metadata_log: Vec<Value>,
     #[serde(flatten)]
@@ -63,12 +69,52 @@ pub(super) struct Snapshot {
     pub(super) sequence_number: i64,
     pub(super) timestamp_ms: i64,
     pub(super) manifest_list: String,
-    #[serde(default, deserialize_with = "default_if_null", skip_serializing_if = "Map::is_empty")]
-    pub(super) summary: Map<String, Value>,
+    #[serde(default, skip_serializing_if = "Summary::is_absent")]
+    pub(super) summary: Summary,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) schema_id: Option<i32>,
     #[serde(flatten)]
     pub(super) other: Map<String, Value>,
+}
+
+/// A snapshot's summary. Unparsed, because a table has thousands, and a commit reads few of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Summary(Option<Box<RawValue>>);
+
+impl Summary {
+    pub(super) fn get(&self, key: &str) -> Option<String> {
+        let entries: Map<String, Value> = serde_json::from_str(self.text()?).ok()?;
+        entries.get(key)?.as_str().map(str::to_owned)
+    }
+
+    fn text(&self) -> Option<&str> {
+        self.0.as_deref().map(RawValue::get)
+    }
+
+    fn is_absent(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl From<Map<String, Value>> for Summary {
+    fn from(entries: Map<String, Value>) -> Self {
+        Self(to_raw_value(&entries).ok())
+    }
+}
+
+impl PartialEq for Summary {
+    fn eq(&self, other: &Self) -> bool {
+        self.text() == other.text()
+    }
+}
+
+/// When a snapshot became the current one.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct LoggedSnapshot {
+    pub(super) snapshot_id: i64,
+    pub(super) timestamp_ms: i64,
 }
 
 fn default_if_null<'de, D, T>(deserializer: D) -> Result<T, D::Error>
@@ -81,10 +127,7 @@ where
 
 /// Returns the properties of a new table. They tell every writer to delete old metadata files.
 pub(super) fn initial_properties() -> BTreeMap<String, String> {
-    BTreeMap::from([
-        (DELETE_VERSIONS.to_owned(), "true".to_owned()),
-        (PREVIOUS_VERSIONS.to_owned(), PREVIOUS_VERSIONS_DEFAULT.to_string()),
-    ])
+    BTreeMap::from([(DELETE_VERSIONS.to_owned(), "true".to_owned())])
 }
 
 /// Serializes a schema, and checks that a worker can parse the result again.
@@ -164,13 +207,35 @@ impl Metadata {
         count.unwrap_or(PREVIOUS_VERSIONS_DEFAULT).max(1)
     }
 
-    /// Whether a commit deletes the metadata files before those.
+    /// Removes the limit with which a worker of feature level 4 has created the table. Without a catalog, Iceberg Java cannot commit
+    /// once the metadata file that it has loaded is deleted. A limit that a user sets after the first newer commit stays.
+    pub(super) fn remove_initial_version_limit(&mut self) {
+        if self.property(SEQUENCE_NUMBER).is_none() && self.property(PREVIOUS_VERSIONS) == Some("20") {
+            self.properties.remove(PREVIOUS_VERSIONS);
+        }
+    }
+
+    /// Whether a commit deletes the metadata files that the table no longer lists.
     pub(super) fn deletes_old_versions(&self) -> bool {
         self.property(DELETE_VERSIONS).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     pub(super) fn current_snapshot(&self) -> Option<&Snapshot> {
         self.snapshots.iter().find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id)
+    }
+
+    /// Returns the snapshot `head` and its retained ancestors, the newest first. It ends even if the parents form a cycle.
+    pub(super) fn ancestors(&self, head: Option<i64>) -> impl Iterator<Item = &Snapshot> {
+        let mut unvisited: HashMap<_, _> =
+            self.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)).collect();
+        let first = head.and_then(|id| unvisited.remove(&id));
+        successors(first, move |child| unvisited.remove(&child.parent_snapshot_id?))
+    }
+
+    /// Returns the snapshots to which the tags and the branches point.
+    pub(super) fn named_ids(&self) -> HashSet<i64> {
+        let named = self.refs.values().filter_map(|named| named.get("snapshot-id")?.as_i64());
+        named.chain(self.current_snapshot_id).collect()
     }
 
     /// Whether another snapshot has taken the sequence number of `staged`, which can then never be added.
@@ -213,7 +278,7 @@ impl Metadata {
     /// Returns a total from the summary of the current snapshot.
     pub(super) fn total(&self, key: &str) -> Option<i64> {
         let Some(snapshot) = self.current_snapshot() else { return Some(0) };
-        snapshot.summary.get(key)?.as_str()?.parse().ok()
+        snapshot.summary.get(key)?.parse().ok()
     }
 }
 

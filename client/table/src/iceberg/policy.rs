@@ -1,13 +1,10 @@
-//! Decides when to commit a small file, which manifests to merge and which snapshots to expire. Does no I/O.
+//! Decides when to commit a small file, and which manifests to merge. Does no I/O.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
-
-use serde_json::Value;
 
 use super::layout::Layout;
 use super::manifest_list::ListedManifest;
-use super::metadata::{MAIN_BRANCH, Metadata, Snapshot};
+use super::metadata::Metadata;
 
 /// The property with the time at which the table regains its whole burst of small files.
 pub(super) const SMALL_FILES_RESET: &str = "cairn.small-files-reset-ms";
@@ -19,11 +16,6 @@ pub(super) const MERGE_MANIFESTS: usize = 100;
 /// A larger manifest is complete. The Avro reader's limit of values admits any manifest of this size.
 const MERGED_MANIFEST_BYTES: i64 = 1 << 20;
 const MERGE_INPUT_BYTES_MAX: i64 = 8 << 20;
-
-const SNAPSHOT_AGE_MAX_MS: i64 = 24 * 60 * 60 * 1000;
-const SNAPSHOTS_MAX: usize = 1000;
-/// Bounds the work of the first commit after a long pause.
-const EXPIRED_PER_COMMIT_MAX: usize = 20;
 
 /// A token bucket for small files, stored as one time (the generic cell rate algorithm).
 #[derive(Clone, Copy)]
@@ -90,44 +82,9 @@ pub(super) fn merge(
     Some(Merge { schema_id, inputs: inputs.cloned().collect() })
 }
 
-/// Returns the workers' snapshots that the next commit removes, the oldest first.
-pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<Snapshot> {
-    if metadata.property("gc.enabled").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
-        return Vec::new();
-    }
-    let setting = |name: &str| -> Option<i64> {
-        let of_branch = metadata.refs.get(MAIN_BRANCH).and_then(|branch| branch.get(name)?.as_i64());
-        of_branch.or_else(|| metadata.property(&format!("history.expire.{name}"))?.parse().ok())
-    };
-    let age_max_ms = setting("max-snapshot-age-ms");
-    let count_min =
-        setting("min-snapshots-to-keep").and_then(|count| usize::try_from(count).ok()).unwrap_or(1);
-    let is_named = |id: i64| {
-        metadata.current_snapshot_id == Some(id)
-            || metadata
-                .refs
-                .values()
-                .any(|named| named.get("snapshot-id").and_then(Value::as_i64) == Some(id))
-    };
-    let layout = metadata.layout();
-    let mut own: Vec<_> =
-        metadata.snapshots.iter().filter(|snapshot| layout.is_own_list(&snapshot.manifest_list)).collect();
-    own.sort_by_key(|snapshot| Reverse(snapshot.sequence_number));
-    let expired = own.into_iter().enumerate().skip(count_min).rev().filter(|(newer, snapshot)| {
-        let is_old = now_ms.saturating_sub(snapshot.timestamp_ms) > age_max_ms.unwrap_or(SNAPSHOT_AGE_MAX_MS);
-        // The commit adds one more.
-        let is_surplus = age_max_ms.is_none() && newer + 1 >= SNAPSHOTS_MAX;
-        (is_old || is_surplus) && !is_named(snapshot.snapshot_id)
-    });
-    expired.take(EXPIRED_PER_COMMIT_MAX).map(|(_, snapshot)| snapshot.clone()).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::{Map, json};
-
     use super::*;
-    use crate::schema::Schema;
 
     const MINUTE_MS: i64 = 60_000;
     const DAY_MS: i64 = 1440 * MINUTE_MS;
@@ -179,49 +136,5 @@ mod tests {
             merge(layout, &manifests, 2).map(|merge| (merge.schema_id, merge.inputs.len())),
             Some((1, 2))
         );
-    }
-
-    /// Returns a table whose snapshots have the ids from 1 to `count`, and those ids as their times.
-    fn history(count: i64) -> Metadata {
-        let mut metadata = Metadata::new("/t".to_owned(), &Schema::default(), 0).unwrap();
-        let snapshot = |id| Snapshot {
-            snapshot_id: id,
-            sequence_number: id,
-            timestamp_ms: id,
-            manifest_list: Layout::new("/t").new_manifest_list(id),
-            ..Snapshot::default()
-        };
-        metadata.snapshots = (1..=count).map(snapshot).collect();
-        metadata.current_snapshot_id = Some(count);
-        metadata
-    }
-
-    fn expired_ids(metadata: &Metadata, now_ms: i64) -> Vec<i64> {
-        expired(metadata, now_ms).iter().map(|snapshot| snapshot.snapshot_id).collect()
-    }
-
-    #[test]
-    fn expiry_spares_foreign_tagged_and_current_snapshots() {
-        let mut metadata = history(6);
-        assert_eq!(expired_ids(&metadata, DAY_MS + 3), [1, 2]);
-        metadata.snapshots[0].manifest_list = "/t/metadata/snap-1.avro".to_owned();
-        metadata.refs.insert("audit".to_owned(), Map::from_iter([("snapshot-id".to_owned(), json!(2))]));
-        metadata.current_snapshot_id = Some(4);
-        assert_eq!(expired_ids(&metadata, 2 * DAY_MS), [3, 5]);
-    }
-
-    #[test]
-    fn expiry_bounds_the_count_unless_the_table_sets_its_retention() {
-        assert_eq!(expired_ids(&history(1001), 2000), [1, 2]);
-        assert_eq!(expired_ids(&history(1001), 2 * DAY_MS).len(), EXPIRED_PER_COMMIT_MAX);
-        for (key, value, expected) in [
-            ("history.expire.max-snapshot-age-ms", "1998", &[1_i64][..]),
-            ("history.expire.min-snapshots-to-keep", "1000", &[1][..]),
-            ("gc.enabled", "false", &[][..]),
-        ] {
-            let mut metadata = history(1001);
-            metadata.properties.insert(key.to_owned(), value.to_owned());
-            assert_eq!(expired_ids(&metadata, 2000), expected, "{key}");
-        }
     }
 }

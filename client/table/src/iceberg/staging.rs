@@ -13,9 +13,10 @@ use uuid::Uuid;
 use super::append::Append;
 use super::change::Change;
 use super::error::Error;
+use super::expiry;
 use super::manifest::{self, Header, long};
 use super::manifest_list::{self, Counts, ListedManifest};
-use super::metadata::{self, COMMIT, Metadata, POSITIONS, Snapshot};
+use super::metadata::{self, COMMIT, Metadata, POSITIONS, SEQUENCE_NUMBER, Snapshot};
 use super::policy::{self, Merge, SMALL_FILE_BYTES, SMALL_FILES_RESET, SmallFiles};
 use super::warehouse::Warehouse;
 use crate::schema::Schema;
@@ -42,12 +43,18 @@ pub(super) async fn upload_data(
     Ok(())
 }
 
+/// Avro has no end marker or checksum. A worker's list has one block, so a truncation that still parses leaves it empty.
 pub(super) async fn read_list(
     warehouse: &Warehouse,
     snapshot: &Snapshot,
 ) -> Result<Vec<ListedManifest>, Error> {
     let file = warehouse.read(&snapshot.manifest_list).await?;
-    manifest_list::read(&file).map_err(|problem| Error::corrupt(&snapshot.manifest_list, problem))
+    let corrupt = |problem| Error::corrupt(&snapshot.manifest_list, problem);
+    let manifests = manifest_list::read(&file).map_err(corrupt)?;
+    if manifests.is_empty() && snapshot.summary.get("total-data-files").is_some_and(|total| total != "0") {
+        return Err(corrupt("it is empty, but its snapshot has data files"));
+    }
+    Ok(manifests)
 }
 
 /// Stages `append` on top of `base`, whose current schema is `base_schema`.
@@ -61,7 +68,7 @@ pub(super) async fn stage(
     let change = plan(base, base_schema, append, now_ms)?;
     let snapshot = &change.snapshot;
     let mut manifests = match base.current_snapshot() {
-        Some(parent) => read_parent_list(warehouse, parent).await?,
+        Some(parent) => read_list(warehouse, parent).await?,
         None => Vec::new(),
     };
     let mut new_manifests = Vec::new();
@@ -83,20 +90,11 @@ pub(super) async fn stage(
         snapshot.snapshot_id,
         snapshot.parent_snapshot_id,
         snapshot.sequence_number,
+        &append.positions,
     );
     warehouse.write(&snapshot.manifest_list, vec![list]).await?;
     files.push(snapshot.manifest_list.clone());
     Ok(Staged { change, files })
-}
-
-/// Avro has no end marker or checksum. A worker's list has one block, so a truncation that still parses leaves it empty.
-async fn read_parent_list(warehouse: &Warehouse, parent: &Snapshot) -> Result<Vec<ListedManifest>, Error> {
-    let manifests = read_list(warehouse, parent).await?;
-    let total = parent.summary.get("total-data-files").and_then(Value::as_str);
-    if manifests.is_empty() && total.is_some_and(|total| total != "0") {
-        return Err(Error::corrupt(&parent.manifest_list, "it is empty, but its snapshot has data files"));
-    }
-    Ok(manifests)
 }
 
 fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> Result<Change, Error> {
@@ -122,19 +120,20 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
         // Engines reject a history that goes back in time.
         timestamp_ms: now_ms.max(base.last_updated_ms.saturating_add(1)),
         manifest_list: base.layout().new_manifest_list(snapshot_id),
-        summary: summary(base, append),
+        summary: summary(base, append).into(),
         schema_id: Some(change.schema_id),
         other: Map::new(),
     };
     change.properties = BTreeMap::from([
         (POSITIONS.to_owned(), append.positions.clone()),
         (COMMIT.to_owned(), append.id.to_string()),
+        (SEQUENCE_NUMBER.to_owned(), change.snapshot.sequence_number.to_string()),
     ]);
     if append.files().iter().any(|file| (file.bytes.len() as u64) < SMALL_FILE_BYTES) {
         let reset_ms = SmallFiles::of(base, append.interval_ms).reset_after_commit_ms(now_ms);
         change.properties.insert(SMALL_FILES_RESET.to_owned(), reset_ms.to_string());
     }
-    change.expired = policy::expired(base, now_ms);
+    change.expired = expiry::expired(base, now_ms);
     Ok(change)
 }
 

@@ -6,11 +6,13 @@
 use std::fmt;
 
 use super::append::Append;
-use super::catalog::{Catalog, RestCatalog, Version};
+use super::catalog::{Catalog, Listing, RestCatalog, Version};
 use super::cleanup;
 use super::error::Error;
+use super::expiry;
 use super::metadata::{COMMIT, Metadata, POSITIONS, Snapshot};
 use super::policy::{SMALL_FILE_BYTES, SmallFiles};
+use super::rollback;
 use super::staging;
 use super::warehouse::Warehouse;
 use crate::schema::Schema;
@@ -24,8 +26,8 @@ const ATTEMPTS_MAX: usize = 5;
 pub enum Outcome {
     /// The table has the rows and the positions.
     Committed,
-    /// Another worker has committed, or another engine has changed the schema, or replaced or dropped the table. The caller must
-    /// discard all buffered rows, open the table again, and read from its positions.
+    /// Another worker has committed, or another engine has changed the schema, or rolled back, replaced or dropped the table. The
+    /// caller must discard all buffered rows, open the table again, and read from its positions.
     Superseded,
 }
 
@@ -33,6 +35,8 @@ pub enum Outcome {
 struct State {
     version: Version,
     schema: Schema,
+    /// The positions of the current snapshot, if another engine has rolled back the workers' last commit.
+    rolled_back_to: Option<String>,
 }
 
 impl State {
@@ -45,6 +49,7 @@ impl State {
         let new = self.metadata();
         let old = earlier.metadata();
         new.table_uuid == old.table_uuid
+            && self.rolled_back_to == earlier.rolled_back_to
             && new.location == old.location
             && [POSITIONS, COMMIT].iter().all(|key| new.property(key) == old.property(key))
             && new.last_column_id == old.last_column_id
@@ -96,7 +101,7 @@ impl Table {
     ) -> Result<Option<Self>, Error> {
         let catalog = Box::pin(Catalog::open(warehouse, catalog, target)).await?;
         let source = Source { warehouse: warehouse.clone(), catalog };
-        let Some(state) = Box::pin(source.load()).await? else { return Ok(None) };
+        let Some(state) = Box::pin(source.load(Listing::Everything)).await? else { return Ok(None) };
         source.catalog.check_atomic().await?;
         Ok(Some(Self { source, state }))
     }
@@ -106,9 +111,19 @@ impl Table {
         &self.state.metadata().table_uuid
     }
 
-    /// The positions of the last commit, or `None` if the table has had none.
+    /// The positions that the table's rows reach, or `None` if it has had no commit.
     pub fn positions(&self) -> Option<&str> {
-        self.state.metadata().property(POSITIONS)
+        self.state.rolled_back_to.as_deref().or(self.state.metadata().property(POSITIONS))
+    }
+
+    /// The positions of the last commit, if another engine has rolled it back.
+    pub fn abandoned_positions(&self) -> Option<&str> {
+        self.state.rolled_back_to.as_ref().and(self.state.metadata().property(POSITIONS))
+    }
+
+    /// Whether the caller should commit even without rows, because of a rollback or a gap in the table's history.
+    pub fn needs_repair(&self) -> bool {
+        self.state.rolled_back_to.is_some() || !expiry::detached(self.state.metadata()).is_empty()
     }
 
     /// The schema that the next rows must extend. A catalog may have renumbered the initial one.
@@ -153,7 +168,7 @@ impl Table {
     /// Returns `None` if the table no longer exists.
     async fn attempt(&self, append: &Append, now_ms: i64) -> Result<Option<(Outcome, State)>, Error> {
         let warehouse = &self.source.warehouse;
-        let Some(mut base) = self.source.load().await? else { return Ok(None) };
+        let Some(mut base) = self.source.load(Listing::Everything).await? else { return Ok(None) };
         if let Some(outcome) = self.outcome(&base, append) {
             return Ok(Some((outcome, base)));
         }
@@ -162,7 +177,7 @@ impl Table {
         for _ in 0..ATTEMPTS_MAX {
             let staged = staging::stage(warehouse, base.metadata(), &base.schema, append, now_ms).await?;
             let submitted = self.source.catalog.submit(&base.version, &staged.change).await;
-            let Some(loaded) = self.source.load().await? else { return Ok(None) };
+            let Some(loaded) = self.source.load(Listing::Versions).await? else { return Ok(None) };
             base = loaded;
             if let Some(outcome) = self.outcome(&base, append) {
                 if outcome == Outcome::Committed {
@@ -188,7 +203,7 @@ impl Table {
     /// # Errors
     /// Fails if the store or the catalog is unavailable, or if the table's metadata is invalid.
     pub async fn is_current(&self) -> Result<bool, Error> {
-        Ok(self.source.load().await?.is_some_and(|loaded| loaded.continues(&self.state)))
+        Ok(self.source.load(Listing::Everything).await?.is_some_and(|loaded| loaded.continues(&self.state)))
     }
 
     /// Returns `None` if `append` can still be committed on top of `loaded`.
@@ -199,7 +214,11 @@ impl Table {
         // The caller may have continued with the schema that it committed.
         let schema = append.rows.as_ref().map_or(&self.state.schema, |rows| &rows.schema);
         let last_column_id = append.rows.as_ref().map_or(self.last_column_id(), |rows| rows.last_column_id);
-        if has_commit && loaded.schema.fields == schema.fields && metadata.last_column_id <= last_column_id {
+        if has_commit
+            && loaded.rolled_back_to.is_none()
+            && loaded.schema.fields == schema.fields
+            && metadata.last_column_id <= last_column_id
+        {
             Some(Outcome::Committed)
         } else if !has_commit && loaded.continues(&self.state) {
             None
@@ -217,16 +236,17 @@ struct Source {
 
 impl Source {
     /// Returns the current version, or `None` if the table does not exist.
-    async fn load(&self) -> Result<Option<State>, Error> {
-        let Some(version) = self.catalog.load().await? else { return Ok(None) };
+    async fn load(&self, listing: Listing) -> Result<Option<State>, Error> {
+        let Some(version) = self.catalog.load(listing).await? else { return Ok(None) };
         self.warehouse.name_of(&version.metadata.location)?;
         let schema = version.metadata.check()?;
-        Ok(Some(State { version, schema }))
+        let rolled_back_to = rollback::remaining_positions(&self.warehouse, &version.metadata).await?;
+        Ok(Some(State { version, schema, rolled_back_to }))
     }
 
-    /// The commit has succeeded, so a failure here only wastes space.
+    /// The commit has succeeded, so a failure here only leaves orphans.
     async fn clean_up(&self, state: &State, expired: &[Snapshot]) {
-        cleanup::delete_expired(&self.warehouse, state.metadata(), expired)
+        Box::pin(cleanup::delete_expired(&self.warehouse, state.metadata(), expired))
             .await
             .unwrap_or_else(warn_about_orphans);
         self.catalog.delete_old_versions(&state.version).await.unwrap_or_else(warn_about_orphans);
@@ -234,5 +254,5 @@ impl Source {
 }
 
 fn warn_about_orphans(error: Error) {
-    tracing::warn!("unused metadata files of an Iceberg table remain: {error}");
+    tracing::warn!("unused files of an Iceberg table remain until another engine removes orphans: {error}");
 }

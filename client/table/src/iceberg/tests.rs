@@ -2,6 +2,7 @@
 
 mod faults;
 mod formats;
+pub(super) mod history;
 mod mock_catalog;
 mod world;
 
@@ -32,9 +33,9 @@ async fn commit(table: &mut Table, rows: u64, now_ms: i64) {
 }
 
 async fn commit_with_retry(table: &mut Table, append: &Append) -> Outcome {
-    match table.commit(append, 2 * DAY_MS).await {
+    match table.commit(append, 6 * DAY_MS).await {
         Ok(outcome) => outcome,
-        Err(_) => table.commit(append, 2 * DAY_MS).await.unwrap(),
+        Err(_) => table.commit(append, 6 * DAY_MS).await.unwrap(),
     }
 }
 
@@ -92,11 +93,13 @@ enum Rival {
 #[tokio::test]
 async fn commit_that_stalls_at_any_request_neither_loses_nor_repeats_rows() {
     for world in World::both().await {
-        // Without a catalog, the rival also deletes the version that the stalled worker will create.
-        let rival_commits = if world.mock.is_some() { 3 } else { 24 };
         for rival in [Rival::Worker, Rival::Retry, Rival::Engine] {
             for step in 0.. {
                 let mut table = prepared(&world).await;
+                // Without a catalog, the rival then also deletes the version that the stalled worker will create.
+                world
+                    .edit(|table| table["properties"]["write.metadata.previous-versions-max"] = json!("2"))
+                    .await;
                 let mut twin = world.open().await.unwrap();
                 let append = append_with_column(&table, 100);
                 world.faults.arm(step, Fault::Stall);
@@ -109,8 +112,8 @@ async fn commit_that_stalls_at_any_request_neither_loses_nor_repeats_rows() {
                 match rival {
                     Rival::Worker => {
                         twin = world.open().await.unwrap();
-                        for day in 0..rival_commits {
-                            commit(&mut twin, 1, (day + 4) * DAY_MS).await;
+                        for day in 0..4 {
+                            commit(&mut twin, 1, (day + 2) * 6 * DAY_MS).await;
                         }
                         expected = position(&twin);
                     }
@@ -161,7 +164,7 @@ async fn long_history_keeps_few_files_and_no_unused_one() {
     let metadata = world.metadata().await;
     assert_eq!(
         [metadata.snapshots.len(), metadata.snapshot_log.len(), metadata.metadata_log.len()],
-        [5, 5, 20]
+        [21, 21, 100]
     );
     let mut used = BTreeSet::new();
     for snapshot in &metadata.snapshots {
@@ -169,12 +172,12 @@ async fn long_history_keeps_few_files_and_no_unused_one() {
         used.extend(world.manifests(snapshot).await.into_iter().map(|manifest| manifest.location));
     }
     let stored = world.warehouse.store.list("t/metadata").await.unwrap();
-    assert_eq!(stored.len(), used.len() + 21 + 1, "the others are the metadata files and the hint");
+    assert_eq!(stored.len(), used.len() + 101 + 1, "the others are the metadata files and the hint");
     assert_eq!(table.commit_delay_ms(1, 1000, 230 * DAY_MS), 1000);
 }
 
 #[tokio::test]
-async fn expiry_keeps_the_files_of_tagged_and_foreign_snapshots() {
+async fn expiry_keeps_the_files_of_a_tagged_snapshot() {
     for world in World::both().await {
         let mut table = prepared(&world).await;
         let tagged = world.metadata().await.snapshots[0].snapshot_id;
@@ -184,10 +187,10 @@ async fn expiry_keeps_the_files_of_tagged_and_foreign_snapshots() {
         world.commit_as_other_engine().await;
         for day in 1..5 {
             let append = append_with_column(&table, 1);
-            assert_eq!(table.commit(&append, 2 * day * DAY_MS).await, Ok(Outcome::Committed));
+            assert_eq!(table.commit(&append, 6 * day * DAY_MS).await, Ok(Outcome::Committed));
         }
         assert_eq!(world.check().await, 6);
-        assert_eq!(world.metadata().await.snapshots.len(), 4);
+        assert_eq!(world.metadata().await.snapshots.len(), 3);
     }
 }
 

@@ -291,6 +291,11 @@ impl Positions {
         }
     }
 
+    /// Returns to the positions of an `earlier` commit. The totals never fall, and a request to start stays used.
+    pub(super) fn roll_back(self, earlier: Self) -> Self {
+        Self { counters: self.counters, losses: self.losses, starts: self.starts, ..earlier }
+    }
+
     fn forget_epochs(&mut self) {
         self.partitions.iter_mut().for_each(|position| position.epochs.clear());
     }

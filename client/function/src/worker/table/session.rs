@@ -43,7 +43,7 @@ enum Interruption {
     InputChanged,
     /// The revision has ended within a run of records. The rest of that run is dropped, so the session must not take another.
     Ended,
-    /// Another worker has committed, or another engine has changed the schema. The uncommitted rows are void.
+    /// Another worker has committed, or another engine has changed the schema or rolled the table back. The uncommitted rows are void.
     Superseded,
     Failed(Failure),
 }
@@ -65,6 +65,17 @@ fn cannot_write(error: WriteError) -> Failure {
 
 fn new_writer(options: &Options, table: &Table) -> Result<Writer, Failure> {
     Writer::new(options, table.schema(), table.last_column_id()).map_err(cannot_write)
+}
+
+fn stored_positions(table: &Table, input: &Input) -> Result<Option<Positions>, String> {
+    let Some(current) = table.positions().map(Positions::decode).transpose()? else { return Ok(None) };
+    let Some(abandoned) = table.abandoned_positions() else { return Ok(Some(current)) };
+    let abandoned = Positions::decode(abandoned)?;
+    // A rollback must not return the table to a cluster that has been replaced.
+    if current.cluster_id == input.cluster_id && abandoned.cluster_id != input.cluster_id {
+        return Err("the table has moved to another cluster, whose workers must repair its rollback; stop this cluster's workers".to_owned());
+    }
+    Ok(Some(abandoned.roll_back(current)))
 }
 
 pub(super) struct Session<'a> {
@@ -114,8 +125,7 @@ impl<'a> Session<'a> {
                 .await
                 .map_err(cannot_load)?,
         };
-        let stored = table.positions().map(Positions::decode).transpose();
-        let stored = stored.map_err(|reason| Failure::new(Cause::Stop, reason))?;
+        let stored = stored_positions(&table, &input).map_err(|reason| Failure::new(Cause::Stop, reason))?;
         let counters = stored.as_ref().map(|stored| stored.counters).unwrap_or_default();
         if let Some(known) = &known
             && let Some(found) = identity::difference(known, table.uuid(), counters)
@@ -143,6 +153,11 @@ impl<'a> Session<'a> {
             positions.return_to(partition, offset);
         }
         let writer = new_writer(&options, &table)?;
+        if table.abandoned_positions().is_some() {
+            let message = "another engine has rolled the table back; adding the later records again";
+            task.report(EventKind::Restored, message.to_owned());
+        }
+        let must_commit = stored.as_ref() != Some(&positions) || table.needs_repair();
         Ok(Self {
             task,
             input,
@@ -150,7 +165,7 @@ impl<'a> Session<'a> {
             options,
             writer,
             memory: task.options.memory.account(),
-            changed_at: (stored.as_ref() != Some(&positions)).then(Instant::now),
+            changed_at: must_commit.then(Instant::now),
             committed_losses: counters.losses,
             positions,
             probes,

@@ -13,6 +13,8 @@ use super::{CODEC_KEY, MAGIC, Malformed, SCHEMA_KEY, SYNC_BYTES};
 const PLAIN_BYTES_MAX: usize = 32 << 20;
 /// The limit for a file's values. A manifest list has about 20 for each manifest.
 const VALUES_MAX: usize = 2 << 20;
+/// Other engines fill a manifest up to 8 MiB after compression, which can be tens of millions of values.
+const LARGE_FILE_FACTOR: usize = 64;
 /// Nulls and records occupy no bytes, so a short file could otherwise declare any number of them.
 const VALUES_PER_BYTE: usize = 4;
 const HEADER_ENTRIES_MAX: usize = 256;
@@ -171,22 +173,39 @@ impl<'a> Container<'a> {
     /// Calls `visit` with each record.
     pub(crate) fn for_each(
         &self,
+        visit: impl FnMut(&Value<'_>) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
+        self.read(1, visit)
+    }
+
+    /// Like [`for_each`](Self::for_each), for a caller that keeps little of each record.
+    pub(crate) fn for_each_of_large_file(
+        &self,
+        visit: impl FnMut(&Value<'_>) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
+        self.read(LARGE_FILE_FACTOR, visit)
+    }
+
+    /// The limits apply to each block, and their product with `factor` to the file.
+    fn read(
+        &self,
+        factor: usize,
         mut visit: impl FnMut(&Value<'_>) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
         let record = Type::parse(self.property(SCHEMA_KEY).unwrap_or_default())?;
         let codec = self.property(CODEC_KEY).unwrap_or(b"null");
         let mut blocks = Cursor(self.blocks);
-        let mut bytes_left = PLAIN_BYTES_MAX;
-        let mut values_left = VALUES_MAX;
+        let mut bytes_left = PLAIN_BYTES_MAX * factor;
+        let mut values_left = VALUES_MAX * factor;
         while !blocks.0.is_empty() {
             let count = blocks.length()?;
             let packed = blocks.bytes()?;
             if blocks.take(SYNC_BYTES)? != self.sync {
                 return Err("a block has the wrong sync marker");
             }
-            let plain = decompress(codec, packed, bytes_left)?;
+            let plain = decompress(codec, packed, bytes_left.min(PLAIN_BYTES_MAX))?;
             bytes_left = bytes_left.checked_sub(plain.len()).ok_or(TOO_LARGE)?;
-            let allowed = values_left.min(plain.len() * VALUES_PER_BYTE);
+            let allowed = values_left.min(VALUES_MAX).min(plain.len() * VALUES_PER_BYTE);
             let mut unused = allowed;
             let mut records = Cursor(&plain);
             for _ in 0..count {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_objects::{ErrorKind, Object};
 use uuid::Uuid;
 
-use super::Version;
+use super::{Listing, Version};
 use crate::iceberg::change::Change;
 use crate::iceberg::error::Error;
 use crate::iceberg::metadata::{DOCUMENT_BYTES_MAX, Metadata};
@@ -45,14 +45,19 @@ impl FileCatalog {
     }
 
     /// Also corrects the hint, which most readers trust.
-    pub(super) async fn load(&self) -> Result<Option<Version>, Error> {
+    pub(super) async fn load(&self, listing: Listing) -> Result<Option<Version>, Error> {
         let directory = format!("{}/metadata", self.root);
         let mut objects = Vec::new();
         let mut files = Vec::new();
         // The listing after a write of the hint shows whether this worker stalled, and overwrote a later hint.
         for _ in 0..HINT_WRITES_MAX {
             let hint = self.read_hint().await?;
-            objects = self.warehouse.store.list(&directory).await?;
+            objects = match listing {
+                Listing::Everything => self.warehouse.store.list(&directory).await?,
+                Listing::Versions => {
+                    self.warehouse.store.list_after(&directory, &format!("{directory}/v")).await?
+                }
+            };
             files = metadata_files(&directory, &objects)?;
             let latest = files.last().map(|file| file.number);
             if hint > latest {
@@ -74,7 +79,9 @@ impl FileCatalog {
                 metadata.location
             )));
         }
-        self.check_history(&metadata, &objects)?;
+        if listing == Listing::Everything {
+            self.check_history(&metadata, &objects)?;
+        }
         Ok(Some(Version { metadata, files }))
     }
 
@@ -184,8 +191,28 @@ fn metadata_files(directory: &str, objects: &[Object]) -> Result<Vec<MetadataFil
             "the destination holds a table of a catalog: name that catalog, or choose another destination",
         ));
     }
+    // The two tables share files, so the expiry of either would delete files of the other.
+    if let Some(object) = objects.iter().find(|object| is_version_of_catalog(&object.name)) {
+        return Err(Error::table(format!(
+            "a catalog has committed {}, so the table has forked: to continue the catalog's table, delete the definition and create \
+             it with --catalog; to discard the catalog's changes, drop its table without purging, and delete the metadata files \
+             with such names",
+            object.name
+        )));
+    }
     files.sort();
     Ok(files)
+}
+
+/// Catalogs write `NUMBER-UUID.metadata.json`. Without a catalog, Iceberg Java writes the temporary file `UUID.metadata.json`.
+fn is_version_of_catalog(name: &str) -> bool {
+    let Some((stem, suffix)) = name.rsplit('/').next().and_then(|file| file.split_once('.')) else {
+        return false;
+    };
+    SUFFIXES.contains(&suffix)
+        && stem
+            .split_once('-')
+            .is_some_and(|(number, id)| number.parse::<u64>().is_ok() && Uuid::try_parse(id).is_ok())
 }
 
 fn current_file(version: &Version) -> Result<&MetadataFile, Error> {

@@ -55,7 +55,7 @@ fn list_of_another_writer_is_read_by_field_id_and_written_again_intact() {
     };
     let manifests = manifest_list::read(include_bytes!("deflated_list.avro")).unwrap();
     assert_eq!(manifests, vec![expected; 2]);
-    assert_eq!(manifest_list::read(&manifest_list::write(&manifests, 1, None, 1)), Ok(manifests));
+    assert_eq!(manifest_list::read(&manifest_list::write(&manifests, 1, None, 1, "")), Ok(manifests));
 }
 
 #[test]

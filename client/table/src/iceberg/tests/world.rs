@@ -171,24 +171,35 @@ impl World {
 
     /// Adds a snapshot with [`foreign_manifest`].
     pub(super) async fn commit_as_other_engine(&self) {
+        let mut manifests = self.current_manifests().await;
+        manifests.push(foreign_manifest());
+        self.commit_manifests(&manifests).await;
+    }
+
+    /// Adds a snapshot of another engine with only these manifests.
+    pub(super) async fn commit_manifests(&self, manifests: &[ListedManifest]) {
         let metadata = self.metadata().await;
         let sequence_number = metadata.last_sequence_number + 1;
         let snapshot = Snapshot {
-            snapshot_id: 77,
+            snapshot_id: sequence_number,
             parent_snapshot_id: metadata.current_snapshot_id,
             sequence_number,
-            manifest_list: "file:///lake/t/metadata/snap-77.avro".to_owned(),
+            manifest_list: format!("file:///lake/t/metadata/snap-{sequence_number}.avro"),
             ..Snapshot::default()
         };
-        let mut manifests = self.current_manifests().await;
-        manifests.push(foreign_manifest());
-        let list = manifest_list::write(&manifests, 77, snapshot.parent_snapshot_id, sequence_number);
+        let list = manifest_list::write(
+            manifests,
+            sequence_number,
+            snapshot.parent_snapshot_id,
+            sequence_number,
+            "",
+        );
         self.warehouse.write(&snapshot.manifest_list, vec![list]).await.unwrap();
         let edit = |document: &mut Value| {
             document["snapshots"].as_array_mut().unwrap().push(json!(snapshot));
             document["last-sequence-number"] = json!(sequence_number);
-            document["current-snapshot-id"] = json!(77);
-            document["refs"]["main"]["snapshot-id"] = json!(77);
+            document["current-snapshot-id"] = json!(sequence_number);
+            document["refs"]["main"]["snapshot-id"] = json!(sequence_number);
         };
         self.edit(edit).await;
     }
