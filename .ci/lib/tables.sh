@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs one scenario of the check `tables` or `tables-nemesis` (.ci/lib/table_checks). The logs stay in target/CHECK/SCENARIO.
+# Runs one scenario of a check of tables (.ci/lib/table_checks). The logs stay in target/CHECK/SCENARIO.
 # shellcheck source=.ci/lib/containers.sh
 source .ci/lib/containers.sh
 # shellcheck source=.ci/lib/stores.sh

@@ -13,7 +13,7 @@ from pathlib import Path
 from all_features.cluster import Directories
 from harness import CheckFailed
 
-from . import formats, manual, memory, nemesis, self_test
+from . import formats, maintenance, manual, memory, nemesis, self_test
 from .schemas import Avro, Protobuf
 from .site import Site
 
@@ -34,6 +34,7 @@ CHECKS: dict[str, dict[str, Callable[[Site], None]]] = {
         "deep": memory.check_deep,
         "huge": memory.check_huge,
     },
+    "tables-maintenance": {version: partial(maintenance.check, version=version) for version in ("1.9.2", "1.12.0")},
     "tables-nemesis": {
         "self-test": self_test.check_checkers,
         "workers": partial(nemesis.check_folder, target="workers"),
@@ -66,7 +67,7 @@ def main() -> int:
     try:
         scenarios[arguments.scenario](site)
     except Exception as error:  # noqa: BLE001 - the logs explain every kind
-        for name in ("manual", "worker", *nemesis.HOSTS):
+        for name in ("manual", "java", "worker", *nemesis.HOSTS):
             for log in arguments.logs.glob(f"{name}.log"):
                 print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-LINES_SHOWN:], sep="\n")
         print(f"error: {error}" if isinstance(error, CheckFailed) else traceback.format_exc())
