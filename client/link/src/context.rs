@@ -1,6 +1,7 @@
 //! What all parts of a link share: the target, the state and the status.
 
 use crate::{
+    acls::plan::Planner,
     error::{LinkError, OnSide as _},
     phases,
     source::{Source, cairn::CairnSource},
@@ -11,7 +12,7 @@ use cairn_client::{
     Client, TopicDescription,
     link::{Link, LinkedTopic},
 };
-use cairn_link_state::{Binding, Change, Cutover, Definition, Entry, LINK_SCOPE, Phase};
+use cairn_link_state::{Binding, Change, Cutover, Definition, Entry, LINK_SCOPE, Phase, is_fence_acl};
 use cairn_mirror::Side::Target;
 use parking_lot::Mutex;
 use regex_lite::Regex;
@@ -34,6 +35,7 @@ pub(crate) struct Context {
     /// The ends of the partitions that this process's copier has found to continue their source. Removing an entry makes the
     /// copier look the partition up again.
     pub(crate) positions: Mutex<BTreeMap<PartitionKey, i64>>,
+    pub(crate) acls: Mutex<Planner>,
 }
 
 impl Context {
@@ -50,6 +52,7 @@ impl Context {
             target,
             status,
             positions: Mutex::default(),
+            acls: Mutex::default(),
         }
     }
 
@@ -143,8 +146,12 @@ impl Context {
         Ok(())
     }
 
+    /// Returns a copy's cutover. Commands add and delete the ACLs of its fence with their own rights, so this omits any ACL
+    /// that no fence of the topic can have.
     pub(crate) fn cutover(&self, binding: &Binding) -> Option<Cutover> {
-        self.store.with(|state| state.cutover(&binding.copy_id).cloned())
+        let mut cutover = self.store.with(|state| state.cutover(&binding.copy_id).cloned())?;
+        cutover.fence.retain(|acl| is_fence_acl(acl, &binding.topic));
+        Some(cutover)
     }
 
     /// Reads the state, and fails if another command has ended this phase.

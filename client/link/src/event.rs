@@ -44,6 +44,13 @@ pub enum Event {
         /// How many it removed.
         removed: usize,
     },
+    /// The link leaves an ACL on only one of the clusters.
+    AclDiffers {
+        /// The ACL as text.
+        acl: String,
+        /// Which cluster has it, and why.
+        reason: &'static str,
+    },
     /// Records could not be copied.
     Loss(Loss),
     /// A promoted topic lacks records that its source has.
@@ -76,7 +83,7 @@ pub enum Event {
 impl Event {
     /// Whether an operator should look at it.
     pub fn is_warning(&self) -> bool {
-        matches!(self, Self::Loss(_) | Self::SourceWritten(_) | Self::Problem(_))
+        matches!(self, Self::AclDiffers { .. } | Self::Loss(_) | Self::SourceWritten(_) | Self::Problem(_))
     }
 }
 
@@ -96,6 +103,7 @@ impl fmt::Display for Event {
             Self::AclsChanged { added, removed } => {
                 write!(f, "changed the ACLs: {added} added, {removed} removed")
             }
+            Self::AclDiffers { acl, reason } => write!(f, "the clusters differ in the ACL `{acl}`: {reason}"),
             Self::Loss(loss) => write!(f, "{loss}"),
             Self::SourceWritten(problem) | Self::Problem(problem) => write!(f, "{problem}"),
             Self::ProblemResolved { activity, name } if name.is_empty() => write!(f, "resolved: {activity}"),

@@ -9,6 +9,7 @@
 //! | `/heartbeat` | a [`Heartbeat`] | `run` |
 //! | `/topic/TOPIC` | a [`Binding`] | `run` |
 //! | `/acl/TEXT` | an ACL that the link has added | `run` |
+//! | `shared/acl/TEXT` | an allowance of the source that the target has had | `run` |
 //! | `/schemas/requested` | the number of a request for an import of schemas | `promote` |
 //! | `/schemas/imported` | the number of the last answered request | `run` |
 //! | `ID/progress` | a [`Progress`] | `run` |
@@ -26,6 +27,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod cutover;
 mod entry;
 mod offsets;
@@ -35,6 +37,7 @@ mod state;
 mod tests;
 mod view;
 
+pub use access::{is_fence_acl, is_one_user, unprivileged_writers};
 pub use cutover::{Cutover, InFlight, Phase, Returned, Verified};
 pub use entry::{
     Binding, Change, Definition, Entry, Epoch, GroupSeen, Heartbeat, LINK_SCOPE, PartitionProgress, Progress,
@@ -42,7 +45,7 @@ pub use entry::{
 };
 pub use offsets::{Committed, OffsetSteps};
 pub use problem::{Activity, Loss, LossCause, Problem, Stop, StopCause};
-pub use state::{State, Unreadable};
+pub use state::{SHARED_SCOPE, State, Unreadable};
 pub use view::{LinkHealth, LinkView, PartitionView, TopicStatus, TopicView};
 
 /// A link's state topic is this prefix and the link's name.

@@ -8,6 +8,9 @@ use cairn_access::Acl;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
+/// The scope of the entries that [`State::shared_acls`] returns.
+pub const SHARED_SCOPE: &str = "shared";
+
 /// A record that this version cannot use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
@@ -110,12 +113,19 @@ impl State {
     /// One of the link's topics.
     #[must_use]
     pub fn binding(&self, topic: &str) -> Option<&Binding> {
-        one!(self, Topic, "{LINK_SCOPE}/topic/{topic}")
+        one!(self, Topic, "{LINK_SCOPE}/topic/{topic}").filter(|binding| binding.topic == topic)
     }
 
     /// The ACLs that the link has added.
     pub fn acls(&self) -> impl Iterator<Item = &Acl> {
+        // The link could never remove an entry that has another key than its own.
         all!(self, Acl, "{LINK_SCOPE}/acl/")
+            .filter(|acl| self.has(&Change::set(LINK_SCOPE, Entry::Acl((*acl).clone()))))
+    }
+
+    /// The source's allowances that the target has, or has had.
+    pub fn shared_acls(&self) -> impl Iterator<Item = &Acl> {
+        all!(self, Acl, "{SHARED_SCOPE}/acl/")
     }
 
     /// The number of the last request for an import of schemas, or 0.
