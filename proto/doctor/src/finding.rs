@@ -131,6 +131,7 @@ finding_ids! {
     CertificateExpiring "certificate-expiring" Warning,
     OpenListener "open-listener" Warning,
     AclUnmatchable "acl-unmatchable" Warning,
+    AclTooWide "acl-too-wide" Warning,
     QuorumMismatch "quorum-mismatch" Warning,
     SettingsDiffer "settings-differ" Warning,
     RetentionExceedsDisk "retention-exceeds-disk" Warning,

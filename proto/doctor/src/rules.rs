@@ -105,6 +105,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     security::expiring_certificates,
     security::open_listeners,
     security::unmatchable_acls,
+    security::wide_acls,
 ];
 
 /// Returns the root causes, the most important first.

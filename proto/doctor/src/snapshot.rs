@@ -4,13 +4,17 @@ use crate::{
     links::LinkReport,
     pools::{FunctionReport, TableReport},
 };
-use cairn_access::{Acl, AclMode, Permission};
+use cairn_access::{Acl, AclMode, Operation, PatternType, Permission, ResourceType};
+use cairn_link_state::{LINK_TOPIC_PREFIX, unprivileged_writers};
 use cairn_proto::v1::{
     AclsResponse, BackupCondition, BrokerReport, BrokerStatus, DiskActivity, HealthReport, OpenTransaction,
     PeerProbe, StatusResponse, TransactionDescription,
 };
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The names of the state topics of links and mirrors, and a mirror's transactional id, begin with these.
+const STATE_PREFIXES: [&str; 2] = [LINK_TOPIC_PREFIX, "cairn-mirror-"];
 
 /// The error of an address at which the kernel accepts a connection, and the process sends nothing.
 pub const SILENT_LISTENER: &str = "it accepts connections but does not respond";
@@ -48,9 +52,20 @@ pub struct Snapshot {
     /// The stored ACLs that can never match.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unmatchable_acls: Vec<UnmatchableAcl>,
+    /// The stored ACLs that let a principal write the state of every link or every mirror.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub wide_acls: BTreeSet<Acl>,
     /// Replaces the age from which a transaction counts as long. Only tests set it.
     #[serde(skip)]
     pub long_transaction_ms: Option<u64>,
+}
+
+fn grants_state_prefix(acl: &Acl) -> bool {
+    acl.permission == Permission::Allow
+        && matches!(acl.operation, Operation::Write | Operation::All)
+        && matches!(acl.pattern.resource_type, ResourceType::Topic | ResourceType::TransactionalId)
+        && acl.pattern.pattern_type == PatternType::Prefixed
+        && STATE_PREFIXES.contains(&acl.pattern.name.as_str())
 }
 
 /// A stored ACL that can never match.
@@ -156,13 +171,17 @@ impl Snapshot {
         }
     }
 
-    /// Records the unmatchable ones of all ACLs, unless ACLs are off: they then have no effect, and cannot be deleted.
+    /// Records the unmatchable and the wide ACLs, unless ACLs are off: they then have no effect, and cannot be deleted.
     pub fn add_acls(&mut self, listed: AclsResponse) {
         if listed.mode == AclMode::Off.name() {
             return;
         }
-        let acls = listed.acls.into_iter().filter_map(|acl| Acl::try_from(acl).ok());
-        self.unmatchable_acls.extend(acls.filter_map(|acl| {
+        let acls: BTreeSet<Acl> = listed.acls.into_iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
+        self.wide_acls.extend(acls.iter().filter(|acl| grants_state_prefix(acl)).cloned());
+        for prefix in STATE_PREFIXES {
+            self.wide_acls.extend(unprivileged_writers(&acls, prefix).into_iter().cloned());
+        }
+        self.unmatchable_acls.extend(acls.iter().filter_map(|acl| {
             let problem = acl.check_matchable().err()?;
             Some(UnmatchableAcl {
                 acl: acl.to_string(),

@@ -132,7 +132,7 @@ fn concerns(finding: &Finding, about: About, name: &str) -> bool {
         About::Links => LINKS.contains(&id),
         About::Tiering => TIERING.contains(&id),
         About::Users => matches!(id, Id::ClientDenied | Id::ClientRejected),
-        About::Acls => matches!(id, Id::ClientDenied | Id::AclUnmatchable),
+        About::Acls => matches!(id, Id::ClientDenied | Id::AclUnmatchable | Id::AclTooWide),
         About::Quotas => id == Id::ClientThrottled,
     }
 }

@@ -1,4 +1,4 @@
-//! Rules for listeners that anyone can use, for certificates that expire soon, and for ACLs that match nothing.
+//! Rules for listeners that anyone can use, for certificates that expire soon, and for ACLs that match nothing or too much.
 
 use crate::{
     finding::{Finding, FindingId, Severity, broker_list},
@@ -86,6 +86,28 @@ pub(super) fn unmatchable_acls(snapshot: &Snapshot) -> Vec<Finding> {
     vec![finding]
 }
 
+/// An ACL that only happens to cover the state topics, such as one for all topics, matters once the cluster has a link.
+pub(super) fn wide_acls(snapshot: &Snapshot) -> Vec<Finding> {
+    let has_links = !snapshot.links.is_empty() || !snapshot.unexamined_links.is_empty();
+    let acls = snapshot.wide_acls.iter().filter(|acl| has_links || acl.pattern.name.starts_with("cairn-"));
+    let lines: Vec<String> = acls.map(ToString::to_string).collect();
+    if lines.is_empty() {
+        return Vec::new();
+    }
+    let summary = format!(
+        "the state of every link or mirror is writable through {}",
+        counted(lines.len() as u64, "ACL")
+    );
+    let finding = Finding::new(FindingId::AclTooWide, summary)
+        .evidence(lines)
+        .impact("these principals can stop another user's link or mirror, or make it skip records or checks")
+        .remedy(
+            "Allow each link and mirror only its own cairn-link-NAME or cairn-mirror-NAME, and then delete these ACLs. Deny both prefixes to an application that must write all topics.",
+            "cairn acl list",
+        );
+    vec![finding]
+}
+
 fn expiry(seconds: i64) -> String {
     match seconds {
         ..=0 => "has expired".into(),
@@ -99,6 +121,28 @@ mod tests {
     use super::*;
     use cairn_access::{Acl, Operation, Pattern, Permission};
     use cairn_proto::v1::AclsResponse;
+
+    #[test]
+    fn write_access_to_all_state_topics_is_too_wide() {
+        for (operation, pattern, expected) in [
+            (Operation::Write, Pattern::topic("cairn-link-").prefixed(), [1, 1]),
+            (Operation::All, Pattern::topic("cairn-mirror-").prefixed(), [1, 1]),
+            (Operation::Write, Pattern::topic("*"), [0, 1]),
+            (Operation::Read, Pattern::topic("cairn-link-").prefixed(), [0, 0]),
+            (Operation::Write, Pattern::topic("cairn-link-old"), [0, 0]),
+        ] {
+            let acl = Acl::allow("User:a", operation, pattern);
+            let mut snapshot = Snapshot::default();
+            snapshot.add_acls(AclsResponse {
+                acls: vec![acl.clone().into()],
+                mode: "enforce".into(),
+                ..Default::default()
+            });
+            let without_links = wide_acls(&snapshot).len();
+            snapshot.unexamined_links.insert("old".into(), String::new());
+            assert_eq!([without_links, wide_acls(&snapshot).len()], expected, "{acl}");
+        }
+    }
 
     #[test]
     fn unmatchable_denial_is_a_warning_unless_acls_are_off() {

@@ -1,4 +1,4 @@
-//! Adds the ACLs that can never match to a [`Snapshot`].
+//! Adds the ACLs that can never match, or are too wide, to a [`Snapshot`].
 
 use cairn_client::Security;
 use cairn_doctor::Snapshot;
