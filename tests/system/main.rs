@@ -24,6 +24,7 @@ mod http_api;
 mod kafka_listener;
 mod kill_nine;
 mod large_records;
+mod link_access;
 mod link_commands;
 mod linked_topics;
 mod links;

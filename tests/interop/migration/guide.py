@@ -120,7 +120,7 @@ class Migration:
 
         # The table in docs/reference/link-check.md. The other rows follow before the commands that need them.
         kafka.allow(KAFKA_USER, "READ DESCRIBE_CONFIGS", "TOPIC", "orders")
-        kafka.allow(KAFKA_USER, "DESCRIBE", "GROUP", "billing")
+        kafka.allow(KAFKA_USER, "DESCRIBE", "GROUP", "*")
         kafka.allow(KAFKA_USER, "DESCRIBE", "TOPIC", "__consumer_offsets")
         kafka.allow(KAFKA_USER, "DESCRIBE DESCRIBE_CONFIGS", "BROKER")
         login = java_login("SCRAM-SHA-512", KAFKA_USER, password_of(KAFKA_USER))

@@ -45,8 +45,7 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
     let profiles = &fixture.path().join("profiles.toml");
     let _brokers = [start(&fixture, profiles, "east")?, start(&fixture, profiles, "west")?];
     let ok = |line: &str, input: &str| run(profiles, line, input)?.expect_code(0);
-    let mirror =
-        "mirror orders --groups billing --source-profile east-mirror --target-profile west-mirror -e";
+    let mirror = "mirror orders --name east --groups billing --source-profile east-mirror --target-profile west-mirror -e";
     ok("--profile east produce orders --create", "a\nb\n")?;
     let errors = run(profiles, mirror, "")?.expect_code(1)?.errors;
     ensure!(errors.contains("source: ") && errors.contains("User:mirror"), "{errors}");
@@ -56,8 +55,12 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
         .filter(|line| line.contains(" acl allow "))
         .filter_map(|line| line.strip_prefix("cairn "));
     for line in commands {
-        ok(line, "")?;
+        ok(&line.replace("NAME", "east"), "")?;
     }
+    ok("--profile west topic create cairn-mirror-other", "")?;
+    let foreign =
+        run(profiles, "--profile west-mirror produce cairn-mirror-other", "x\n")?.expect_code(1)?.errors;
+    ensure!(foreign.contains("User:mirror"), "{foreign}");
     ok(mirror, "")?;
     ok("--profile east topic alter orders --partitions 2 --config retention.ms=1d", "")?;
     ok("--profile east produce orders --partition 0", "c\n")?;
