@@ -4,5 +4,6 @@
 
 pub mod data_file;
 pub mod iceberg;
+pub mod partitioning;
 pub mod rows;
 pub mod schema;

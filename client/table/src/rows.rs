@@ -17,6 +17,7 @@ mod columns;
 mod companion;
 mod convert;
 mod error;
+mod files;
 mod fixed;
 #[doc(hidden)]
 pub mod fuzz;

@@ -3,6 +3,8 @@
 //! An entry is a tag, Parquet's two levels and a value. A row that skips a column costs that column nothing: the column's
 //! next entry is preceded by the count of the skipped rows. So a table's width does not slow down its narrow records.
 
+mod split;
+
 use bytes::{Buf, Bytes};
 use std::{borrow::Cow, vec};
 

@@ -4,16 +4,16 @@ use super::{
     buffer::RowBuffer,
     columns::Columns,
     error::WriteError,
+    files::Files,
     fixed::{FixedRow, HEADERS_MAX},
     json_row,
     misfit::Misfit,
     options::{Format, Options},
-    parquet_file::ParquetFile,
     plan::{self, Plan, Planned},
     schema_cache::SchemaCache,
     typed_row,
 };
-use crate::{data_file::DataFile, schema::Schema};
+use crate::{data_file::DataFile, partitioning::Partitioning, schema::Schema};
 use bytes::Bytes;
 use cairn_client::ConsumedRecord;
 use cairn_record::schema_id::{Framed, Part, SchemaId};
@@ -22,8 +22,6 @@ use std::sync::Arc;
 
 /// The writer compresses its rows when their buffers reach this size.
 const ROW_GROUP_BYTES: usize = 16 << 20;
-/// A file ends with the row group that reaches this size, because growing its buffer copies it.
-const FILE_BYTES: usize = 64 << 20;
 /// A record is large if it, or its decoded JSON, exceeds this size.
 const SMALL_BYTES_MAX: usize = 256 << 10;
 /// The most copies of a record's bytes at one time: in its column, in `_value`, and in three stages of the encoder.
@@ -60,8 +58,8 @@ pub enum Appended {
 /// The result of [`Writer::finish`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished {
-    /// The files, which one commit must add together. There is none without rows. A new file starts after 64 MiB,
-    /// and when the columns change after a row group.
+    /// The files, which one commit must add together. There is none without rows. A new file starts for each partition,
+    /// after 64 MiB, and when the columns change after a row group.
     pub files: Vec<DataFile>,
     /// The schema that the files need. It still has the id of the schema that [`Writer::new`] received. If it differs from
     /// that schema, the commit must add it under a new id, on the condition that the table's schema has not changed.
@@ -81,10 +79,7 @@ pub struct Writer {
     columns: Columns,
     buffer: RowBuffer,
     cache: SchemaCache,
-    open_file: Option<ParquetFile>,
-    files: Vec<DataFile>,
-    /// The total size of `files`.
-    file_bytes: usize,
+    files: Files,
     rows: u64,
     misfits: u64,
 }
@@ -101,12 +96,17 @@ impl Writer {
             columns: Columns::open(schema, last_column_id, &options.columns)?,
             buffer: RowBuffer::default(),
             cache: SchemaCache::default(),
-            open_file: None,
-            files: Vec::new(),
-            file_bytes: 0,
+            files: Files::default(),
             rows: 0,
             misfits: 0,
         })
+    }
+
+    /// Makes the writer put the rows of different partitions into different files.
+    #[must_use]
+    pub fn with_partitioning(mut self, partitioning: Option<Partitioning>) -> Self {
+        self.files.set_partitioning(partitioning);
+        self
     }
 
     /// Adds the row of a record, unless the result is [`Appended::NeedsSchema`] or [`Appended::NeedsMemory`].
@@ -191,11 +191,10 @@ impl Writer {
     }
 
     /// Returns the bytes of memory that the writer holds, in constant time. Most rows are already compressed, and those of the
-    /// last file count twice. One call of `append` or `finish` needs about 16 MiB more at most, while it runs.
+    /// open files count twice. One call of `append` or `finish` needs about 16 MiB more at most, while it runs.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let open_bytes = self.open_file.as_ref().map_or(0, ParquetFile::memory_bytes);
-        self.buffer.memory_bytes() + self.cache.memory_bytes() + open_bytes + self.file_bytes
+        self.buffer.memory_bytes() + self.cache.memory_bytes() + self.files.memory_bytes()
     }
 
     /// Returns the part of [`memory_bytes`](Self::memory_bytes) that holds rows. Large schemas do not make a large file.
@@ -207,9 +206,8 @@ impl Writer {
     /// Completes the files.
     pub fn finish(mut self) -> Result<Finished, WriteError> {
         self.write_row_group()?;
-        self.close_file()?;
         Ok(Finished {
-            files: self.files,
+            files: self.files.finish()?,
             schema: self.columns.schema().clone(),
             last_column_id: self.columns.last_id(),
             misfits: self.misfits,
@@ -278,30 +276,7 @@ impl Writer {
             return Ok(());
         }
         self.columns.finalize_types();
-        let fields = self.columns.schema().fields.as_slice();
-        if self.open_file.as_ref().is_some_and(|file| file.fields() != fields) {
-            self.close_file()?;
-        }
-        let mut file = match self.open_file.take() {
-            Some(file) => file,
-            None => ParquetFile::new(&self.columns.schema().fields)?,
-        };
-        file.write(std::mem::take(&mut self.buffer))?;
-        let is_full = file.size_bytes() >= FILE_BYTES;
-        self.open_file = Some(file);
-        if is_full {
-            self.close_file()?;
-        }
-        Ok(())
-    }
-
-    fn close_file(&mut self) -> Result<(), WriteError> {
-        if let Some(file) = self.open_file.take() {
-            let file = file.close()?;
-            self.file_bytes += file.bytes.len();
-            self.files.push(file);
-        }
-        Ok(())
+        self.files.write(std::mem::take(&mut self.buffer), &self.columns.schema().fields)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Table, hex, record, rows};
 use crate::{
+    partitioning::{Partitioning, Transform},
     rows::{Appended, Format, WriteError, Writer, initial_schema},
     schema::{Field, Primitive, Type},
 };
@@ -159,4 +160,30 @@ fn declared_type_promotes_its_column_or_is_rejected() {
     assert_eq!(rejected(&table), "a");
     table.schema.fields[3].required = true;
     assert_eq!(rejected(&table), "_key");
+}
+
+#[test]
+fn scattered_timestamps_give_the_same_rows_in_a_limited_number_of_files() {
+    let table = Table::new(Format::Json, &[]);
+    let by_day = Partitioning { source_id: 3, transform: Transform::Day };
+    let [whole, split] = [None, Some(by_day)].map(|partitioning| {
+        let mut writer = table.writer().with_partitioning(partitioning);
+        for offset in 0..300_i64 {
+            let text = "x".repeat(if offset == 7 { 70_000 } else { 1 });
+            let value = json!({format!("n{}", offset % 7): offset, "text": text});
+            let mut record = record(offset, value.to_string().as_bytes());
+            record.timestamp_ms = [5, -1, -5, offset * 86_400_000][usize::try_from(offset % 4).unwrap()];
+            record.headers = (0..offset % 3)
+                .map(|index| Header { key: Bytes::new(), value: Some(format!("{offset}.{index}").into()) })
+                .collect();
+            assert_eq!(writer.append(&record).unwrap(), Appended::Row);
+        }
+        writer.finish().unwrap()
+    });
+    let mut sorted = rows(&split);
+    sorted.sort_by_key(|row| row["_offset"].as_i64());
+    assert_eq!(sorted, rows(&whole));
+    let files: Vec<_> = split.files.iter().map(|file| (by_day.partition_of(file), file.rows)).collect();
+    assert_eq!(files.len(), 33);
+    assert_eq!([files[0], files[1], files[32]], [(None, 194), (Some(0), 75), (Some(299), 1)]);
 }
