@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use crate::data_file::DataFile;
+use crate::partitioning::Requested;
 use crate::rows::Finished;
 
 /// New positions, and the rows between them and the table's. Its id stays the same in every attempt to commit it.
@@ -12,13 +13,20 @@ pub struct Append {
     pub(super) positions: String,
     pub(super) rows: Option<Finished>,
     pub(super) interval_ms: i64,
+    pub(super) partitioning: Requested,
 }
 
 impl Append {
     /// `positions` becomes the property `cairn.positions`. `rows` is `None` if only the positions change. `interval_ms` is the
     /// table's commit interval, from which the commit computes the allowance for small files.
     pub fn new(positions: String, rows: Option<Finished>, interval_ms: i64) -> Self {
-        Self { id: Uuid::new_v4(), positions, rows, interval_ms }
+        Self { id: Uuid::new_v4(), positions, rows, interval_ms, partitioning: Requested::Unspecified }
+    }
+
+    /// Makes the commit also change the table's partition spec, unless an earlier commit has applied this request.
+    #[must_use]
+    pub fn with_partitioning(self, partitioning: Requested) -> Self {
+        Self { partitioning, ..self }
     }
 
     pub(super) fn files(&self) -> &[DataFile] {

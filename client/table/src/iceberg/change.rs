@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
+use super::specs::Specs;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
@@ -16,6 +17,7 @@ pub(super) struct Change {
     pub(super) new_schema: Option<Box<RawValue>>,
     pub(super) schema_id: i32,
     pub(super) last_column_id: i32,
+    pub(super) specs: Specs,
     pub(super) snapshot: Snapshot,
     pub(super) properties: BTreeMap<String, String>,
     pub(super) expired: Vec<Snapshot>,
@@ -24,13 +26,14 @@ pub(super) struct Change {
 impl Change {
     /// Returns the requirements and updates for a REST catalog.
     pub(super) fn request(&self, base: &Metadata) -> Map<String, Value> {
-        let requirements = json!([
-            {"type": "assert-table-uuid", "uuid": base.table_uuid},
-            {"type": "assert-ref-snapshot-id", "ref": MAIN_BRANCH, "snapshot-id": self.snapshot.parent_snapshot_id},
-            {"type": "assert-current-schema-id", "current-schema-id": base.current_schema_id},
-            {"type": "assert-last-assigned-field-id", "last-assigned-field-id": base.last_column_id},
-        ]);
-        let mut updates = Vec::new();
+        let mut requirements = vec![
+            json!({"type": "assert-table-uuid", "uuid": base.table_uuid}),
+            json!({"type": "assert-ref-snapshot-id", "ref": MAIN_BRANCH, "snapshot-id": self.snapshot.parent_snapshot_id}),
+            json!({"type": "assert-current-schema-id", "current-schema-id": base.current_schema_id}),
+            json!({"type": "assert-last-assigned-field-id", "last-assigned-field-id": base.last_column_id}),
+        ];
+        requirements.extend(self.specs.requirements(base));
+        let mut updates = self.specs.updates(base);
         if let Some(schema) = &self.new_schema {
             updates.push(
                 json!({"action": "add-schema", "schema": schema, "last-column-id": self.last_column_id}),
@@ -50,7 +53,7 @@ impl Change {
             updates.push(json!({"action": "remove-snapshots", "snapshot-ids": [snapshot.snapshot_id]}));
         }
         Map::from_iter([
-            ("requirements".to_owned(), requirements),
+            ("requirements".to_owned(), Value::Array(requirements)),
             ("updates".to_owned(), Value::Array(updates)),
         ])
     }
@@ -63,6 +66,7 @@ impl Change {
         next.current_schema_id = self.schema_id;
         next.last_column_id = self.last_column_id;
         next.remove_initial_version_limit();
+        self.specs.apply(&mut next);
         next.properties.extend(self.properties.clone());
 
         next.snapshots.push(snapshot.clone());

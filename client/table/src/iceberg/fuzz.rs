@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::avro::Container;
-use super::manifest::{self, Header, long};
+use super::manifest::{self, Added, Header, long};
 use super::manifest_list::{self, Counts, ListedManifest, PartitionSummary};
+use super::specs::Spec;
 use crate::data_file::{ColumnMetrics, DataFile};
 
 /// Reads any bytes as a manifest list and as a manifest, and returns whether they were either.
@@ -16,7 +17,8 @@ pub fn manifests(data: &[u8]) -> bool {
     if let Ok(manifests) = &list {
         let written = manifest_list::write(manifests, 1, None, 1, "");
         // A very long list can exceed the reader's limits once it has every optional field.
-        assert!(written.len() > (1 << 20) || manifest_list::read(&written) == list);
+        let reread = manifest_list::read(&written);
+        assert!(reread == list || reread == Err("the file is too large"));
     }
     let mut entries = 0_usize;
     let counted = Container::parse(data).and_then(|container| {
@@ -26,12 +28,12 @@ pub fn manifests(data: &[u8]) -> bool {
         })
     });
     let files = Counts { added: long(entries), ..Counts::default() };
-    let merged = manifest::merge(&[(
-        ListedManifest { files, ..ListedManifest::default() },
-        Bytes::copy_from_slice(data),
-    )]);
+    let merged = manifest::merge(
+        &[(ListedManifest { files, ..ListedManifest::default() }, Bytes::copy_from_slice(data))],
+        &Spec::default(),
+    );
     if let Ok(merged) = &merged {
-        assert!(counted.is_ok() && Container::parse(merged).is_ok());
+        assert!(counted.is_ok() && Container::parse(&merged.content).is_ok());
     }
     list.is_ok() || merged.is_ok()
 }
@@ -52,10 +54,9 @@ pub fn samples() -> [Vec<u8>; 2] {
     };
     let column = ColumnMetrics { nans: Some(1), lower_bound: Some(vec![3; 8]), ..ColumnMetrics::default() };
     let file = DataFile { bytes: Bytes::new(), rows: 5, split_offsets: vec![4], columns: vec![column; 8] };
-    let header = Header { schema: "{}", schema_id: 0, spec_id: 0, snapshot_id: 1 };
-    let files = vec![("file:///lake/t/data/a.parquet".to_owned(), &file); 8];
-    [
-        manifest_list::write(&vec![listed; 16], 1, None, 1, "").to_vec(),
-        manifest::write(&header, &files).to_vec(),
-    ]
+    let header = Header { schema: "{}", schema_id: 0, spec: &Spec::default(), snapshot_id: 1 };
+    let files =
+        vec![Added { location: "file:///lake/t/data/a.parquet".to_owned(), partition: None, file: &file }; 8];
+    [manifest_list::write(&vec![listed; 16], 1, None, 1, ""), manifest::write(&header, &files).content]
+        .map(|file| Container::parse(&file).ok().and_then(|parsed| parsed.uncompressed()).unwrap_or_default())
 }

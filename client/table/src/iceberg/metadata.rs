@@ -187,7 +187,6 @@ impl Metadata {
                 "the table has the property {POSITIONS} but no current snapshot: drop the table, then delete and create its definition"
             )));
         }
-        self.unpartitioned_spec_id()?;
         let text = self.schema_by_id(self.current_schema_id).map_or("", RawValue::get);
         serde_json::from_str(text)
             .map_err(|error| Error::table(format!("cannot use the table's schema: {error}")))
@@ -242,19 +241,6 @@ impl Metadata {
     pub(super) fn has_overtaken(&self, staged: &Snapshot) -> bool {
         self.snapshots.iter().any(|other| {
             other.sequence_number == staged.sequence_number && other.snapshot_id != staged.snapshot_id
-        })
-    }
-
-    /// Returns a partition spec without fields. It remains usable after another engine has partitioned the table.
-    pub(super) fn unpartitioned_spec_id(&self) -> Result<i64, Error> {
-        let id_if_empty = |spec: &Value| {
-            let is_empty = spec.get("fields").and_then(Value::as_array).is_none_or(Vec::is_empty);
-            spec.get("spec-id").and_then(Value::as_i64).filter(|_| is_empty)
-        };
-        self.partition_specs.iter().find_map(id_if_empty).ok_or_else(|| {
-            Error::table(
-                "the table is partitioned, and workers write unpartitioned files: choose another destination",
-            )
         })
     }
 

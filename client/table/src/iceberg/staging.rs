@@ -14,10 +14,12 @@ use super::append::Append;
 use super::change::Change;
 use super::error::Error;
 use super::expiry;
-use super::manifest::{self, Header, long};
+use super::manifest::{self, Added, Header, Manifest, long};
 use super::manifest_list::{self, Counts, ListedManifest};
+use super::merge::{self, Merge};
 use super::metadata::{self, COMMIT, Metadata, POSITIONS, SEQUENCE_NUMBER, Snapshot};
-use super::policy::{self, Merge, SMALL_FILE_BYTES, SMALL_FILES_RESET, SmallFiles};
+use super::policy::{SMALL_FILE_BYTES, SMALL_FILES_RESET, SmallFiles};
+use super::specs::Specs;
 use super::warehouse::Warehouse;
 use crate::schema::Schema;
 
@@ -71,11 +73,10 @@ pub(super) async fn stage(
         Some(parent) => read_list(warehouse, parent).await?,
         None => Vec::new(),
     };
-    let mut new_manifests = Vec::new();
-    if !append.files().is_empty() {
-        new_manifests.push(added_manifest(base, append, &change)?);
-    }
-    if let Some(merge) = policy::merge(base.layout(), &manifests, change.schema_id) {
+    restore_spec_ids(&mut manifests, &change.specs);
+    let groups = group_files(base, append, &change.specs, now_ms);
+    let mut new_manifests: Vec<_> = groups.iter().map(|files| added_manifest(base, files, &change)).collect();
+    if let Some(merge) = merge::select(base.layout(), &manifests, change.schema_id, &change.specs, now_ms) {
         manifests.retain(|manifest| !merge.inputs.contains(manifest));
         new_manifests.push(merged_manifest(warehouse, base, &merge, snapshot).await?);
     }
@@ -101,6 +102,7 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
     let mut change = Change {
         schema_id: base.current_schema_id,
         last_column_id: base.last_column_id,
+        specs: Specs::plan(base, base_schema, append.partitioning),
         ..Change::default()
     };
     if let Some(rows) = append.rows.as_ref().filter(|rows| rows.schema.fields != base_schema.fields) {
@@ -129,6 +131,7 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
         (COMMIT.to_owned(), append.id.to_string()),
         (SEQUENCE_NUMBER.to_owned(), change.snapshot.sequence_number.to_string()),
     ]);
+    change.properties.extend(change.specs.property());
     if append.files().iter().any(|file| (file.bytes.len() as u64) < SMALL_FILE_BYTES) {
         let reset_ms = SmallFiles::of(base, append.interval_ms).reset_after_commit_ms(now_ms);
         change.properties.insert(SMALL_FILES_RESET.to_owned(), reset_ms.to_string());
@@ -163,45 +166,58 @@ fn summary(base: &Metadata, append: &Append) -> Map<String, Value> {
 }
 
 /// Returns the entry of a manifest that `snapshot` adds, without its counts.
-fn list_entry(location: String, content: &[u8], spec_id: i64, snapshot: &Snapshot) -> ListedManifest {
+fn list_entry(location: String, manifest: &Manifest, snapshot: &Snapshot) -> ListedManifest {
     ListedManifest {
         location,
-        length: long(content.len()),
-        spec_id,
+        length: long(manifest.content.len()),
+        spec_id: manifest.spec_id,
         sequence_number: snapshot.sequence_number,
         min_sequence_number: snapshot.sequence_number,
         added_snapshot_id: snapshot.snapshot_id,
-        partitions: Some(Vec::new()),
+        partitions: Some(manifest.partitions.clone()),
         ..ListedManifest::default()
     }
 }
 
-fn added_manifest(
-    base: &Metadata,
-    append: &Append,
-    change: &Change,
-) -> Result<(ListedManifest, Bytes), Error> {
+/// A REST catalog cannot assert that a spec exists, so another engine can remove the unpartitioned one just before its first use.
+fn restore_spec_ids(manifests: &mut [ListedManifest], specs: &Specs) {
+    for manifest in manifests {
+        if manifest.partitions.as_ref().is_some_and(Vec::is_empty) && specs.by_id(manifest.spec_id).is_none()
+        {
+            manifest.spec_id = specs.unpartitioned.id;
+        }
+    }
+}
+
+/// Returns the files of each new manifest. Unpartitioned files and those of future partitions have their own.
+fn group_files<'a>(base: &Metadata, append: &'a Append, specs: &Specs, now_ms: i64) -> Vec<Vec<Added<'a>>> {
+    let mut groups = BTreeMap::<Option<bool>, Vec<Added<'a>>>::new();
+    for (index, file) in append.files().iter().enumerate() {
+        let partition = specs.partitioning.and_then(|by| by.partition_of(file));
+        let is_future = partition.map(|partition| specs.default.is_future(partition, now_ms));
+        let location = base.layout().data_file(append.id, index);
+        groups.entry(is_future).or_default().push(Added { location, partition, file });
+    }
+    groups.into_values().collect()
+}
+
+fn added_manifest(base: &Metadata, files: &[Added<'_>], change: &Change) -> (ListedManifest, Bytes) {
+    let is_partitioned = files.iter().all(|added| added.partition.is_some());
     let layout = base.layout();
     let schema = change.new_schema.as_deref().or_else(|| base.schema_by_id(change.schema_id));
     let header = Header {
         schema: schema.map_or("", RawValue::get),
         schema_id: change.schema_id,
-        spec_id: base.unpartitioned_spec_id()?,
+        spec: if is_partitioned { &change.specs.default } else { &change.specs.unpartitioned },
         snapshot_id: change.snapshot.snapshot_id,
     };
-    let files: Vec<_> = append
-        .files()
-        .iter()
-        .enumerate()
-        .map(|(index, file)| (layout.data_file(append.id, index), file))
-        .collect();
-    let content = manifest::write(&header, &files);
+    let manifest = manifest::write(&header, files);
     let listed = ListedManifest {
         files: Counts { added: long(files.len()), ..Counts::default() },
-        rows: Counts { added: append.files().iter().map(|file| long(file.rows)).sum(), ..Counts::default() },
-        ..list_entry(layout.new_manifest(change.schema_id), &content, header.spec_id, &change.snapshot)
+        rows: Counts { added: files.iter().map(|added| long(added.file.rows)).sum(), ..Counts::default() },
+        ..list_entry(layout.new_manifest(change.schema_id), &manifest, &change.snapshot)
     };
-    Ok((listed, content))
+    (listed, manifest.content)
 }
 
 async fn merged_manifest(
@@ -216,16 +232,16 @@ async fn merged_manifest(
         let contents = try_join_all(reads).await?;
         inputs.extend(chunk.iter().cloned().zip(contents));
     }
-    let content = manifest::merge(&inputs).map_err(|problem| {
+    let manifest = manifest::merge(&inputs, &merge.spec).map_err(|problem| {
         Error::corrupt(&format!("a manifest of schema {} in {}", merge.schema_id, base.location), problem)
     })?;
     let location = base.layout().new_manifest(merge.schema_id);
-    let mut merged = list_entry(location, &content, base.unpartitioned_spec_id()?, snapshot);
+    let mut merged = list_entry(location, &manifest, snapshot);
     let add = |total: i64, counts: Counts| total.saturating_add(counts.added).saturating_add(counts.existing);
     for input in &merge.inputs {
         merged.files.existing = add(merged.files.existing, input.files);
         merged.rows.existing = add(merged.rows.existing, input.rows);
         merged.min_sequence_number = merged.min_sequence_number.min(input.min_sequence_number);
     }
-    Ok((merged, content))
+    Ok((merged, manifest.content))
 }

@@ -13,8 +13,10 @@ use super::expiry;
 use super::metadata::{COMMIT, Metadata, POSITIONS, Snapshot};
 use super::policy::{SMALL_FILE_BYTES, SmallFiles};
 use super::rollback;
+use super::specs::Specs;
 use super::staging;
 use super::warehouse::Warehouse;
+use crate::partitioning::{Partitioning, Requested};
 use crate::schema::Schema;
 
 /// How many attempts one call makes while other engines commit.
@@ -134,6 +136,11 @@ impl Table {
     /// The highest field id that the table has ever had.
     pub fn last_column_id(&self) -> i32 {
         self.state.metadata().last_column_id
+    }
+
+    /// Returns how to split the rows of a commit with this request, or `None` if its files are unpartitioned.
+    pub fn partitioning(&self, requested: Requested) -> Option<Partitioning> {
+        Specs::plan(self.state.metadata(), self.schema(), requested).partitioning
     }
 
     /// The table's base location.

@@ -4,6 +4,7 @@ mod faults;
 mod formats;
 pub(super) mod history;
 mod mock_catalog;
+mod partitions;
 mod world;
 
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::policy::MERGE_MANIFESTS;
+use super::merge::MERGE_MANIFESTS;
 use super::*;
 use faults::Fault;
 use world::{DAY_MS, World, append, append_with_column, position};
@@ -295,7 +296,6 @@ async fn table_that_a_worker_could_damage_is_rejected_without_a_write() {
             ("properties", json!({}), "cairn.positions"),
             ("current-snapshot-id", json!(5), "not listed"),
             ("current-snapshot-id", json!(-1), "no current snapshot"),
-            ("partition-specs", json!([{"spec-id": 0, "fields": [{}]}]), "partitioned"),
         ] {
             let mut table = prepared(&world).await;
             world.edit(|metadata| metadata[key] = value).await;

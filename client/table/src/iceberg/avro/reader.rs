@@ -170,6 +170,15 @@ impl<'a> Container<'a> {
         self.header.iter().find(|(other, _)| *other == key.as_bytes()).map(|(_, value)| *value)
     }
 
+    /// Returns a file with the first block's records and no compression, in which a fuzzer can change single values.
+    pub(crate) fn uncompressed(&self) -> Option<Vec<u8>> {
+        let schema = str::from_utf8(self.property(SCHEMA_KEY)?).ok()?;
+        let mut blocks = Cursor(self.blocks);
+        let count = blocks.length().ok()?;
+        let plain = decompress(self.property(CODEC_KEY)?, blocks.bytes().ok()?, PLAIN_BYTES_MAX).ok()?;
+        Some(super::writer::with_block(schema, &[], count, "null", &plain).to_vec())
+    }
+
     /// Calls `visit` with each record.
     pub(crate) fn for_each(
         &self,

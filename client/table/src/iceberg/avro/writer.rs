@@ -1,6 +1,9 @@
-//! Encodes Avro values, and wraps records in an uncompressed container.
+//! Encodes Avro values, and wraps records in a container. Its codec is deflate, which every Avro reader must support.
+
+use std::io::Write as _;
 
 use bytes::Bytes;
+use flate2::{Compression, write::DeflateEncoder};
 use uuid::Uuid;
 
 use super::{CODEC_KEY, MAGIC, SCHEMA_KEY};
@@ -65,8 +68,23 @@ impl Encoder {
 
 /// Returns a file with `count` encoded `records`. Its header has `properties` besides Avro's own keys.
 pub(crate) fn container(schema: &str, properties: &[(&str, &[u8])], count: usize, records: &[u8]) -> Bytes {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+    match encoder.write_all(records).and_then(|()| encoder.finish()) {
+        Ok(block) => with_block(schema, properties, count, "deflate", &block),
+        Err(_) => with_block(schema, properties, count, "null", records),
+    }
+}
+
+/// Like [`container`], for records that `codec` has already compressed.
+pub(super) fn with_block(
+    schema: &str,
+    properties: &[(&str, &[u8])],
+    count: usize,
+    codec: &str,
+    block: &[u8],
+) -> Bytes {
     let sync = Uuid::new_v4().into_bytes();
-    let mut header = vec![(SCHEMA_KEY, schema.as_bytes()), (CODEC_KEY, "null".as_bytes())];
+    let mut header = vec![(SCHEMA_KEY, schema.as_bytes()), (CODEC_KEY, codec.as_bytes())];
     header.extend_from_slice(properties);
     let mut file = Encoder(MAGIC.to_vec());
     file.items(&header, |file, (key, value)| {
@@ -76,7 +94,7 @@ pub(crate) fn container(schema: &str, properties: &[(&str, &[u8])], count: usize
     file.0.extend_from_slice(&sync);
     if count > 0 {
         file.length(count);
-        file.bytes(records);
+        file.bytes(block);
         file.0.extend_from_slice(&sync);
     }
     file.0.into()

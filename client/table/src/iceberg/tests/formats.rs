@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::iceberg::avro::{self, Container, Encoder};
 use crate::iceberg::manifest_list::{self, Counts, ListedManifest, PartitionSummary};
+use crate::iceberg::specs::Spec;
 use crate::iceberg::{fuzz, manifest};
 
 /// Returns a container with one block, which has already been compressed.
@@ -106,13 +107,13 @@ fn merge_keeps_the_metrics_and_rejects_a_manifest_that_lacks_entries() {
         });
         visited.map(|()| descriptions).unwrap()
     };
-    let merged = manifest::merge(&[input(8), input(8)]).unwrap();
+    let merged = manifest::merge(&[input(8), input(8)], &Spec::default()).unwrap().content;
     assert_eq!(data_files(&merged), [data_files(&sample), data_files(&sample)].concat());
     assert!(
         decode(&merged).unwrap()[0]
             .starts_with("Record([(0, Long(0)), (1, Long(1)), (3, Long(6)), (4, Long(6)),")
     );
-    assert!(manifest::merge(&[input(8), input(9)]).is_err());
+    assert!(manifest::merge(&[input(8), input(9)], &Spec::default()).is_err());
 }
 
 #[test]
@@ -128,8 +129,12 @@ fn merge_accepts_a_manifest_that_another_engine_has_rewritten() {
     let [_, own] = fuzz::samples();
     let listed =
         |added| ListedManifest { files: Counts { added, ..Counts::default() }, ..ListedManifest::default() };
-    let merged =
-        manifest::merge(&[(listed(1), Bytes::from(rewritten)), (listed(8), Bytes::from(own))]).unwrap();
+    let merged = manifest::merge(
+        &[(listed(1), Bytes::from(rewritten)), (listed(8), Bytes::from(own))],
+        &Spec::default(),
+    )
+    .unwrap()
+    .content;
     let entries = decode(&merged).unwrap();
     assert_eq!(entries.len(), 9);
     let expected = "(134, Long(0)), (100, Bytes([97])), (101, Bytes([98])), (102, Record([])), (103, Long(5)), (104, Long(6))";

@@ -97,6 +97,8 @@ fn create(request: &Value) -> Value {
         "current-schema-id": 0,
         "schemas": [schema],
         "partition-specs": [{"spec-id": 0, "fields": []}],
+        "default-spec-id": 0,
+        "last-partition-id": 999,
         "properties": null,
         "snapshots": [],
     })
@@ -108,6 +110,10 @@ fn commit(table: &mut Value, request: &Value) -> u16 {
         "assert-ref-snapshot-id" => table["refs"]["main"]["snapshot-id"] == required["snapshot-id"],
         "assert-current-schema-id" => table["current-schema-id"] == required["current-schema-id"],
         "assert-last-assigned-field-id" => table["last-column-id"] == required["last-assigned-field-id"],
+        "assert-default-spec-id" => table["default-spec-id"] == required["default-spec-id"],
+        "assert-last-assigned-partition-id" => {
+            table["last-partition-id"] == required["last-assigned-partition-id"]
+        }
         other => panic!("unexpected requirement: {other}"),
     };
     if !request["requirements"].as_array().unwrap().iter().all(holds) {
@@ -130,6 +136,12 @@ fn apply(table: &mut Value, update: &Value) {
             let added = table["schemas"].as_array().unwrap().len() - 1;
             table["current-schema-id"] = json!(added);
         }
+        "add-spec" => {
+            table["partition-specs"].as_array_mut().unwrap().push(update["spec"].clone());
+            let field_id = update["spec"]["fields"][0]["field-id"].as_i64();
+            table["last-partition-id"] = json!(field_id.max(table["last-partition-id"].as_i64()));
+        }
+        "set-default-spec" => table["default-spec-id"] = update["spec-id"].clone(),
         "add-snapshot" => {
             table["snapshots"].as_array_mut().unwrap().push(update["snapshot"].clone());
             table["last-sequence-number"] = update["snapshot"]["sequence-number"].clone();
