@@ -56,7 +56,8 @@ pub use status::{
     WORKER_TIMEOUT, WorkerState,
 };
 pub use table::{
-    COMMIT_INTERVAL_DEFAULT, StartFrom, TableDefinition, TableFormat, TableSource, TableSpec, TableStart,
+    COMMIT_INTERVAL_DEFAULT, PartitionBy, StartFrom, TableDefinition, TableFormat, TableSource, TableSpec,
+    TableStart,
 };
 pub use table_status::{LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
 pub use table_view::TableView;

@@ -98,6 +98,11 @@ pub struct TableSpec {
     pub columns: BTreeMap<String, String>,
     /// The time between two commits of a busy table, in milliseconds.
     pub commit_interval_ms: u64,
+    /// How to partition new rows. With `None`, a new Iceberg table is partitioned by day, and an existing one keeps its spec.
+    ///
+    /// The field needs no format number: a worker that ignores it writes the same rows into unpartitioned files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_by: Option<PartitionBy>,
 }
 
 impl TableSpec {
@@ -111,6 +116,7 @@ impl TableSpec {
             format,
             columns: BTreeMap::new(),
             commit_interval_ms: COMMIT_INTERVAL_DEFAULT.as_secs() * 1000,
+            partition_by: None,
         }
     }
 
@@ -220,6 +226,34 @@ impl TableFormat {
             Self::Raw => "raw",
             Self::Json => "json",
             Self::Registry => "registry",
+        }
+    }
+}
+
+/// How a table partitions its rows by their `_timestamp`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum PartitionBy {
+    /// One partition for each day in UTC.
+    Day,
+    /// One partition for each hour.
+    Hour,
+    /// No partitions.
+    None,
+}
+
+impl PartitionBy {
+    /// Every choice.
+    pub const ALL: &[Self] = &[Self::Day, Self::Hour, Self::None];
+
+    /// Returns the value of `--partition-by`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Day => "day",
+            Self::Hour => "hour",
+            Self::None => "none",
         }
     }
 }

@@ -37,6 +37,9 @@ pub struct TableProgress {
     pub behind_since_ms: Option<i64>,
     /// The commit interval with which the worker runs the table, in milliseconds.
     pub commit_interval_ms: u64,
+    /// How the worker partitions new rows, such as `day(_timestamp)`. `None` if it writes unpartitioned files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioning: Option<String>,
     /// The totals of all commits.
     pub counters: TableCounters,
     /// The latest losses, oldest first.

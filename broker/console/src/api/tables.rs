@@ -11,7 +11,8 @@ use axum::{
     extract::{Path, Query},
 };
 use cairn_pool::{
-    FunctionState, LossCause, Pool, TableView, WorkerView, check_pool_name, table_group, table_key,
+    FunctionState, LossCause, PartitionBy, Pool, TableView, WorkerView, check_pool_name, table_group,
+    table_key,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -69,6 +70,10 @@ pub(crate) struct Table {
     /// The declared types, by column.
     pub(crate) columns: BTreeMap<String, String>,
     pub(crate) commit_interval_ms: Option<u64>,
+    /// The declared `day`, `hour` or `none`.
+    pub(crate) partition_by: Option<&'static str>,
+    /// How the writer partitions new rows, such as `day(_timestamp)`. Null if it does not, or has not reported.
+    pub(crate) partitioning: Option<String>,
     /// The next offset in each partition.
     pub(crate) positions: Vec<i64>,
     /// The latest 20 losses, oldest first.
@@ -147,6 +152,8 @@ impl Table {
             location: progress.map(|progress| progress.location.clone()),
             columns: spec.map(|spec| spec.columns.clone()).unwrap_or_default(),
             commit_interval_ms: spec.map(|spec| spec.commit_interval_ms),
+            partition_by: spec.and_then(|spec| spec.partition_by).map(PartitionBy::name),
+            partitioning: progress.and_then(|progress| progress.partitioning.clone()),
             positions: progress.map(|progress| progress.offsets.clone()).unwrap_or_default(),
             losses: progress.into_iter().flat_map(|progress| &progress.losses).map(TableLoss::from).collect(),
             workers: view.workers.iter().filter(|worker| worker.live).map(worker).collect(),

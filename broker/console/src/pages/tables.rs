@@ -153,6 +153,7 @@ fn definition(described: &Table) -> Markup {
         ("To", summary.to.as_deref()),
         ("Catalog", summary.catalog.as_deref()),
         ("Location", location),
+        ("Partitioned by", described.partitioning.as_deref()),
         ("Declared columns", columns.as_deref()),
     ];
     html! {

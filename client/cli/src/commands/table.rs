@@ -25,7 +25,7 @@ Examples:
 /// Subcommands of `table`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TableCommand {
-    /// Append every record of a topic to an Iceberg table, or change a table's format, columns or commit interval
+    /// Append every record of a topic to an Iceberg table, or change a table's format, columns, partitioning or commit interval
     Create(Box<create::CreateArgs>),
     /// List the tables of a pool, with their state and lag
     #[command(visible_alias = "ls")]

@@ -4,7 +4,7 @@ use super::value::is_default;
 use crate::{
     commands::{
         function::target::PoolArg,
-        table::create::{CreateArgs, parse_format, parse_start},
+        table::create::{CreateArgs, parse_format, parse_partition_by, parse_start},
     },
     support::values::DurationArg,
 };
@@ -29,6 +29,8 @@ pub(super) struct TableEntry {
     #[serde(default, skip_serializing_if = "is_default")]
     columns: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
+    partition_by: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
     commit_interval: Option<String>,
     #[serde(skip_serializing)]
     start: Option<String>,
@@ -48,6 +50,7 @@ impl TableEntry {
             catalog: spec.catalog.clone(),
             format: spec.format.name().to_owned(),
             columns: spec.columns.iter().map(|(name, kind)| format!("{name}:{kind}")).collect(),
+            partition_by: spec.partition_by.map(|unit| unit.name().to_owned()),
             commit_interval: (!is_default_interval).then(|| format!("{interval}{unit}")),
             start: None,
         }
@@ -65,6 +68,7 @@ impl TableEntry {
             ("catalog", self.catalog),
             ("format", Some(self.format)),
             ("columns", Some(self.columns.join(", ")).filter(|columns| !columns.is_empty())),
+            ("partition-by", self.partition_by),
             ("commit-interval", self.commit_interval),
         ];
         fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -75,6 +79,7 @@ impl TableEntry {
         let in_key = |key: &'static str| move |problem: String| format!("{key}: {problem}");
         let columns = self.columns.iter().map(String::as_str).map(parse_column);
         let interval = self.commit_interval.as_deref().map(str::parse::<DurationArg>);
+        let partition_by = self.partition_by.as_deref().map(parse_partition_by);
         let options = CreateArgs {
             name: self.name.clone(),
             from: self.from.clone(),
@@ -82,6 +87,7 @@ impl TableEntry {
             catalog: self.catalog.clone(),
             format: parse_format(&self.format).map_err(in_key("format"))?,
             columns: columns.collect::<Result<_, String>>().map_err(in_key("columns"))?,
+            partition_by: partition_by.transpose().map_err(in_key("partition-by"))?,
             commit_interval: interval.transpose().map_err(in_key("commit-interval"))?,
             start: self.start.as_deref().map(parse_start).transpose().map_err(in_key("start"))?,
             pool: PoolArg { pool: self.pool().to_owned() },

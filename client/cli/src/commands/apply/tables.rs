@@ -168,7 +168,7 @@ mod tests {
         for interval in ["1500ms", "10m"] {
             let declared = tables(&format!(
                 "{{name = 't', pool = 'p', from = 'a', to = 'shop.t', catalog = 'https://c', format = 'json', \
-                 columns = ['price:decimal(9,2)', 'a:b:long'], commit-interval = '{interval}'}}"
+                 columns = ['price:decimal(9,2)', 'a:b:long'], partition-by = 'hour', commit-interval = '{interval}'}}"
             ));
             let exported = serde_json::to_string(&TableEntry::of("p", "t", &declared[0].spec)).unwrap();
             assert_eq!(serde_json::from_str::<TableEntry>(&exported).unwrap().table().unwrap(), declared[0]);

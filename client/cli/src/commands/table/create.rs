@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use cairn_function::{CreatedTable, Effect, NewTable, parse_column};
-use cairn_pool::{COMMIT_INTERVAL_DEFAULT, StartFrom, TableFormat, TableSpec};
+use cairn_pool::{COMMIT_INTERVAL_DEFAULT, PartitionBy, StartFrom, TableFormat, TableSpec};
 use clap::Args;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,9 @@ pub(crate) struct CreateArgs {
     /// Type of a top-level field, such as amount:double or price:decimal(9,2); can be repeated
     #[arg(long = "column", value_name = "NAME:TYPE", value_parser = parse_column)]
     pub(crate) columns: Vec<(String, String)>,
+    /// Partition new rows by their timestamp: day, hour or none [default: day for a new Iceberg table, otherwise unchanged]
+    #[arg(long, value_name = "UNIT", value_parser = parse_partition_by)]
+    pub(crate) partition_by: Option<PartitionBy>,
     /// Time between two commits; after 60 small files in a row, small files wait 15 times as long [default: 1m]
     #[arg(long, value_name = "DURATION")]
     pub(crate) commit_interval: Option<DurationArg>,
@@ -49,6 +52,12 @@ pub(crate) struct CreateArgs {
 pub(crate) fn parse_format(text: &str) -> Result<TableFormat, String> {
     let found = TableFormat::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(text.trim()));
     found.ok_or_else(|| "expected json, registry or raw".to_owned())
+}
+
+/// Parses the value of `--partition-by`.
+pub(crate) fn parse_partition_by(text: &str) -> Result<PartitionBy, String> {
+    let found = PartitionBy::ALL.iter().find(|unit| unit.name().eq_ignore_ascii_case(text.trim()));
+    found.copied().ok_or_else(|| "expected day, hour or none".to_owned())
 }
 
 /// Parses the value of `--start`.
@@ -70,6 +79,7 @@ impl CreateArgs {
         let spec = TableSpec {
             catalog: self.catalog.clone(),
             columns,
+            partition_by: self.partition_by,
             commit_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
             ..TableSpec::new(self.from.clone(), self.to.clone(), self.format)
         };

@@ -24,6 +24,7 @@ struct Description<'a> {
     #[serde(flatten)]
     summary: &'a Summary<'a>,
     definition: Option<&'a TableDefinition>,
+    partitioning: Option<&'a str>,
     partitions: &'a [PartitionLag],
     workers: Vec<Value>,
 }
@@ -44,6 +45,7 @@ pub(super) async fn run(Named { name, pool }: &Named, session: &Session) -> Resu
     let description = Description {
         summary: &summary,
         definition: view.definition.as_ref(),
+        partitioning: view.progress.as_ref().and_then(|progress| progress.partitioning.as_deref()),
         partitions: &lags,
         workers: view.workers.iter().map(worker).collect(),
     };
@@ -74,6 +76,13 @@ fn text(pool: &str, view: &TableView, summary: &Summary<'_>, lags: &[PartitionLa
     if let Some(progress) = &view.progress {
         let TableCounters { rows, errors, files, losses } = progress.counters;
         fields.push(("rows", format!("{rows} in {}, {errors} with an error", counted(files, "file"))));
+        fields.push((
+            "layout",
+            progress
+                .partitioning
+                .as_ref()
+                .map_or_else(|| "unpartitioned".to_owned(), |by| format!("partitioned by {by}")),
+        ));
         fields.push(("losses", losses.to_string()));
         let lines =
             progress.losses.iter().map(|loss| format!("{} {loss}", format_timestamp(loss.timestamp_ms)));

@@ -4,9 +4,10 @@
 //! worker's files.
 
 use super::memory::Budget;
-use cairn_pool::{TableFormat, TableSpec};
+use cairn_pool::{PartitionBy, TableFormat, TableSpec};
 use cairn_table::{
     iceberg::{RestCatalog, Warehouse},
+    partitioning::{Requested, Transform},
     rows::{Column, Format, Options},
 };
 use std::{fmt, path::PathBuf, sync::Arc};
@@ -85,6 +86,15 @@ impl TableOptions {
 pub fn parse_column(text: &str) -> Result<(String, String), String> {
     let column: Column = text.parse()?;
     Ok((column.name, column.ty.to_string()))
+}
+
+pub(super) fn requested_partitioning(spec: &TableSpec) -> Requested {
+    match spec.partition_by {
+        Some(PartitionBy::Day) => Requested::By(Transform::Day),
+        Some(PartitionBy::Hour) => Requested::By(Transform::Hour),
+        Some(PartitionBy::None) => Requested::Unpartitioned,
+        _ => Requested::Unspecified,
+    }
 }
 
 /// Returns the column writer's options, or why the declared columns are invalid.

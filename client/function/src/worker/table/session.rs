@@ -8,7 +8,7 @@ use super::{
     foreign, identity,
     input::{Input, Probe},
     memory::Account,
-    options::row_options,
+    options::{requested_partitioning, row_options},
     pacing::{Freshness, LINGER, Pending},
     positions::Positions,
     schemas::Imports,
@@ -63,8 +63,16 @@ fn cannot_write(error: WriteError) -> Failure {
     Failure::new(Cause::Environment, error.to_string()).private("cannot write the table's columns")
 }
 
-fn new_writer(options: &Options, table: &Table) -> Result<Writer, Failure> {
-    Writer::new(options, table.schema(), table.last_column_id()).map_err(cannot_write)
+fn new_writer(task: &Task<'_>, options: &Options, table: &Table) -> Result<Writer, Failure> {
+    let writer = Writer::new(options, table.schema(), table.last_column_id()).map_err(cannot_write)?;
+    Ok(writer.with_partitioning(table.partitioning(requested_partitioning(&task.definition.spec))))
+}
+
+/// Returns a text such as `day(_timestamp)`.
+fn describe_partitioning(task: &Task<'_>, table: &Table) -> Option<String> {
+    let by = table.partitioning(requested_partitioning(&task.definition.spec))?;
+    let source = table.schema().fields.iter().find(|field| field.id == by.source_id)?;
+    Some(format!("{}({})", by.transform.name(), source.name))
 }
 
 fn stored_positions(table: &Table, input: &Input) -> Result<Option<Positions>, String> {
@@ -152,7 +160,7 @@ impl<'a> Session<'a> {
         for (partition, offset) in without_rows {
             positions.return_to(partition, offset);
         }
-        let writer = new_writer(&options, &table)?;
+        let writer = new_writer(task, &options, &table)?;
         if table.abandoned_positions().is_some() {
             let message = "another engine has rolled the table back; adding the later records again";
             task.report(EventKind::Restored, message.to_owned());
@@ -268,7 +276,7 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         let task = self.task;
-        let append = self.finish_files()?;
+        let append = self.finish_files()?.with_partitioning(requested_partitioning(&task.definition.spec));
         loop {
             let failure = match Box::pin(self.table.commit(&append, now_ms())).await {
                 Ok(Outcome::Committed) => break,
@@ -285,12 +293,12 @@ impl<'a> Session<'a> {
         self.memory.set(0);
         self.report_commit();
         // A catalog may have changed the ids of the schema.
-        self.writer = new_writer(&self.options, &self.table)?;
+        self.writer = new_writer(task, &self.options, &self.table)?;
         Ok(())
     }
 
     fn finish_files(&mut self) -> Result<Append, Failure> {
-        let empty = new_writer(&self.options, &self.table)?;
+        let empty = new_writer(self.task, &self.options, &self.table)?;
         let writer = std::mem::replace(&mut self.writer, empty);
         let counters = &mut self.positions.counters;
         counters.rows = counters.rows.saturating_add(writer.rows());
@@ -341,6 +349,7 @@ fn publish(
             lag: None,
             behind_since_ms: shown.as_ref().and_then(|shown| shown.behind_since_ms).max(reached_ms),
             commit_interval_ms: task.definition.spec.commit_interval_ms,
+            partitioning: describe_partitioning(task, table),
             counters: positions.counters,
             losses: positions.losses.clone(),
         };
