@@ -73,7 +73,7 @@ def check_readers(store: Store, table: Table, expected: Sequence[Row]) -> list[s
 
 
 def _selections(rows: Sequence[Row]) -> dict[str | None, Sequence[Row]]:
-    """Selects the lowest and the highest value of the first columns that have only integers or only plain text."""
+    """Selects the lowest and the highest value of the first columns that have only integers or only plain text, and two ranges of time."""
     selections: dict[str | None, Sequence[Row]] = {}
     names = [name for name in dict.fromkeys(name for row in rows for name in row) if name != "_topic_partition"]
     columns = {name: [row[name] for row in rows if name in row] for name in names}
@@ -81,6 +81,10 @@ def _selections(rows: Sequence[Row]) -> dict[str | None, Sequence[Row]]:
     for name in simple[:FILTERED_COLUMNS_MAX]:
         for bound in (min(columns[name]), max(columns[name])):
             selections[f'"{name}" = {bound!r}'] = [row for row in rows if row.get(name) == bound]
+    if times := sorted(columns.get("_timestamp", [])):
+        middle = times[len(times) // 2]
+        selections[f"\"_timestamp\" >= '{middle.isoformat()}'"] = [row for row in rows if "_timestamp" in row and row["_timestamp"] >= middle]
+        selections[f"\"_timestamp\" < '{middle.isoformat()}'"] = [row for row in rows if "_timestamp" in row and row["_timestamp"] < middle]
     return selections
 
 

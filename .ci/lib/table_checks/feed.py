@@ -20,6 +20,7 @@ from .stores import Store
 
 RECORD_BYTES_MAX = 32 << 20
 ABORTED_BYTES_MAX = 1 << 20
+HOUR_MS = 3_600_000
 KEYS = (None, b"", b"key", b"\xff\0")
 HEADERS: tuple[list[Any], ...] = ([], [("trace", b"\xff")], [("twice", b"1"), ("twice", None), ("größer", b"")])
 
@@ -70,20 +71,20 @@ class Feed:
         expect(response.succeeded(), f"the registry is unavailable: {response}")
         return struct.pack(">BI", 0, response.body["id"])
 
-    def write(self, records: Mapping[bytes, Row]) -> None:
+    def write(self, records: Mapping[bytes, Row], age_max_ms: int = HOUR_MS) -> None:
         """Commits these values, whose columns the mapping has, and a tombstone. An aborted transaction precedes and follows them."""
         self._columns |= records
         self._count += len(records) + 1
         aborted = [value for value in records if len(value) < ABORTED_BYTES_MAX][:5] + [b'{"aborted": true}']
         self._run_transaction(aborted, self._producer.abort_transaction)
-        self._run_transaction([*records, None], self._producer.commit_transaction)
+        self._run_transaction([*records, None], self._producer.commit_transaction, age_max_ms)
         self._run_transaction(aborted, self._producer.abort_transaction)
 
-    def _run_transaction(self, values: Sequence[bytes | None], end: Callable[[float], None]) -> None:
+    def _run_transaction(self, values: Sequence[bytes | None], end: Callable[[float], None], age_max_ms: int = HOUR_MS) -> None:
         random = self._site.random
         self._producer.begin_transaction()
         for value in values:
-            timestamp = int(time.time() * 1000) - random.randrange(3_600_000)
+            timestamp = int(time.time() * 1000) - random.randrange(age_max_ms)
             partition = random.randrange(PARTITIONS)
             self._producer.produce(self._name, value, random.choice(KEYS), partition, timestamp=timestamp, headers=random.choice(HEADERS))
         # An abort discards the records that the client has not sent yet.
