@@ -14,6 +14,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 pub const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 
 const COMMIT_INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
+const CATALOG_OPTIONS: [&str; 4] = ["warehouse", "prefix", "signing-name", "signing-region"];
 const URL_BYTES_MAX: usize = 1024;
 /// The limit for all declared columns together. With it, a definition fits into one record.
 const COLUMNS_BYTES_MAX: usize = 64 << 10;
@@ -78,7 +79,7 @@ impl TableDefinition {
     /// See [`Unreadable`].
     pub fn decode(value: &[u8]) -> Result<Self, Unreadable> {
         let definition: Self = format::decode(value)?;
-        definition.spec.validate().map_err(|invalid| Unreadable::Invalid(invalid.0))?;
+        definition.spec.validate_stored().map_err(|invalid| Unreadable::Invalid(invalid.0))?;
         Ok(definition)
     }
 }
@@ -125,6 +126,12 @@ impl TableSpec {
     /// # Errors
     /// Returns the first rule that the spec breaks.
     pub fn validate(&self) -> Result<(), Invalid> {
+        self.validate_stored()?;
+        self.catalog.as_deref().map_or(Ok(()), check_catalog_options)
+    }
+
+    /// A stored catalog may have options that only another release accepts.
+    fn validate_stored(&self) -> Result<(), Invalid> {
         check_topic_name(&self.input)?;
         match &self.catalog {
             Some(catalog) => {
@@ -192,6 +199,22 @@ fn check_url(subject: &str, url: &str, schemes: &[&str]) -> Result<(), Invalid> 
     })?;
     require(!rest.split('/').next().is_some_and(|authority| authority.contains('@')), || {
         format!("every reader of the pool sees the {subject}: give the credentials to the workers instead")
+    })
+}
+
+/// Rejects what no worker accepts, because it may be a secret.
+fn check_catalog_options(url: &str) -> Result<(), Invalid> {
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let is_known = |option: &str| {
+        let name = option.split_once('=').map_or(option, |(name, _)| name);
+        option.is_empty() || CATALOG_OPTIONS.contains(&&*percent_decode_str(name).decode_utf8_lossy())
+    };
+    require(!url.contains('#') && query.split('&').all(is_known), || {
+        format!(
+            "the catalog's URL takes only the options {}, and every reader of the pool sees it: put a token into the \
+             workers' --catalog-credentials",
+            CATALOG_OPTIONS.join(", ")
+        )
     })
 }
 

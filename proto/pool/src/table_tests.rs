@@ -146,3 +146,18 @@ fn view_has_the_progress_of_the_latest_commit() {
     assert_eq!(progress.counters.files, 2);
     assert_eq!([progress.lag_in(0, 25), progress.lag_in(0, 3), progress.lag_in(1, 4)], [15, 0, 4]);
 }
+
+#[test]
+fn unknown_option_of_a_catalog_is_rejected_unless_it_is_stored() {
+    let with = |options: &str| TableSpec {
+        catalog: Some(format!("https://catalog/{options}")),
+        destination: "shop.sales".into(),
+        ..spec()
+    };
+    with("?warehouse=s3://lake&prefix=a&signing-name=glue&").validate().unwrap();
+    for options in ["?warehouse=a&token=hunter2", "?hunter2", "#hunter2"] {
+        let message = with(options).validate().unwrap_err().to_string();
+        assert!(message.contains("--catalog-credentials") && !message.contains("hunter2"), "{message}");
+        TableDefinition::decode(&TableDefinition::first(with(options), 1).encode()).unwrap();
+    }
+}
