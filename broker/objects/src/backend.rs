@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use hyper::Request;
+
 use crate::cloud::{Cloud, Settings};
+use crate::error::Error;
 use crate::folder::Folder;
 use crate::location::{Location, Target};
 use crate::store::Store;
@@ -37,6 +41,20 @@ impl Backend {
     /// The URL of an Azure container. Its host names the storage account, unless the endpoint is an emulator or a proxy.
     pub fn container_url(&self) -> Option<String> {
         self.cloud.as_ref()?.container_url()
+    }
+
+    /// Signs a request to another service of AWS with the store's credentials (SigV4). The region defaults to the store's.
+    ///
+    /// # Errors
+    /// The store is not on S3, or its credentials are unavailable.
+    pub async fn sign(
+        &self,
+        request: &mut Request<Bytes>,
+        service: &str,
+        region: Option<&str>,
+    ) -> Result<(), Error> {
+        let cloud = self.cloud.as_ref().ok_or_else(|| Error::rejected("a folder has no credentials"))?;
+        cloud.sign(request, service, region).await
     }
 
     /// Reads the credentials and CA files again, and returns whether they have changed. Blocks.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_tls::Authorities;
+use hyper::Request;
 use object_store::list::PaginatedListOptions;
 use object_store::{ObjectStoreExt as _, PutPayload, path::Path};
 use parking_lot::Mutex;
@@ -31,7 +32,7 @@ use transport::{PART_BYTES_MAX, Transport};
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The sources of a bucket's credentials and trusted certificates. A folder ignores them.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Settings {
     /// A file with the provider's variables. It replaces the credentials in the environment.
     pub credentials_file: Option<PathBuf>,
@@ -108,6 +109,16 @@ impl Cloud {
 
     pub(crate) fn container_url(&self) -> Option<String> {
         self.current.lock().0.container_url()
+    }
+
+    pub(crate) async fn sign(
+        &self,
+        request: &mut Request<Bytes>,
+        service: &str,
+        region: Option<&str>,
+    ) -> Result<(), Error> {
+        let client = Arc::clone(&self.current.lock().0);
+        client.sign(request, service, region).await.map_err(|error| client.redact(&error))
     }
 
     pub(crate) fn reload(&self) -> Result<bool, String> {

@@ -6,11 +6,12 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use futures_util::TryStreamExt as _;
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use hyper::{Request, http::request};
-use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider, Checksum};
 use object_store::azure::{AzureAuthorizer, AzureCredentialProvider, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::list::PaginatedListStore;
@@ -40,7 +41,7 @@ pub(super) struct Client {
 }
 
 enum Dialect {
-    S3,
+    S3 { credentials: AwsCredentialProvider, region: String },
     Gcs,
     Azure(Box<Container>),
 }
@@ -68,6 +69,25 @@ impl Client {
 
     pub(super) fn container_url(&self) -> Option<String> {
         if let Dialect::Azure(container) = &self.dialect { Some(container.url.clone()) } else { None }
+    }
+
+    /// See [`Backend::sign`](crate::Backend::sign).
+    pub(super) async fn sign(
+        &self,
+        request: &mut Request<Bytes>,
+        service: &str,
+        region: Option<&str>,
+    ) -> Result<(), Error> {
+        let Dialect::S3 { credentials, region: own_region } = &self.dialect else {
+            return Err(Error::rejected("the store has no credentials for AWS"));
+        };
+        let credential = credentials.get_credential().await.map_err(of_library)?;
+        let mut signed = request.clone().map(Into::into);
+        AwsAuthorizer::new(&credential, service, region.unwrap_or(own_region))
+            .try_authorize(&mut signed, None)
+            .map_err(of_library)?;
+        *request.headers_mut() = signed.into_parts().0.headers;
+        Ok(())
     }
 
     pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
@@ -118,7 +138,7 @@ impl Client {
     async fn upload(&self, path: &Path, payload: PutPayload, mode: PutMode) -> Result<(), Error> {
         let mut options = PutOptions::from(mode);
         match &self.dialect {
-            Dialect::S3 => {}
+            Dialect::S3 { .. } => {}
             Dialect::Gcs => {
                 let [_, _, _, _, checksum @ ..] = crc(CrcAlgorithm::Crc32Iscsi, &payload).to_be_bytes();
                 let value = format!("crc32c={}", BASE64_STANDARD.encode(checksum));
@@ -162,7 +182,7 @@ impl Client {
             Dialect::Azure(container) => {
                 container.send(Request::delete(container.url_of(path)?), PutPayload::new()).await
             }
-            Dialect::S3 | Dialect::Gcs => self.library.delete(path).await.map_err(of_library),
+            Dialect::S3 { .. } | Dialect::Gcs => self.library.delete(path).await.map_err(of_library),
         }
     }
 
@@ -202,7 +222,10 @@ fn build(
             if let Some(key) = &bucket.kms_key {
                 builder = builder.with_sse_kms_encryption(key);
             }
-            (Box::new(builder.build()?), Dialect::S3)
+            let library = builder.build()?;
+            let dialect =
+                Dialect::S3 { credentials: library.credentials().clone(), region: access.scope.clone() };
+            (Box::new(library), dialect)
         }
         Provider::Gcs => {
             let builder = with_credentials(GoogleCloudStorageBuilder::with_config, access)?

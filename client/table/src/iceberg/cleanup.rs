@@ -33,6 +33,9 @@ pub(super) async fn delete_expired(
     metadata: &Metadata,
     expired: &[Snapshot],
 ) -> Result<(), Error> {
+    if warehouse.is_managed() {
+        return Ok(());
+    }
     let is_kept = |list: &str| metadata.snapshots.iter().any(|other| other.manifest_list == list);
     let cleanup = Cleanup {
         warehouse,

@@ -2,13 +2,16 @@
 //!
 //! Every name comes from [`Warehouse::name_of`], and the store cannot reach outside its root. This enforces invariant L4.
 
+mod table_buckets;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_objects::{Backend, Location, Settings, Store};
+use cairn_objects::{Backend, Location, MemoryStore, Settings, Store};
 use url::Url;
 
 use super::error::Error;
+use table_buckets::TableBuckets;
 
 /// A worker's `--warehouse`. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -16,6 +19,8 @@ pub struct Warehouse {
     backend: Backend,
     pub(super) store: Arc<dyn Store>,
     root: Address,
+    /// With these, a name starts with its bucket, `backend` only signs, and `store` stays empty.
+    table_buckets: Option<Arc<TableBuckets>>,
 }
 
 impl Warehouse {
@@ -24,12 +29,23 @@ impl Warehouse {
     /// # Errors
     /// The URL or the credentials are invalid.
     pub fn open(url: &str, settings: Settings) -> Result<Self, String> {
+        let (base, options) = url.split_once('?').unwrap_or((url, ""));
+        if base.trim_end_matches('/') == table_buckets::URL {
+            let buckets = Arc::new(TableBuckets::new(options, settings));
+            let backend = buckets.open("unused--table-s3")?;
+            let root = Address { scheme: "s3://", azure_host: None, segments: Vec::new() };
+            return Ok(Self {
+                store: Arc::new(MemoryStore::default()),
+                backend,
+                root,
+                table_buckets: Some(buckets),
+            });
+        }
         let backend = Backend::open(&url.parse::<Location>()?, settings)?;
-        let base = url.split_once('?').map_or(url, |(base, _)| base);
         let mut root =
             Address::of_url(base).ok_or("the path must not have a part that is empty, '.' or '..'")?;
         root.azure_host = backend.container_url().as_deref().and_then(data_lake_host);
-        Ok(Self { store: backend.store(), backend, root })
+        Ok(Self { store: backend.store(), backend, root, table_buckets: None })
     }
 
     /// Reads the credentials again, and returns whether they have changed. Blocks.
@@ -37,7 +53,18 @@ impl Warehouse {
     /// # Errors
     /// The new credentials are invalid. The warehouse keeps the previous ones.
     pub fn reload(&self) -> Result<bool, String> {
+        self.table_buckets.as_deref().map(TableBuckets::reload).transpose()?;
         self.backend.reload()
+    }
+
+    /// Returns the backend if it can sign requests to AWS.
+    pub(super) fn aws_backend(&self) -> Option<Backend> {
+        (self.root.scheme == "s3://").then(|| self.backend.clone())
+    }
+
+    /// Whether S3 Tables chooses the locations, and deletes unreferenced files.
+    pub(super) fn is_managed(&self) -> bool {
+        self.table_buckets.is_some()
     }
 
     /// Whether the URL of a table lies below the warehouse.
@@ -47,12 +74,14 @@ impl Warehouse {
 
     /// Returns the store's name for a URL that a user wrote.
     pub(super) fn name_of_url(&self, url: &str) -> Option<String> {
-        Address::of_url(url)?.below(&self.root)
+        Address::of_url(url)?.below(&self.root).filter(|_| !self.is_managed())
     }
 
     /// Returns the store's name for a location in a table's metadata.
     pub(super) fn name_of(&self, location: &str) -> Result<String, Error> {
-        Address::of_location(location).and_then(|address| address.below(&self.root)).ok_or_else(|| {
+        let is_allowed =
+            |name: &String| !self.is_managed() || name.split('/').next().is_some_and(TableBuckets::contains);
+        Address::of_location(location).and_then(|address| address.below(&self.root)).filter(is_allowed).ok_or_else(|| {
             Error::table(format!(
                 "{location:?} is outside the worker's warehouse: start the worker with a --warehouse that contains it"
             ))
@@ -68,18 +97,29 @@ impl Warehouse {
         format!("{}{}/{name}", self.root.scheme, segments.join("/"))
     }
 
-    pub(super) async fn read(&self, location: &str) -> Result<Bytes, Error> {
+    /// Returns the store of a location, and its name there.
+    async fn resolve(&self, location: &str) -> Result<(Arc<dyn Store>, String), Error> {
         let name = self.name_of(location)?;
-        Ok(self.store.get(&name).await?)
+        let Some(buckets) = self.table_buckets.clone() else { return Ok((Arc::clone(&self.store), name)) };
+        let (bucket, name) = name.split_once('/').unwrap_or((&name, ""));
+        Ok((buckets.store(bucket.to_owned()).await.map_err(Error::store)?, name.to_owned()))
+    }
+
+    pub(super) async fn read(&self, location: &str) -> Result<Bytes, Error> {
+        let (store, name) = self.resolve(location).await?;
+        Ok(store.get(&name).await?)
     }
 
     pub(super) async fn write(&self, location: &str, parts: Vec<Bytes>) -> Result<(), Error> {
-        let name = self.name_of(location)?;
-        Ok(self.store.put(&name, parts).await?)
+        let (store, name) = self.resolve(location).await?;
+        Ok(store.put(&name, parts).await?)
     }
 
     pub(super) async fn delete(&self, location: &str) -> Result<(), Error> {
         let name = self.name_of(location)?;
+        if self.is_managed() {
+            return Ok(());
+        }
         Ok(self.store.delete(&name).await?)
     }
 }
@@ -199,6 +239,26 @@ mod tests {
             let root = Address::of_location(root).unwrap();
             let name = Address::of_location(location).and_then(|address| address.below(&root));
             assert_eq!(name.as_deref(), expected, "{location}");
+        }
+    }
+
+    #[test]
+    fn warehouse_of_s3_tables_has_only_their_buckets_and_needs_a_catalog() {
+        let environment = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
+            .map(|name| (name.to_owned(), "test".to_owned()))
+            .to_vec();
+        let warehouse =
+            Warehouse::open("s3://*--table-s3", Settings { environment, ..Settings::default() }).unwrap();
+        for location in ["s3://a1--table-s3", "s3://b2--table-s3/data/x"] {
+            assert!(warehouse.name_of(location).is_ok() && !warehouse.contains(location), "{location}");
+        }
+        for location in [
+            "s3://lake/a--table-s3",
+            "gs://a--table-s3/x",
+            "s3://lake:1@a--table-s3/x",
+            "s3://a--table-s3/../x",
+        ] {
+            assert!(warehouse.name_of(location).is_err(), "{location}");
         }
     }
 }

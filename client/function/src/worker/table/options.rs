@@ -63,7 +63,8 @@ impl TableOptions {
             Warehouse::open(&settings.warehouse, store).map_err(|reason| format!("--warehouse: {reason}"))?;
         let credentials = settings.catalog_credentials.as_deref();
         let ca_file = settings.catalog_ca.as_deref();
-        let catalog = settings.catalog.as_deref().map(|url| RestCatalog::open(url, credentials, ca_file));
+        let catalog =
+            settings.catalog.as_deref().map(|url| RestCatalog::open(url, &warehouse, credentials, ca_file));
         let catalog = catalog.transpose().map_err(|reason| format!("--catalog: {reason}"))?;
         Ok(Self { warehouse, catalog, memory: Arc::new(Budget::new(settings.memory_bytes)) })
     }

@@ -8,11 +8,13 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use url::{Url, form_urlencoded};
+use uuid::Uuid;
 
-use super::session::Session;
+use super::session::{Session, Signer};
 use crate::iceberg::change::Change;
 use crate::iceberg::error::Error;
 use crate::iceberg::metadata::{Metadata, initial_properties};
+use crate::iceberg::warehouse::Warehouse;
 use crate::schema::Schema;
 
 /// Joins the levels of a namespace in a URL.
@@ -22,6 +24,7 @@ const LEVEL_SEPARATOR: &str = "%1F";
 #[derive(Clone)]
 pub struct RestCatalog {
     endpoint: Endpoint,
+    warehouse: Warehouse,
     session: Arc<Session>,
 }
 
@@ -35,21 +38,45 @@ impl RestCatalog {
     /// Reads the files, so it blocks. It does not contact the catalog.
     ///
     /// `url` may have the option `warehouse`, which selects one of the server's catalogs, and `prefix`, for a server that does
-    /// not announce its path prefix. `ca_file` replaces the system's certificates.
+    /// not announce its path prefix. With `signing-name` and optionally `signing-region`, requests are signed for that service of
+    /// AWS with the credentials of `warehouse`. `ca_file` replaces the system's certificates.
     ///
     /// # Errors
     /// The URL is invalid, or a file is unreadable or malformed.
-    pub fn open(url: &str, credentials_file: Option<&Path>, ca_file: Option<&Path>) -> Result<Self, String> {
+    pub fn open(
+        url: &str,
+        warehouse: &Warehouse,
+        credentials_file: Option<&Path>,
+        ca_file: Option<&Path>,
+    ) -> Result<Self, String> {
         let endpoint = Endpoint::parse(url).ok_or(
-            "a catalog is an http:// or https:// URL without credentials, whose options are warehouse and prefix",
+            "a catalog is an http:// or https:// URL without credentials, whose options are warehouse, prefix, \
+             signing-name and, with that, signing-region",
         )?;
-        let session = Arc::new(Session::new(&endpoint.base, credentials_file, ca_file)?);
-        Ok(Self { endpoint, session })
+        let signer = match endpoint.signing_name.clone() {
+            Some(service) => {
+                let backend = warehouse
+                    .aws_backend()
+                    .ok_or("signing-name needs an s3:// --warehouse, whose credentials it uses")?;
+                Some(Signer { backend, service, region: endpoint.signing_region.clone() })
+            }
+            None => None,
+        };
+        let session = Arc::new(Session::new(&endpoint.base, signer, credentials_file, ca_file)?);
+        Ok(Self { endpoint, warehouse: warehouse.clone(), session })
     }
 
     /// Whether `url` names this catalog.
     pub fn is_at(&self, url: &str) -> bool {
         Endpoint::parse(url).as_ref() == Some(&self.endpoint)
+    }
+
+    /// Only Glue needs a new table's location. It is unique, because a renamed table keeps its own.
+    fn new_location(&self, namespace: &str, name: &str) -> Option<String> {
+        if self.endpoint.signing_name.as_deref() != Some("glue") || self.warehouse.is_managed() {
+            return None;
+        }
+        Some(self.warehouse.location_of(&format!("{namespace}/{name}-{}", Uuid::new_v4().simple())))
     }
 }
 
@@ -59,6 +86,8 @@ struct Endpoint {
     base: String,
     warehouse: Option<String>,
     prefix: Option<String>,
+    signing_name: Option<String>,
+    signing_region: Option<String>,
 }
 
 impl Endpoint {
@@ -70,15 +99,28 @@ impl Endpoint {
         }
         let mut warehouse = None;
         let mut prefix = None;
+        let mut signing_name = None;
+        let mut signing_region = None;
         for (option, value) in url.query_pairs() {
             match &*option {
                 "warehouse" => warehouse = Some(value.into_owned()),
                 "prefix" => prefix = Some(value.into_owned()),
+                "signing-name" if is_plain(&value) => signing_name = Some(value.into_owned()),
+                "signing-region" if is_plain(&value) => signing_region = Some(value.into_owned()),
                 _ => return None,
             }
         }
+        if signing_region.is_some() && signing_name.is_none() {
+            return None;
+        }
         url.set_query(None);
-        Some(Self { base: url.as_str().trim_end_matches('/').to_owned(), warehouse, prefix })
+        Some(Self {
+            base: url.as_str().trim_end_matches('/').to_owned(),
+            warehouse,
+            prefix,
+            signing_name,
+            signing_region,
+        })
     }
 
     fn config_url(&self) -> String {
@@ -105,6 +147,7 @@ pub(super) struct RestTable {
     namespaces_url: String,
     namespace: Vec<String>,
     name: String,
+    new_location: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -132,6 +175,7 @@ impl RestTable {
             namespaces_url: catalog.endpoint.namespaces_url(&config),
             namespace: namespace.split('.').map(str::to_owned).collect(),
             name: name.to_owned(),
+            new_location: catalog.new_location(namespace, name),
         })
     }
 
@@ -147,7 +191,8 @@ impl RestTable {
         Ok(Some(loaded.metadata))
     }
 
-    /// The catalog chooses the location, and may assign other field ids.
+    /// The catalog may assign other field ids. Unity Catalog rejects many properties, so the request has only those that keep
+    /// the table writable and its old metadata files from accumulating.
     pub(super) async fn create(&self, schema: &Schema) -> Result<(), Error> {
         let mut levels = Vec::new();
         for level in &self.namespace {
@@ -158,8 +203,11 @@ impl RestTable {
         }
         let mut properties = initial_properties();
         properties.insert("format-version".to_owned(), "2".to_owned());
-        let request =
+        let mut request =
             json!({"name": self.name, "schema": schema, "stage-create": false, "properties": properties});
+        if let (Some(fields), Some(location)) = (request.as_object_mut(), &self.new_location) {
+            fields.insert("location".to_owned(), json!(location));
+        }
         let response = self.session.post(&self.tables_url(), &request).await?;
         if response.status == StatusCode::CONFLICT {
             return Ok(());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_objects::Backend;
 use cairn_tls::Authorities;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
@@ -41,7 +42,9 @@ impl Response {
     pub(super) fn success(self, action: &str) -> Result<Bytes, Error> {
         let advice = match self.status.as_u16() {
             200..=299 => return Ok(self.body),
-            401 | 403 | 419 => "; check --catalog-credentials and their permissions",
+            401 | 403 | 419 => {
+                "; check --catalog-credentials, or the warehouse's with signing-name, and their permissions"
+            }
             300..=399 | 404 => "; check the URL of --catalog, and its option warehouse",
             _ => "",
         };
@@ -57,7 +60,15 @@ struct Issued {
     token: String,
 }
 
+/// Signs requests with the warehouse's credentials (SigV4).
+pub(super) struct Signer {
+    pub(super) backend: Backend,
+    pub(super) service: String,
+    pub(super) region: Option<String>,
+}
+
 pub(super) struct Session {
+    signer: Option<Signer>,
     http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     credentials_file: Option<PathBuf>,
     default_token_url: String,
@@ -68,9 +79,15 @@ impl Session {
     /// Checks both files, so it blocks.
     pub(super) fn new(
         base: &str,
+        signer: Option<Signer>,
         credentials_file: Option<&Path>,
         ca_file: Option<&Path>,
     ) -> Result<Self, String> {
+        if signer.is_some() && credentials_file.is_some() {
+            return Err(
+                "signing-name uses the warehouse's credentials: omit --catalog-credentials".to_owned()
+            );
+        }
         credentials_file.map(Credentials::read).transpose()?;
         let unusable =
             |error: &dyn std::error::Error| format!("cannot use the catalog's CA certificates: {error}");
@@ -81,6 +98,7 @@ impl Session {
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         Ok(Self {
+            signer,
             // Requests are rare, and one on a connection that the server has closed would have an unknown outcome.
             http: Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector),
             credentials_file: credentials_file.map(Path::to_path_buf),
@@ -162,14 +180,23 @@ impl Session {
         if let Some(token) = token {
             builder = builder.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let request = builder.body(Full::new(body)).map_err(|error| {
+        let mut request = builder.body(body).map_err(|error| {
             Error::catalog(format!(
                 "cannot build a request: {error}; check --catalog and --catalog-credentials"
             ))
         })?;
+        if let Some(Signer { backend, service, region }) = &self.signer {
+            let signed = Box::pin(backend.sign(&mut request, service, region.as_deref())).await;
+            signed.map_err(|error| {
+                Error::catalog(format!("cannot sign with the warehouse's credentials: {error}"))
+            })?;
+        }
+        // AWS quotes the signed headers when it rejects a signature.
+        let session_token = request.headers().get("x-amz-security-token").cloned();
+        let token = token.or_else(|| session_token.as_ref()?.to_str().ok());
         let host = request.uri().host().unwrap_or_default().to_owned();
         let failed = |problem: String| Error::catalog(format!("the request to {host} failed: {problem}"));
-        let received = tokio::time::timeout(REQUEST_TIMEOUT, self.receive(request)).await;
+        let received = tokio::time::timeout(REQUEST_TIMEOUT, self.receive(request.map(Full::new))).await;
         let received =
             received.map_err(|_elapsed| failed(format!("no response in {} s", REQUEST_TIMEOUT.as_secs())))?;
         let (status, body) = received.map_err(failed)?;
@@ -197,7 +224,9 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 /// Every reader of the pool sees the message.
 fn error_message(body: &[u8], token: Option<&str>) -> Option<String> {
     let body: Value = serde_json::from_slice(body).ok()?;
-    let message = body.pointer("/error/message")?.as_str()?;
+    // AWS rejects a login in a format of its own.
+    let message =
+        ["/error/message", "/message", "/Message"].iter().find_map(|path| body.pointer(path))?.as_str()?;
     let message = token.map_or_else(|| message.to_owned(), |token| message.replace(token, "[redacted]"));
     Some(message.chars().take(MESSAGE_CHARS_MAX).collect())
 }

@@ -106,7 +106,8 @@ impl World {
         });
         world.server.spawn(Arc::clone(&mock).serve(listener));
         world.write_credentials("credential=id:hunter2");
-        world.catalog = Some(RestCatalog::open(&url, Some(world.credentials.path()), None).unwrap());
+        world.catalog =
+            Some(RestCatalog::open(&url, &world.warehouse, Some(world.credentials.path()), None).unwrap());
         world.mock = Some(mock);
         world.target = "shop.eu.t".to_owned();
         world
