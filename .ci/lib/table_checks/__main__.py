@@ -13,7 +13,7 @@ from pathlib import Path
 from all_features.cluster import Directories
 from harness import CheckFailed
 
-from . import formats, maintenance, manual, memory, nemesis, partitions, self_test
+from . import aws, formats, maintenance, manual, memory, nemesis, partitions, self_test
 from .schemas import Avro, Protobuf
 from .site import Site
 
@@ -31,6 +31,8 @@ CHECKS: dict[str, dict[str, Callable[[Site], None]]] = {
         "azure": formats.check_azure,
         "catalog": formats.check_catalog,
         "seaweedfs-catalog": formats.check_seaweedfs_catalog,
+        "glue": aws.check_glue,
+        "s3-tables": aws.check_s3_tables,
         "wide": memory.check_wide,
         "deep": memory.check_deep,
         "huge": memory.check_huge,
