@@ -163,7 +163,7 @@ pub(crate) trait Source {
     fn epoch_end<'a>(&'a self, topic: &'a str, partition: u32, epoch: i32) -> Reply<'a, Option<EpochEnd>>;
 
     /// Fetches about `bytes_max`, and waits up to `wait` for the first batch. A partition can be `None` or empty because others
-    /// have filled the response.
+    /// have filled the response, or `None` after the pause that a quota has demanded.
     fn fetch<'a>(
         &'a self,
         wanted: &'a [Wanted<'a>],
@@ -215,14 +215,18 @@ pub(crate) async fn bound_of(
     only(source.offsets(topic, vec![partition], bound).await?, source.side())
 }
 
-/// Fetches from one partition, without waiting for new records.
+/// Fetches from one partition, without waiting for new records. A quota only delays the result.
 pub(crate) async fn fetch_one(
     source: &dyn Source,
     wanted: Wanted<'_>,
     bytes_max: usize,
 ) -> Result<Fetched, LinkError> {
     let wanted = [wanted];
-    let results = source.fetch(&wanted, bytes_max, Duration::ZERO).await;
-    let fetched = only(results, source.side())??;
-    fetched.ok_or_else(|| LinkError::unavailable(source.side(), "the response is empty"))
+    loop {
+        match only(source.fetch(&wanted, bytes_max, Duration::ZERO).await, source.side())?? {
+            Some(fetched) => return Ok(fetched),
+            None if source.kind() == SourceKind::Kafka => {}
+            None => return Err(LinkError::unavailable(source.side(), "the response is empty")),
+        }
+    }
 }

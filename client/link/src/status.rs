@@ -43,7 +43,7 @@ pub struct Snapshot {
     pub totals: Totals,
     /// The lag of each topic's partitions at the last refresh.
     pub lag: BTreeMap<String, Vec<u64>>,
-    /// The link has copied, or reported as lost, all records that were readable on the source at this time.
+    /// The link has copied, or reported as lost, all records that the source had at this time.
     pub caught_up_ms: u64,
     /// When the offsets of all groups were last copied.
     pub groups_synced_ms: u64,

@@ -55,8 +55,28 @@ pub(crate) async fn run(
     }
     let found = stream::iter(&bindings)
         .map(|binding| async move { route::find(context, source, binding).await.map(|found| found.route) });
-    let routes: Vec<Route> = found.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-    Box::pin(compare(context, source, &routes, options)).await
+    let found: Vec<Result<Route, LinkError>> = found.buffered(CONCURRENT_REQUESTS).collect().await;
+    let mut routes = Vec::new();
+    let mut deleted = Vec::new();
+    let mut failure = None;
+    for (Binding { topic, .. }, found) in bindings.iter().zip(found) {
+        match found {
+            Ok(route) => routes.push(route),
+            Err(error) if options.topics.is_empty() && error == route::source_deleted(topic) => {
+                deleted.push((topic, "deleted on the source"))
+            }
+            Err(LinkError::UnknownTopic { .. }) if options.topics.is_empty() => {
+                deleted.push((topic, "copy deleted"))
+            }
+            // The other topics are compared first.
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    let mut report = Box::pin(compare(context, source, &routes, options)).await?;
+    for (topic, result) in deleted {
+        report.add(topic, result, 0, Vec::new());
+    }
+    failure.map_or(Ok(report), Err)
 }
 
 /// Compares the routes, whatever topics the options name. Each topic's `ends` are its verified offsets.

@@ -131,7 +131,10 @@ impl<'a> Watcher<'a> {
                 }
             };
             let catch_up = context.binding(name).and_then(|binding| self.catch_ups.get(&binding.copy_id));
-            if self.routes.contains_key(name) || result.is_err() {
+            // A deleted source has no record that a failover could lose.
+            if self.routes.contains_key(name)
+                || result.as_ref().is_err_and(|error| *error != route::source_deleted(name))
+            {
                 caught_up_ms = caught_up_ms.min(catch_up.map_or(0, |catch_up| catch_up.reached_ms));
             }
             context.status.record(Activity::CheckTopic, name, &result);
@@ -237,7 +240,8 @@ async fn sample(
     source: &dyn Source,
     route: &Route,
 ) -> Result<Vec<PartitionProgress>, LinkError> {
-    let source_ends = bounds(source, &route.source, Bound::Stable).await?;
+    // The copier stops at an open transaction, and a failover loses the acknowledged records after it too.
+    let source_ends = bounds(source, &route.source, Bound::End).await?;
     let key = |partition| (route.name().to_owned(), partition);
     let position = |partition| context.positions.lock().get(&key(partition)).copied().unwrap_or(0);
     let imported: Vec<i64> = (0..route.source.partitions()).map(position).collect();

@@ -164,7 +164,7 @@ pub struct Binding {
 pub struct Progress {
     /// By partition number.
     pub partitions: Vec<PartitionProgress>,
-    /// Every record that was readable on the source at this time has been copied, or reported as lost. 0 if unknown.
+    /// Every record that the source had at this time has been copied, or reported as lost. 0 if unknown.
     pub caught_up_ms: u64,
 }
 
@@ -173,7 +173,7 @@ pub struct Progress {
 pub struct PartitionProgress {
     /// The end of the copy.
     pub position: i64,
-    /// The source's last stable offset.
+    /// The source's high watermark.
     pub source_end: i64,
 }
 

@@ -12,7 +12,7 @@ use cairn_client::{
     link::{AbortedTransaction, SourceBatches},
 };
 use cairn_kafka_client::{
-    Client, ConfigSource, Configs, Error, FetchOptions, Isolation, Metadata, OffsetAt, Position,
+    Client, ConfigSource, Configs, Error, ErrorCode, FetchOptions, Isolation, Metadata, OffsetAt, Position,
     TopicPartition, Uuid,
 };
 use cairn_link_state::{Committed, SourceKind};
@@ -185,7 +185,10 @@ impl Source for KafkaSource {
             let results = self.client.fetch(&positions, &options).await;
             results
                 .into_iter()
-                .map(|result| result.map(|fetched| Some(fetched_of(fetched))).on(SIDE))
+                .map(|result| match result {
+                    Err(error) if error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => Ok(None),
+                    result => result.map(|fetched| Some(fetched_of(fetched))).on(SIDE),
+                })
                 .collect()
         })
     }
