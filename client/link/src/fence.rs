@@ -43,6 +43,26 @@ pub(crate) fn plan(
     Ok(fence)
 }
 
+/// Returns the ACLs that a command adds for a topic whose state has the fence `stored`, which may be incomplete on the source.
+pub(crate) fn complete(
+    topic: &str,
+    kind: SourceKind,
+    source: &Acls,
+    stored: &[Acl],
+    allows_reads: bool,
+) -> Result<Vec<Acl>, LinkError> {
+    if stored.is_empty() {
+        return plan(topic, kind, source, allows_reads);
+    }
+    let denies = stored.iter().any(|acl| acl.permission == Permission::Deny);
+    if source.is_enforced && denies && stored.iter().all(|acl| source.acls.contains(acl)) {
+        return Ok(stored.to_vec());
+    }
+    let mut unfenced = source.clone();
+    unfenced.acls.retain(|acl| !stored.contains(acl));
+    plan(topic, kind, &unfenced, allows_reads)
+}
+
 /// Adds the ACLs of fences. Reads are allowed before writes are denied, so consumers are never locked out.
 pub(crate) async fn raise(source: &dyn Source, acls: &[Acl]) -> Result<(), LinkError> {
     source.add_acls(&with_permission(acls, Permission::Allow)).await?;

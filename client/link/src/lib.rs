@@ -26,10 +26,12 @@ mod event;
 mod fence;
 mod groups;
 mod locate;
+mod occupied;
 mod options;
 mod phases;
 mod promote;
 mod reader;
+mod reopen;
 mod report;
 mod restored;
 mod revert;
@@ -149,13 +151,20 @@ impl Link {
         Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await
     }
 
-    /// Opens copies to producers as they are. Of the options, it uses only `topics` and `is_dry_run`.
+    /// Opens copies to producers as they are, also during or after a revert. Of the options, it uses only `topics` and `is_dry_run`.
     ///
     /// # Errors
     /// See [`LinkError`].
     pub async fn force_promotion(&self, options: &PromoteOptions) -> Result<Report, LinkError> {
+        Box::pin(unlinking::bind_linked(&self.context, options)).await?;
         let command = Box::pin(unlinking::force(&self.context, options));
         Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await
+    }
+
+    /// After a failed call, says how to open the topics that an unfinished cutover may have closed on both sides. Sends no request.
+    #[must_use]
+    pub fn way_out(&self) -> Option<String> {
+        self.context.store.with(phases::way_out)
     }
 
     /// Makes promoted topics read-only, and returns their new records and their groups to the source.

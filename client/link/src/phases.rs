@@ -2,6 +2,9 @@
 //!
 //! Callers store these changes with a conditional append. A command that another one has overtaken therefore fails, instead of
 //! undoing the other's steps.
+//!
+//! In `promoting` and `reverting`, both sides may reject producers. `promote --force` leaves either phase without the source, and
+//! `revert` leaves either towards the source.
 
 use crate::error::LinkError;
 use cairn_client::Acl;
@@ -49,6 +52,39 @@ pub(crate) fn begin(
     acls.retain(|acl| !fence.contains(acl));
     acls.extend_from_slice(fence);
     Ok(set(binding, Cutover { fence: acls, is_forced, ..Cutover::default() }))
+}
+
+/// Adds a fence to a completed promotion.
+pub(crate) fn add_fence(state: &State, binding: &Binding, fence: &[Acl]) -> Result<Change, LinkError> {
+    let promoted = state.cutover(&binding.copy_id).filter(|stored| stored.phase == Phase::Promoted);
+    let mut cutover = promoted.cloned().ok_or_else(|| overtaken(binding))?;
+    cutover.fence.retain(|acl| !fence.contains(acl));
+    cutover.fence.extend_from_slice(fence);
+    Ok(set(binding, cutover))
+}
+
+/// Names the topics that both sides may have closed, and the commands that open them.
+pub(crate) fn way_out(state: &State) -> Option<String> {
+    let mut fenced = Vec::new();
+    let mut frozen = Vec::new();
+    for binding in state.bindings() {
+        match state.cutover(&binding.copy_id) {
+            Some(cutover) if cutover.phase == Phase::Reverting => frozen.push(binding.topic.as_str()),
+            Some(cutover) if cutover.phase == Phase::Promoting && cutover.may_be_fenced() => {
+                fenced.push(binding.topic.as_str())
+            }
+            _ => {}
+        }
+    }
+    let ways = [
+        (fenced, "`cairn link revert` opens the source"),
+        (frozen, "`cairn link promote --force` opens the copy"),
+    ];
+    let ways = ways.iter().filter(|(topics, _)| !topics.is_empty());
+    ways.map(|(topics, way)| {
+        format!("both sides may reject writes to {} until then, or until {way}", topics.join(", "))
+    })
+    .reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Records the promotion of an unlinked copy, unless another command has.

@@ -1,5 +1,7 @@
 //! Opens copies to producers. The phase `promoting` is stored before the source is fenced or a copy is unlinked, and every
 //! step is safe to repeat, so the same command continues after a crash.
+//!
+//! Every check that needs no fence belongs in [`Promotion::check`], which a dry run shares.
 
 mod observation;
 
@@ -9,6 +11,7 @@ use crate::{
     fence,
     groups::{self, Ends, OFFSETS_AGE_MAX},
     locate::locate,
+    occupied,
     options::{PromoteOptions, VerifyOptions, selects_group},
     phases,
     report::{Report, offset_of, total_distance},
@@ -20,7 +23,7 @@ use crate::{
     waiting::{Wait, catch_up, copy_ends, source_bounds},
 };
 use cairn_client::Acl;
-use cairn_link_state::{Binding, Phase};
+use cairn_link_state::{Binding, Committed, Cutover, Phase};
 use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -48,6 +51,9 @@ pub(crate) async fn run(
     let mut report = Report::new(options.is_dry_run);
     let bindings = Box::pin(unlinking::resume(context, options, &mut report)).await?;
     let mut promotion = Promotion { context, source, options, bindings, schemas_request: None, report };
+    if options.fences {
+        Box::pin(promotion.fence_promoted()).await?;
+    }
     if !promotion.bindings.is_empty() {
         Box::pin(promotion.run()).await?;
     }
@@ -63,9 +69,8 @@ impl Promotion<'_> {
     async fn run(&mut self) -> Result<(), LinkError> {
         let Self { context, source, options, .. } = *self;
         let routes = self.routes().await?;
-        let fences = self.plan_fences().await?;
-        self.check_schemas().await?;
-        self.check_omissions().await?;
+        let fences = self.plan_fences(&self.bindings).await?;
+        Box::pin(self.check()).await?;
         if options.is_dry_run {
             return Box::pin(self.describe(&routes, &fences)).await;
         }
@@ -74,7 +79,7 @@ impl Promotion<'_> {
         let mut compared = self.verify(&routes).await?;
         // The comparison may have taken hours.
         context.store.refresh().await?;
-        self.check_omissions().await?;
+        Box::pin(self.check()).await?;
         self.begin(&fences).await?;
         let mut wait = Wait::new(&context.status, options.timeout);
         loop {
@@ -119,19 +124,47 @@ impl Promotion<'_> {
         self.bindings.iter().map(|binding| binding.topic.clone()).collect()
     }
 
-    /// Returns each topic's fence. That of an earlier attempt stays.
-    async fn plan_fences(&self) -> Result<Vec<Vec<Acl>>, LinkError> {
-        let acls = if self.options.fences { Some(self.source.acls().await?) } else { None };
-        let mut fences = Vec::new();
-        for binding in &self.bindings {
-            let earlier = self.context.cutover(binding).filter(|cutover| cutover.phase == Phase::Promoting);
-            let mut planned = earlier.map(|cutover| cutover.fence).unwrap_or_default();
-            if let Some(acls) = acls.as_ref().filter(|_| planned.is_empty()) {
-                planned = fence::plan(&binding.topic, self.source.kind(), acls, self.options.allows_reads)?;
-            }
-            fences.push(planned);
+    /// Returns the ACLs that this command adds for each topic.
+    async fn plan_fences(&self, bindings: &[Binding]) -> Result<Vec<Vec<Acl>>, LinkError> {
+        let Self { context, source, options, .. } = *self;
+        if !options.fences || bindings.is_empty() {
+            return Ok(vec![Vec::new(); bindings.len()]);
         }
-        Ok(fences)
+        let acls = source.acls().await?;
+        let plan = |binding: &Binding| {
+            let stored = context.cutover(binding).filter(Cutover::may_be_fenced).unwrap_or_default().fence;
+            fence::complete(&binding.topic, source.kind(), &acls, &stored, options.allows_reads)
+        };
+        bindings.iter().map(plan).collect()
+    }
+
+    /// Fences the source of the topics that are already promoted, such as a primary that has returned after a failover.
+    async fn fence_promoted(&mut self) -> Result<(), LinkError> {
+        let Self { context, source, options, .. } = *self;
+        let linked = self.topics();
+        let mut promoted = context.bindings(&options.topics)?;
+        promoted.retain(|binding| !linked.contains(&binding.topic));
+        let fences = self.plan_fences(&promoted).await?;
+        if options.is_dry_run || promoted.is_empty() {
+            self.describe_fences(&fences);
+            return Ok(());
+        }
+        let update = context.store.update(|state| {
+            promoted
+                .iter()
+                .zip(&fences)
+                .map(|(binding, fence)| phases::add_fence(state, binding, fence))
+                .collect()
+        });
+        Box::pin(update).await?;
+        context.status.step("denying writes on the source");
+        fence::raise(source, &fences.concat()).await
+    }
+
+    fn describe_fences(&mut self, fences: &[Vec<Acl>]) {
+        self.report
+            .notes
+            .extend(fences.iter().flatten().map(|acl| format!("would add an ACL on the source: {acl}")));
     }
 
     async fn check_schemas(&self) -> Result<(), LinkError> {
@@ -148,20 +181,47 @@ impl Promotion<'_> {
         Err(LinkError::blocked(reason, advice))
     }
 
-    /// Fails if the promotion would leave groups or schemas behind.
-    async fn check_omissions(&mut self) -> Result<(), LinkError> {
+    /// Fails if the promotion could not finish, or would leave groups or schemas behind. Changes nothing.
+    async fn check(&mut self) -> Result<(), LinkError> {
         let Self { context, source, options, .. } = *self;
+        // This lookup needs the permissions of an import and of the unlinking.
+        let probes = stream::iter(&self.bindings).map(|binding| async move {
+            Box::pin(context.link.ends(&binding.topic, &binding.copy_id))
+                .await
+                .on(context.target.side)
+                .map(drop)
+        });
+        probes.buffered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+        self.check_schemas().await?;
         if !options.skips_schemas {
             context.store.with(|state| schemas::check_importer(state, now_ms()))?;
         }
         let skipped = options.skipped_groups.as_ref();
         let notes = groups::check_selection(context, source, &self.topics(), skipped).await?;
         self.report.notes.extend(notes);
-        Ok(())
+        let seen = |group: &str, at: &Committed| {
+            context.store.with(|state| {
+                let seen = state.group(&state.binding(&at.topic)?.copy_id, group)?;
+                seen.offsets.iter().find(|seen| seen.partition == at.partition).copied()
+            })
+        };
+        match self.usages().await {
+            Ok(usages) => Box::pin(occupied::check(&context.target, &usages, seen)).await,
+            // An open transaction hides a group's offsets, and may end only behind the fence.
+            Err(error) if error.is_transient() => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Completes the report of a dry run.
     async fn describe(&mut self, routes: &[Route], fences: &[Vec<Acl>]) -> Result<(), LinkError> {
+        let mismatches: Vec<String> = self
+            .context
+            .store
+            .with(|state| routes.iter().flat_map(|route| state.mismatches(route.id())).cloned().collect());
+        if !mismatches.is_empty() {
+            return Err(LinkError::Mismatch(mismatches));
+        }
         let observation = self.observe(routes).await?;
         self.report.waits_for = observation.obstacles();
         self.report.groups.extend(observation.groups.into_keys());
@@ -176,8 +236,7 @@ impl Promotion<'_> {
                 ends.source,
             );
         }
-        let added = fences.iter().flatten().filter(|_| self.options.fences);
-        self.report.notes.extend(added.map(|acl| format!("would add an ACL on the source: {acl}")));
+        self.describe_fences(fences);
         Ok(())
     }
 
@@ -204,15 +263,14 @@ impl Promotion<'_> {
         Ok(())
     }
 
+    /// Returns the groups that move.
+    async fn usages(&self) -> Result<BTreeMap<String, groups::Usage>, LinkError> {
+        let Some(pattern) = self.context.group_pattern()? else { return Ok(BTreeMap::new()) };
+        groups::usage(self.source, &self.topics(), |group| selects_group(Some(&pattern), group)).await
+    }
+
     async fn observe(&self, routes: &[Route]) -> Result<Observation, LinkError> {
-        let pattern = self.context.group_pattern()?;
-        let groups = match &pattern {
-            Some(pattern) => {
-                groups::usage(self.source, &self.topics(), |group| selects_group(Some(pattern), group))
-                    .await?
-            }
-            None => BTreeMap::new(),
-        };
+        let groups = self.usages().await?;
         Ok(Observation { topics: self.ends(routes).await?, groups })
     }
 
@@ -311,16 +369,7 @@ impl Promotion<'_> {
         let copies: Vec<groups::Copied> = copies.buffered(CONCURRENT_REQUESTS).try_collect().await?;
         let in_use = observation.groups.keys().zip(&copies).filter(|(_, copied)| copied.is_in_use);
         let in_use: Vec<&str> = in_use.map(|(group, _)| group.as_str()).collect();
-        if !in_use.is_empty() {
-            let reason = format!(
-                "these groups have members on the target, and newer offsets on the source: {}",
-                in_use.join(", ")
-            );
-            return Err(LinkError::blocked(
-                reason,
-                "stop their members on the target, and repeat the command",
-            ));
-        }
+        occupied::reject(&context.target, &in_use)?;
         let ahead = observation.groups.keys().zip(&copies).filter(|(_, copied)| copied.is_ahead);
         self.report.notes.extend(ahead.map(|(group, _)| {
             format!("group {group} has read further on the target, and keeps those offsets")

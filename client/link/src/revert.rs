@@ -1,4 +1,6 @@
 //! Leads back from a promotion. The phase `reverting` is stored before either side changes, and every step is safe to repeat.
+//!
+//! All checks come before that phase, and a dry run makes the same ones. After it, `promote --force` opens the copy again.
 
 mod batches;
 mod to_cairn;
@@ -7,13 +9,13 @@ mod to_kafka;
 use crate::{
     context::Context,
     error::LinkError,
-    fence, groups,
-    options::RevertOptions,
+    fence, groups, occupied,
+    options::{RevertOptions, selects_group},
     phases,
     report::{Report, capped},
     restored,
     route::copy_of,
-    source::{Cluster, Origin},
+    source::{Cluster, Origin, Source},
     unlinking::imported_ends,
 };
 use cairn_client::link::LinkedTopic;
@@ -23,6 +25,7 @@ use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use std::collections::BTreeSet;
 
 /// A topic, and its cutover as of the command's start.
+#[derive(Clone)]
 struct Promoted {
     binding: Binding,
     cutover: Cutover,
@@ -63,7 +66,9 @@ pub(crate) async fn run(
             }
             Phase::Promoted | Phase::Reverting => {
                 let copy = copy_of(context, &binding).await;
-                if cutover.may_be_fenced() && matches!(copy, Err(LinkError::UnknownTopic { .. })) {
+                if (cutover.may_be_fenced() || cutover.has_unfinished_revert())
+                    && matches!(copy, Err(LinkError::UnknownTopic { .. }))
+                {
                     report
                         .notes
                         .insert(format!("the copy of {topic} was deleted, so no record or group returns"));
@@ -77,9 +82,7 @@ pub(crate) async fn run(
         }
     }
     if !promoted.is_empty() {
-        let names: BTreeSet<String> = promoted.iter().map(|topic| topic.binding.topic.clone()).collect();
-        let skipped = options.skipped_groups.as_ref();
-        report.notes.extend(groups::check_selection(context, &context.target, &names, skipped).await?);
+        Box::pin(check(context, source, &promoted, options, &mut report)).await?;
         match &origin.0 {
             Cluster::Kafka(kafka) => {
                 Box::pin(to_kafka::run(context, kafka, &promoted, options, &mut report)).await?
@@ -93,6 +96,11 @@ pub(crate) async fn run(
         if !options.is_dry_run {
             context.require_phase(&topic.binding, topic.cutover.phase).await?;
             fence::lift(source, &topic.cutover.fence).await?;
+            if let Cluster::Cairn(cairn) = &origin.0
+                && topic.has_begun()
+            {
+                Box::pin(to_cairn::open_source(context, cairn, &topic.binding.topic)).await?;
+            }
             topic.set_phase(context, topic.cutover.phase, next).await?;
         }
         report.add(
@@ -103,6 +111,31 @@ pub(crate) async fn run(
         );
     }
     Ok(report)
+}
+
+/// Makes the checks that both kinds of source need before the copies become read-only.
+async fn check(
+    context: &Context,
+    source: &dyn Source,
+    topics: &[Promoted],
+    options: &RevertOptions,
+    report: &mut Report,
+) -> Result<(), LinkError> {
+    let names: BTreeSet<String> = topics.iter().map(|topic| topic.binding.topic.clone()).collect();
+    let skipped = options.skipped_groups.as_ref();
+    report.notes.extend(groups::check_selection(context, &context.target, &names, skipped).await?);
+    let Some(pattern) = context.group_pattern()? else { return Ok(()) };
+    let usages = groups::usage(&context.target, &names, |group| selects_group(Some(&pattern), group)).await?;
+    // Once the copies are read-only, an earlier attempt may have moved the groups, which then run on the source.
+    let linked = context.linked_topics().await?;
+    if names.iter().any(|name| linked.get(name).is_some_and(|linked| linked.is_promoted)) {
+        Box::pin(occupied::check(source, &usages, |_, _| None)).await?;
+    }
+    if options.is_dry_run {
+        report.waits_for = groups::readers(&usages, "the target");
+        report.groups.extend(usages.into_keys());
+    }
+    Ok(())
 }
 
 /// Looks up again where the imports ended. With lower ends, the revert would return records that came from the source. With higher
@@ -128,9 +161,13 @@ async fn correct_ends(
 }
 
 impl Promoted {
+    fn has_begun(&self) -> bool {
+        self.cutover.has_unfinished_revert()
+    }
+
     /// Fails if another command has ended the phase `from`.
     async fn set_phase(&self, context: &Context, from: Phase, to: Phase) -> Result<(), LinkError> {
-        let next = Cutover { phase: to, ..self.cutover.clone() };
+        let next = Cutover { phase: to, returned_ends: None, ..self.cutover.clone() };
         Box::pin(context.store.update(|state| phases::advance(state, &self.binding, from, &next))).await
     }
 }

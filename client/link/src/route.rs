@@ -13,6 +13,7 @@ use cairn_client::{
 };
 use cairn_link_state::{Binding, Change, Entry, LINK_SCOPE, Stop, StopCause};
 use cairn_mirror::Side::Target;
+use std::collections::BTreeMap;
 
 /// A source topic and its copy.
 #[derive(Clone, Debug)]
@@ -43,6 +44,11 @@ impl Found {
     fn new(source: Topic, copy: TopicDescription, binding: Binding) -> Self {
         Self { route: Route { source, copy: topic_of(&copy), binding }, configs: copy.configs }
     }
+}
+
+/// Whether this is the link of a revert, whose copies are the original topics.
+pub(crate) fn is_reversed(context: &Context) -> bool {
+    context.target.side != Target
 }
 
 pub(crate) fn is_recreated(binding: &Binding, source: &Topic) -> bool {
@@ -198,7 +204,7 @@ async fn check_source(context: &Context, mut binding: Binding, topic: &Topic) ->
     Ok(binding)
 }
 
-/// Gives the copy the partitions and the settings that the source has gained.
+/// Gives the copy the partitions and the settings that the source has gained. A revert changes no setting.
 pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), LinkError> {
     let admin = context.target.client.admin();
     let route = &mut found.route;
@@ -208,19 +214,14 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
         Box::pin(admin.alter_topic(alteration)).await.on(Target)?;
         route.copy = topic_of(&copy_of(context, &route.binding).await?);
     }
-    let mut overrides = context.definition()?.settings;
-    let wanted = settings::overridden(&route.source.settings, &overrides);
-    overrides.retain(|_, value| !value.is_empty());
-    let changes =
-        cairn_mirror::settings::changes(&route.binding.settings, &wanted, &overrides, &found.configs);
+    if is_reversed(context) {
+        return Ok(());
+    }
+    let wanted = settings::overridden(&route.source.settings, &context.definition()?.settings);
+    let changes = setting_changes(context, &route.binding, &route.source, &found.configs)?;
     if !changes.is_empty() {
-        let alteration =
-            changes.iter().fold(TopicAlteration::of(&name), |alteration, (key, value)| match value {
-                Some(value) => alteration.config(key, value),
-                None => alteration.reset_config(key),
-            });
         // The copy follows its source, also where a reset shortens the retention.
-        let change = SettingsChange::topic(alteration).allow_data_loss(true);
+        let change = SettingsChange::topic(alteration(&name, &changes)).allow_data_loss(true);
         Box::pin(admin.change_settings(change)).await.on(Target)?;
         context.status.report(Event::SettingsChanged { topic: name, settings: changes });
     }
@@ -229,4 +230,24 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
         context.store.write(vec![Change::set(LINK_SCOPE, Entry::Topic(route.binding.clone()))]).await?;
     }
     Ok(())
+}
+
+/// Returns what [`follow`] changes in a copy that has `configs`. `None` resets a setting.
+pub(crate) fn setting_changes(
+    context: &Context,
+    binding: &Binding,
+    source: &Topic,
+    configs: &[ConfigEntry],
+) -> Result<BTreeMap<String, Option<String>>, LinkError> {
+    let mut overrides = context.definition()?.settings;
+    let wanted = settings::overridden(&source.settings, &overrides);
+    overrides.retain(|_, value| !value.is_empty());
+    Ok(cairn_mirror::settings::changes(&binding.settings, &wanted, &overrides, configs))
+}
+
+pub(crate) fn alteration(topic: &str, changes: &BTreeMap<String, Option<String>>) -> TopicAlteration {
+    changes.iter().fold(TopicAlteration::of(topic), |alteration, (key, value)| match value {
+        Some(value) => alteration.config(key, value),
+        None => alteration.reset_config(key),
+    })
 }

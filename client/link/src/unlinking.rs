@@ -6,6 +6,7 @@ use crate::{
     options::PromoteOptions,
     phases,
     reader::partition_with_later_records,
+    reopen::{FORCED_LOOKUP_TIMEOUT, abandon_revert},
     report::{Report, offset_of},
     restored,
     route::{copy_of, is_recreated},
@@ -13,22 +14,38 @@ use crate::{
     status::now_ms,
 };
 use cairn_client::{GroupError, OffsetAt, link::LinkedTopic};
-use cairn_link_state::{Binding, Cutover, Phase, State};
+use cairn_link_state::{Binding, Change, Cutover, Entry, LINK_SCOPE, Phase, State};
 use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a forced promotion waits for a partition without a leader.
-const FORCED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Binds the named topics that a killed command has linked and not bound, so that they can be promoted too.
+pub(crate) async fn bind_linked(context: &Context, options: &PromoteOptions) -> Result<(), LinkError> {
+    if options.is_dry_run {
+        return Ok(());
+    }
+    let linked = context.linked_topics().await?;
+    let update = context.store.update(|state| {
+        let unbound = options.topics.iter().filter(|name| state.binding(name).is_none());
+        let bind = |found: &LinkedTopic| {
+            let binding =
+                Binding { topic: found.name.clone(), copy_id: found.topic_id.clone(), ..Binding::default() };
+            Change::set(LINK_SCOPE, Entry::Topic(binding))
+        };
+        Ok(unbound.filter_map(|name| linked.get(name)).filter(|found| !found.is_promoted).map(bind).collect())
+    });
+    Box::pin(update).await
+}
 
 /// Promotes the topics without their source.
 pub(crate) async fn force(context: &Context, options: &PromoteOptions) -> Result<Report, LinkError> {
     context.store.refresh().await?;
     context.definition()?;
     let mut report = Report::new(options.is_dry_run);
-    let bindings = Box::pin(resume(context, options, &mut report)).await?;
+    let others =
+        PromoteOptions { topics: Box::pin(reopen(context, options, &mut report)).await?, ..options.clone() };
+    let bindings = Box::pin(resume(context, &others, &mut report)).await?;
     for binding in &bindings {
         copy_of(context, binding).await?;
         let progress =
@@ -57,6 +74,34 @@ pub(crate) async fn force(context: &Context, options: &PromoteOptions) -> Result
     Ok(report)
 }
 
+/// Opens the named topics whose revert has begun. Returns the others.
+async fn reopen(
+    context: &Context,
+    options: &PromoteOptions,
+    report: &mut Report,
+) -> Result<Vec<String>, LinkError> {
+    let mut others = Vec::new();
+    for binding in context.bindings(&options.topics)? {
+        Box::pin(restored::adjust(context, &binding, options.is_dry_run)).await?;
+        let Some(cutover @ Cutover { phase: Phase::Reverting | Phase::Reverted, .. }) =
+            context.cutover(&binding)
+        else {
+            others.push(binding.topic);
+            continue;
+        };
+        if !options.is_dry_run {
+            Box::pin(abandon_revert(context, &binding, &cutover)).await?;
+            open(context, &binding, true).await?;
+        }
+        let topic = &binding.topic;
+        report.notes.insert(format!(
+            "the revert of {topic} may have opened the source, whose later records are missing; `cairn link promote --fence` closes it"
+        ));
+        report.add(topic, if options.is_dry_run { "would promote" } else { "promoted" }, 0, cutover.ends);
+    }
+    Ok(others)
+}
+
 /// Reports the named topics that are already unlinked, and completes their state. Returns the others.
 pub(crate) async fn resume(
     context: &Context,
@@ -75,7 +120,7 @@ pub(crate) async fn resume(
         let topic = &binding.topic;
         let found = linked.get(topic).filter(|found| found.topic_id == binding.copy_id);
         match (context.cutover(&binding), found.filter(|found| found.is_promoted)) {
-            // A restore has brought back metadata from before the promotion.
+            // A restore has brought back metadata from before the promotion, or a command was killed while it reopened the copy.
             (Some(Cutover { phase: Phase::Promoted, ends, is_forced, .. }), None) if found.is_some() => {
                 if options.is_dry_run {
                     report.add(topic, "would promote", 0, ends);
@@ -88,8 +133,8 @@ pub(crate) async fn resume(
                 report.add(topic, "already promoted", 0, ends)
             }
             (Some(Cutover { phase: Phase::Reverting | Phase::Reverted, .. }), _) => {
-                let advice =
-                    "complete `cairn link revert`, and copy the topic again with `cairn link run --replace`";
+                let advice = "open the copy as it is with --force; or complete `cairn link revert`, and for Kafka copy the topic again \
+                     with `cairn link run --replace`";
                 return Err(LinkError::blocked(format!("{topic} is reverted, or being reverted"), advice));
             }
             (_, Some(_)) if options.is_dry_run => {
@@ -230,6 +275,7 @@ pub(crate) async fn later_records(
     let Some(topic) = topic else { return Ok(None) };
     // A producer may have created the deleted topic again.
     let ends = if is_recreated(binding, topic) { &[] } else { cutover.ends.as_slice() };
+    let ends = cutover.returned_ends.as_deref().unwrap_or(ends);
     let partition = Box::pin(partition_with_later_records(source, topic, ends)).await?;
     Ok(partition.map(|partition| {
         let offset = offset_of(ends, partition);

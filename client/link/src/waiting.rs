@@ -42,7 +42,7 @@ impl<'a> Wait<'a> {
         }
         let now = Instant::now();
         if now >= self.deadline {
-            let advice = "stop those clients, or raise --timeout, and repeat the command; `cairn link revert` lifts a fence";
+            let advice = "stop those clients, or raise --timeout, and repeat the command";
             return Err(LinkError::blocked(format!("timed out: {text}"), advice));
         }
         if now >= self.report_at {

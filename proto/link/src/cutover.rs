@@ -2,6 +2,7 @@
 
 use cairn_access::Acl;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The result of comparing one partition with its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,9 +54,30 @@ pub struct Cutover {
     /// The id of the cluster to which `ends` and the revert's positions apply. Another cluster has been restored from it.
     #[serde(default)]
     pub cluster: String,
+    /// Set if `promote --force` has abandoned a revert. The source's records below these offsets may be returned ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returned_ends: Option<Vec<i64>>,
+    /// Stored before `revert --replace` deletes the source's topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Replaced>,
+}
+
+/// What a revert needs to create the source's topic again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The number of replicas per partition.
+    pub replication_factor: u32,
+    /// The topic's own settings.
+    pub settings: BTreeMap<String, String>,
 }
 
 impl Cutover {
+    /// Whether a revert has begun, which the next one continues.
+    #[must_use]
+    pub fn has_unfinished_revert(&self) -> bool {
+        self.phase == Phase::Reverting || self.returned_ends.is_some()
+    }
+
     /// Whether the source may still have ACLs of the fence.
     #[must_use]
     pub fn may_be_fenced(&self) -> bool {

@@ -38,7 +38,7 @@ mod tests;
 mod view;
 
 pub use access::{is_fence_acl, is_one_user, unprivileged_writers};
-pub use cutover::{Cutover, InFlight, Phase, Returned, Verified};
+pub use cutover::{Cutover, InFlight, Phase, Replaced, Returned, Verified};
 pub use entry::{
     Binding, Change, Definition, Entry, Epoch, GroupSeen, Heartbeat, LINK_SCOPE, PartitionProgress, Progress,
     SeenOffset, SourceKind,

@@ -111,7 +111,7 @@ pub struct TopicView {
     pub state: TopicStatus,
     /// The offsets that remain to be copied. `None` unless the link runs and can look up the source's ends.
     pub lag: Option<u64>,
-    /// Every record that was readable on the source at this time has been copied, or reported as lost.
+    /// Every record that the source had at this time has been copied, or reported as lost.
     pub caught_up_ms: Option<u64>,
     /// The copied offsets that `verify` has not compared yet.
     pub unverified: u64,
@@ -139,7 +139,7 @@ pub struct PartitionView {
     pub partition: u32,
     /// The end of the copy.
     pub position: i64,
-    /// The source's last stable offset.
+    /// The source's high watermark.
     pub source_end: i64,
     /// Both sides have equal records below this offset.
     pub verified: i64,
@@ -228,7 +228,9 @@ impl State {
         let unverified = partitions.iter().map(|at| u64::try_from(at.position.saturating_sub(at.verified)));
         let has_lag = is_running && !is_unchecked && stop.is_none() && self.follows_source(id);
         let is_fenced = |cutover: &Cutover| {
-            !cutover.fence.is_empty() && matches!(cutover.phase, Phase::Promoting | Phase::Promoted)
+            !cutover.fence.is_empty()
+                && !cutover.has_unfinished_revert()
+                && matches!(cutover.phase, Phase::Promoting | Phase::Promoted)
         };
         TopicView {
             topic: binding.topic.clone(),

@@ -89,6 +89,10 @@ pub(super) async fn import(
     let Chunk { from, records, fetched, intact_bytes, .. } = chunk;
     let mut import =
         Import::new(Partition::new(route.name(), id, partition), from, fetched.start, fetched.batches);
+    // An empty log has nothing to keep.
+    if route::is_reversed(context) && from > 0 {
+        Box::pin(keep_log_start(context, route, &mut import)).await?;
+    }
     if let Some(intact_bytes) = intact_bytes {
         Box::pin(close_transactions(context, source, route, &mut import, intact_bytes)).await?;
     }
@@ -98,6 +102,26 @@ pub(super) async fn import(
         snapshot.totals.bytes += bytes;
     });
     Ok(end)
+}
+
+/// Makes a revert's import delete nothing. Offsets that were deleted before they could return become a gap in the log.
+async fn keep_log_start(context: &Context, route: &Route, import: &mut Import) -> Result<(), LinkError> {
+    let start = std::mem::take(&mut import.log_start);
+    if start <= import.expected_end {
+        return Ok(());
+    }
+    import.source.gap_end = import.source.gap_end.max(start);
+    let name = route.name();
+    let partition = import.partition.partition;
+    let stable = bound_of(&context.target, name, partition, Bound::Stable).await?;
+    if stable >= import.expected_end {
+        return Ok(());
+    }
+    let reason = format!(
+        "the marker of the transaction at offset {stable} of {name}/{partition} may have been deleted before it could return"
+    );
+    Err(route::stop(context, route, Stop { cause: StopCause::SourceTruncated, reason, time_ms: now_ms() })
+        .await?)
 }
 
 async fn send(context: &Context, import: Import) -> Result<i64, LinkError> {

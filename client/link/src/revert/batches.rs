@@ -100,8 +100,18 @@ pub(super) fn deletable_end(group_offsets: &[i64], accepts_data_loss: bool) -> i
     if accepts_data_loss { i64::MAX } else { group_offsets.iter().copied().min().unwrap_or(0) }
 }
 
-/// Returns Kafka's offset for a committed offset of the copy. For one that is no stop, the group repeats records.
+/// Whether the records up to this offset have returned, with the offsets that they have in the copy.
+pub(super) fn is_unchanged(at: &Returned, offset: i64) -> bool {
+    let is_after_promotion = at.translations.first().is_some_and(|[stop, _]| *stop <= offset);
+    // A gap just before `differs_from` has no offset on Kafka, and where it begins is unknown.
+    is_after_promotion && offset <= at.next && at.differs_from.is_none()
+}
+
+/// Returns Kafka's offset for a committed offset of the copy. If that is neither a stop nor unchanged, the group repeats records.
 pub(super) fn translate(at: &Returned, offset: i64) -> i64 {
+    if is_unchanged(at, offset) {
+        return offset;
+    }
     match at.translations.iter().rev().find(|[stop, _]| *stop <= offset) {
         Some([_, translated]) => *translated,
         // The offset lies before the promotion, whose end is the first stop.

@@ -79,12 +79,18 @@ pub(super) async fn run(
         let jobs = reversal.jobs(topic, route, &ends, &usages);
         report.notes.extend(reversal.check_copy(topic, route, &jobs, starts)?);
         report.notes.extend(Box::pin(reversal.check_kafka(topic, route, &jobs)).await?);
+        for job in &jobs {
+            Box::pin(job.check_records()).await?;
+            report.notes.extend(job.describe_repetition());
+        }
+    }
+    // This needs the permission to write, which a fence hides.
+    if topics.iter().any(|topic| topic.cutover.fence.is_empty()) {
+        Box::pin(kafka.client.init_producer()).await.on(Side::Source)?;
     }
     if !options.is_dry_run {
         return Box::pin(reversal.run(&routes, report)).await;
     }
-    report.waits_for = groups::readers(&usages, "the target");
-    report.groups.extend(usages.into_keys());
     for (topic, route) in topics.iter().zip(&routes) {
         let ends = bounds(&context.target, &route.copy, Bound::End).await?;
         report.add(route.name(), "would revert", total_distance(&topic.cutover.ends, &ends), ends);
@@ -160,6 +166,7 @@ impl Reversal<'_> {
         let (all_ends, usages) = Box::pin(self.freeze()).await?;
         let mut jobs = Vec::new();
         for (topic, (route, ends)) in topics.iter().zip(routes.iter().zip(&all_ends)) {
+            context.require_phase(&topic.binding, Phase::Reverting).await?;
             fence::lift(kafka, &topic.cutover.fence).await?;
             jobs.extend(self.jobs(topic, route, ends, &usages));
         }
@@ -207,16 +214,19 @@ impl Reversal<'_> {
     ) -> Result<(), LinkError> {
         let client = &self.kafka.client;
         let current = Box::pin(client.group_offsets(group, false)).await.on(Side::Source)?;
-        let current: BTreeMap<TopicPartition, i64> =
-            current.into_iter().map(|at| (at.partition, at.offset)).collect();
+        let current: BTreeMap<&TopicPartition, &CommittedOffset> =
+            current.iter().map(|at| (&at.partition, at)).collect();
         let mut commits = Vec::new();
         for at in &usage.offsets {
             let Some(returned) = results.get(&(at.topic.as_str(), at.partition)) else { continue };
             let partition = TopicPartition::new(at.topic.as_str(), at.partition);
             let offset = batches::translate(returned, at.offset);
             // An earlier attempt may have moved the group. If Kafka's records differ from the copy's, its offset proves nothing.
-            let kept = current.get(&partition).filter(|_| !self.options.is_forced);
-            if kept.is_none_or(|kept| !batches::has_continued(returned, *kept, offset)) {
+            let is_kept = current.get(&partition).is_some_and(|kept| {
+                (kept.offset == offset && kept.metadata == at.metadata)
+                    || (!self.options.is_forced && batches::has_continued(returned, kept.offset, offset))
+            });
+            if !is_kept {
                 commits.push(CommittedOffset {
                     partition,
                     offset,
@@ -242,9 +252,10 @@ impl Job<'_> {
     async fn store(&self, stored: &mut Option<Returned>, at: &Returned) -> Result<(), LinkError> {
         let store = &self.reversal.context.store;
         let previous = stored.replace(at.clone());
-        Box::pin(
-            store.update(|state| phases::advance_return(state, &self.route.binding, previous.as_ref(), at)),
-        )
+        Box::pin(store.update(|state| {
+            phases::require(state, &self.route.binding, Phase::Reverting)?;
+            phases::advance_return(state, &self.route.binding, previous.as_ref(), at)
+        }))
         .await
     }
 

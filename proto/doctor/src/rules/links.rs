@@ -165,7 +165,7 @@ pub(super) fn lagging(snapshot: &Snapshot) -> Vec<Finding> {
             let lag = counted(topic.lag.unwrap_or(0), "offset");
             format!("{} lacks {lag}, and {}", topic.topic, link.completeness(topic))
         };
-        let advice = "If the lag shrinks, wait. Otherwise raise the link's --rate-limit or --buffer-bytes, or give it more bandwidth.";
+        let advice = "If the lag shrinks, wait. Otherwise end any open transaction on the source, raise the link's --rate-limit or --buffer-bytes, or give it more bandwidth.";
         let finding = link
             .finding(FindingId::LinkLagging, &predicate, &topics, advice.into())
             .severity(severity)
@@ -244,7 +244,7 @@ pub(super) fn unfinished_cutovers(snapshot: &Snapshot) -> Vec<Finding> {
             format!("{} is {state}{fence}", topic.topic)
         };
         let advice = format!(
-            "Repeat `{} TOPIC` or `{} TOPIC`. A revert also abandons a promotion, and lifts its fence.",
+            "Repeat `{} TOPIC` or `{} TOPIC`. A revert also abandons a promotion, and lifts its fence. A promotion with --force abandons a revert.",
             link.command("promote"),
             link.command("revert")
         );

@@ -80,6 +80,13 @@ async fn perform(
     let bar = Progress::steps();
     let link = Link::new(name, target, Status::new(move |event| show(&event, &bar, output)));
     let result = Box::pin(command(&link)).await;
+    let result = result.map_err(|error| {
+        let mut failure = Failure::from(error);
+        if let Some((advice, way_out)) = failure.advice.as_mut().zip(link.way_out()) {
+            *advice = format!("{advice}; {way_out}");
+        }
+        failure
+    });
     // This removes the bar.
     drop(link);
     let report = result?;

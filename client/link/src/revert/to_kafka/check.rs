@@ -4,13 +4,14 @@ use super::{CONCURRENT_PARTITIONS, FORCE_ADVICE, Job, Reversal};
 use crate::{
     error::LinkError,
     report::total_distance,
-    revert::Promoted,
+    revert::{Promoted, batches},
     route::{Route, copy_of, is_recreated},
     settings,
     source::{Bound, bounds, cairn::topic_of, describe_one},
     status::now_ms,
 };
-use cairn_link_state::Phase;
+use cairn_link_state::Returned;
+use cairn_proto::record::HEADER_BYTES;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 const LOSS_ADVICE: &str = "to revert without them, add --accept-data-loss";
@@ -73,7 +74,7 @@ impl Reversal<'_> {
         let Promoted { binding, cutover } = topic;
         let mut doubts = Vec::new();
         // After the first attempt, Kafka has returned records, and each request checks its offset.
-        if cutover.phase == Phase::Promoted {
+        if !topic.has_begun() {
             let ends = bounds(self.kafka, &route.source, Bound::End).await?;
             let is_stopped = self.context.store.with(|state| state.stop(&binding.copy_id).is_some());
             if is_stopped || is_recreated(binding, &route.source) || total_distance(&ends, &cutover.ends) > 0
@@ -95,5 +96,55 @@ impl Reversal<'_> {
             Some(doubt) if !self.options.is_forced => Err(LinkError::blocked(doubt.as_str(), FORCE_ADVICE)),
             _ => Ok(doubts),
         }
+    }
+}
+
+impl Job<'_> {
+    /// Fails if Kafka's topic would reject a record. It reads the records only if the copy's settings accept more than Kafka's.
+    pub(super) async fn check_records(&self) -> Result<(), LinkError> {
+        let Route { source, copy, .. } = self.route;
+        let limit = |settings| {
+            let bytes = settings::number(settings, "max.message.bytes");
+            bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
+        };
+        let bytes_max = limit(&source.settings);
+        let needs_key = settings::is_compacted(&source.settings) && !settings::is_compacted(&copy.settings);
+        if !needs_key && limit(&copy.settings) <= bytes_max {
+            return Ok(());
+        }
+        let mut reader = self.read_copy(self.stored().map_or(self.from, |at| at.next)).await?;
+        while let Some(offset) = reader.peek().await?
+            && let Some(record) = reader.window.take()
+        {
+            let setting = if needs_key && record.key.is_none() {
+                "cleanup.policy"
+            } else if HEADER_BYTES + batches::size(&record) > bytes_max
+                && batches::build(&Returned::default(), &[record], bytes_max)
+                    .is_ok_and(|batch| batch.bytes().len() > bytes_max)
+            {
+                "max.message.bytes"
+            } else {
+                continue;
+            };
+            let reason = format!("Kafka's {setting} would reject offset {offset} of {}", self.name());
+            return Err(LinkError::blocked(
+                reason,
+                "give Kafka's topic the copy's setting, and repeat the command",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Names a committed offset among the records that an earlier revert has returned, if its offset on Kafka is unknown.
+    pub(super) fn describe_repetition(&self) -> Option<String> {
+        let at = self.stored()?;
+        let is_known = |offset: i64| {
+            batches::is_unchanged(&at, offset) || at.translations.iter().any(|[stop, _]| *stop == offset)
+        };
+        let offset = self.stops.range(..at.next).find(|offset| !is_known(**offset))?;
+        Some(format!(
+            "a group at offset {offset} of {} repeats records that an earlier revert has returned",
+            self.name()
+        ))
     }
 }
