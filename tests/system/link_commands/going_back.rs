@@ -1,0 +1,149 @@
+//! A revert deletes nothing without consent, and every unfinished cutover has a way out.
+
+use super::{GROUP, Pair, TOPIC, commit, enforce_open_acls, group_offset, promote_fenced, records};
+use anyhow::{Context as _, Result, ensure};
+use cairn_client::{Client, GroupConsumer, NewTopic, Record, TopicAlteration};
+use cairn_tests::{mirror::write, waiting::eventually};
+
+async fn member(client: &Client, topic: &str) -> Result<GroupConsumer> {
+    let mut member = Box::pin(client.consumer().group(GROUP).topics([topic]).manual_commit().build()).await?;
+    member.next_event().await.transpose()?;
+    Ok(member)
+}
+
+async fn set(client: &Client, key: &str, value: &str) -> Result<()> {
+    Ok(client.admin().alter_topic(TopicAlteration::of(TOPIC).config(key, value)).await?)
+}
+
+async fn retention(client: &Client) -> Result<String> {
+    let configs = client.admin().describe_topic(TOPIC).await?.configs;
+    Ok(configs.into_iter().find(|entry| entry.name == "retention.ms").context("no retention")?.value)
+}
+
+/// Expects that a command and its dry run fail with this text.
+fn expect_rejection(pair: &Pair, arguments: &str, text: &str) -> Result<()> {
+    for option in ["--dry-run", ""] {
+        let output = pair.command(&format!("{arguments} {option}"), 1)?;
+        ensure!(output.errors.contains(text), "{}", output.errors);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_side_keeps_its_history_and_its_settings() -> Result<()> {
+    // The copy starts before the promotion's end, or after it.
+    for (start, count) in [(7, 20), (15, 15)] {
+        let pair = Pair::start(false).await?;
+        let Pair { source, target, .. } = &pair;
+        promote_fenced(&pair).await?;
+        write(target, TOPIC, 10..20, 10).await?;
+        set(target, "retention.ms", "77777777777").await?;
+        target.admin().delete_records(TOPIC, 0, Some(start)).await?;
+        assert_eq!(pair.result("revert old orders")?, "reverted");
+        assert_eq!(records(source).await?.len(), count);
+        let _link = pair.run_link(TOPIC)?;
+        write(source, TOPIC, 20..21, 10).await?;
+        let last = records(source).await?.pop();
+        eventually("the next record", async || Ok((records(target).await?.pop() == last).then_some(())))
+            .await?;
+        assert_eq!(retention(target).await?, "77777777777");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletion_on_either_side_needs_consent() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    source.admin().create_topic(NewTopic::named(TOPIC).partitions(1).config("retention.ms", "-1")).await?;
+    write(source, TOPIC, 0..10, 10).await?;
+    let link = pair.run_link("orders --config retention.ms=7777777777777")?;
+    pair.wait_for_equal_records().await?;
+    link.kill()?;
+    pair.command("promote old orders --force", 0)?;
+    source.admin().delete_records(TOPIC, 0, Some(2)).await?;
+    expect_rejection(&pair, "revert old orders", "deletes 2 offsets")?;
+    target.admin().delete_records(TOPIC, 0, Some(7)).await?;
+    write(source, TOPIC, 10..11, 10).await?;
+    expect_rejection(&pair, "revert old orders --replace", "deletes 5 older offsets")?;
+    assert_eq!(pair.result("revert old orders --replace --accept-data-loss")?, "reverted");
+    assert_eq!(retention(source).await?, "-1");
+    pair.command("promote old orders --force", 0)?;
+    set(source, "retention.ms", "1").await?;
+    expect_rejection(&pair, "revert old orders", "retention.ms of the source")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_promotion_abandons_a_revert_and_the_next_one_repeats_nothing() -> Result<()> {
+    for uses_kafka in [false, true] {
+        let pair = Pair::start(uses_kafka).await?;
+        let Pair { source, target, .. } = &pair;
+        promote_fenced(&pair).await?;
+        write(target, TOPIC, 10..20, 10).await?;
+        let forgotten = member(target, TOPIC).await?;
+        let failure = pair.command("revert old orders --timeout 2s", 1)?.errors;
+        ensure!(failure.contains("promote --force"), "{failure}");
+        forgotten.close().await?;
+        // The second round reopens a completed revert.
+        for first in [20, 30] {
+            assert_eq!(pair.result("promote old orders --force")?, "promoted");
+            assert_eq!(pair.result("promote old orders --fence")?, "already promoted");
+            ensure!(write(source, TOPIC, 0..1, 10).await.is_err(), "the source is not fenced");
+            write(target, TOPIC, first..first + 10, 10).await?;
+            let offset = i64::try_from(first)? - 3;
+            commit(target, offset).await?;
+            assert_eq!(pair.result("revert old orders")?, "reverted");
+            assert_eq!(records(source).await?, records(target).await?);
+            assert_eq!(group_offset(source).await?, Some(offset));
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn obstacle_on_the_other_side_fails_a_cutover_before_it_stops_producers() -> Result<()> {
+    let pair = Pair::start(true).await?;
+    let Pair { source, target, .. } = &pair;
+    enforce_open_acls(source).await?;
+    for (client, topic) in [(source, TOPIC), (source, "other"), (target, "other")] {
+        client.admin().create_topic(NewTopic::named(topic).partitions(1)).await?;
+    }
+    write(source, TOPIC, 0..10, 10).await?;
+    let link = pair.run_link("orders --groups billing")?;
+    pair.wait_for_equal_records().await?;
+    link.kill()?;
+    commit(source, 5).await?;
+    let moved = member(target, "other").await?;
+    expect_rejection(&pair, "promote old orders --fence", "members on the target")?;
+    write(source, TOPIC, 10..11, 10).await?;
+    moved.close().await?;
+    pair.command("promote old orders --fence", 0)?;
+
+    write(target, TOPIC, 11..12, 10).await?;
+    set(source, "max.message.bytes", "64").await?;
+    expect_rejection(&pair, "revert old orders", "would reject offset 11")?;
+    commit(target, 7).await?;
+    let _staying = member(source, "other").await?;
+    expect_rejection(&pair, "revert old orders", "members on the source")?;
+    write(target, TOPIC, 12..13, 10).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_counts_records_after_an_open_transaction_and_verify_passes_a_deleted_topic() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let source = &pair.source;
+    for topic in [TOPIC, "scratch"] {
+        source.admin().create_topic(NewTopic::named(topic).partitions(1)).await?;
+    }
+    let mut producer = source.producer().transactional("slow").build().await?;
+    let mut open = producer.begin();
+    open.send(Record::to(TOPIC).value_copy("open")).await?;
+    open.flush().await?;
+    write(source, TOPIC, 0..10, 10).await?;
+    let link = pair.run_link("orders scratch")?;
+    link.wait_for("copying", 2).await?;
+    assert_eq!(pair.wait_for_state("copying").await?["lag"], 11);
+    source.admin().delete_topic("scratch").await?;
+    assert_eq!(pair.result("verify old")?, "verified");
+    pair.command("verify old scratch", 1).map(drop)
+}
