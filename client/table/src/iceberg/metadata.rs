@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::error::Error;
 use super::layout::Layout;
-use crate::schema::Schema;
+use crate::schema::{Lineage, Schema};
 
 /// The property with the positions that the table's rows have reached.
 pub(super) const POSITIONS: &str = "cairn.positions";
@@ -188,8 +188,17 @@ impl Metadata {
             )));
         }
         let text = self.schema_by_id(self.current_schema_id).map_or("", RawValue::get);
-        serde_json::from_str(text)
-            .map_err(|error| Error::table(format!("cannot use the table's schema: {error}")))
+        let mut schema: Schema = serde_json::from_str(text)
+            .map_err(|error| Error::table(format!("cannot use the table's schema: {error}")))?;
+        schema.lineage =
+            serde_json::from_str(self.property(Lineage::PROPERTY).unwrap_or("{}")).map_err(|_| {
+                Error::table(format!(
+                    "the table's property {} is invalid: restore or remove it",
+                    Lineage::PROPERTY
+                ))
+            })?;
+        schema.trace(self.schemas.iter().filter_map(|text| serde_json::from_str(text.get()).ok()));
+        Ok(schema)
     }
 
     pub(super) fn layout(&self) -> Layout<'_> {

@@ -136,6 +136,8 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
         let reset_ms = SmallFiles::of(base, append.interval_ms).reset_after_commit_ms(now_ms);
         change.properties.insert(SMALL_FILES_RESET.to_owned(), reset_ms.to_string());
     }
+    let schema = append.rows.as_ref().map_or(base_schema, |rows| &rows.schema);
+    change.properties.extend(schema.lineage.property());
     change.expired = expiry::expired(base, now_ms);
     Ok(change)
 }

@@ -265,6 +265,22 @@ async fn table_is_current_until_its_positions_schema_or_identity_change() {
 }
 
 #[tokio::test]
+async fn dropped_column_is_remembered_after_its_schema_is_removed() {
+    for world in World::both().await {
+        let mut table = prepared(&world).await;
+        let wider = append_with_column(&table, 1);
+        assert_eq!(table.commit(&wider, 0).await, Ok(Outcome::Committed));
+        assert_eq!(world.document().await["properties"].get("cairn.columns"), None);
+        world
+            .edit(|metadata| metadata["current-schema-id"] = metadata["schemas"][0]["schema-id"].clone())
+            .await;
+        commit(&mut world.open().await.unwrap(), 1, 0).await;
+        world.edit(|metadata| metadata["schemas"].as_array_mut().unwrap().truncate(1)).await;
+        assert_eq!(world.open().await.unwrap().schema().lineage.name_count(), 1);
+    }
+}
+
+#[tokio::test]
 async fn commit_keeps_what_other_engines_wrote() {
     for world in World::both().await {
         let mut table = prepared(&world).await;

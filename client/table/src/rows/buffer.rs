@@ -8,9 +8,6 @@ mod split;
 use bytes::{Buf, Bytes};
 use std::{borrow::Cow, vec};
 
-/// A double holds every integer up to this magnitude.
-const EXACT_INTEGER_MAX: u128 = 1 << 53;
-
 const NULL_ROWS: u8 = 0;
 const NULL: u8 = 1;
 const LONG: u8 = 2;
@@ -60,7 +57,6 @@ struct ColumnBuffer {
     shared: Vec<Bytes>,
     /// The number of rows that the entries cover.
     rows: u32,
-    has_large_integer: bool,
 }
 
 /// The state of a column before the current row.
@@ -68,7 +64,6 @@ struct Mark {
     leaf: usize,
     length: usize,
     rows: u32,
-    has_large_integer: bool,
 }
 
 /// The rows of one row group. A column is identified by its `leaf`, which is its position among the Parquet columns.
@@ -96,11 +91,6 @@ impl RowBuffer {
         self.columns.get(leaf).is_some_and(|column| column.rows > self.rows)
     }
 
-    /// Returns whether the column has an integer that a double might round.
-    pub(super) fn has_large_integer(&self, leaf: usize) -> bool {
-        self.columns.get(leaf).is_some_and(|column| column.has_large_integer)
-    }
-
     /// Appends an entry to the current row.
     pub(super) fn push(&mut self, leaf: usize, levels: Levels, value: Option<Value<'_>>) {
         if leaf >= self.columns.len() {
@@ -110,12 +100,7 @@ impl RowBuffer {
         let capacity = column.entries.capacity();
         if column.rows <= self.rows {
             let length = column.entries.len();
-            self.marks.push(Mark {
-                leaf,
-                length,
-                rows: column.rows,
-                has_large_integer: column.has_large_integer,
-            });
+            self.marks.push(Mark { leaf, length, rows: column.rows });
             if column.rows < self.rows {
                 column.put(NULL_ROWS, Levels::default(), &(self.rows - column.rows).to_le_bytes());
             }
@@ -134,7 +119,6 @@ impl RowBuffer {
             if let Some(column) = self.columns.get_mut(mark.leaf) {
                 column.entries.truncate(mark.length);
                 column.rows = mark.rows;
-                column.has_large_integer = mark.has_large_integer;
             }
         }
     }
@@ -160,13 +144,10 @@ impl ColumnBuffer {
     fn push(&mut self, levels: Levels, value: Option<Value<'_>>) {
         match value {
             None => self.put(NULL, levels, &[]),
-            Some(Value::Integer(integer)) => {
-                self.has_large_integer |= integer.unsigned_abs() > EXACT_INTEGER_MAX;
-                match i64::try_from(integer) {
-                    Ok(long) => self.put(LONG, levels, &long.to_le_bytes()),
-                    Err(_) => self.put(WIDE, levels, &integer.to_le_bytes()),
-                }
-            }
+            Some(Value::Integer(integer)) => match i64::try_from(integer) {
+                Ok(long) => self.put(LONG, levels, &long.to_le_bytes()),
+                Err(_) => self.put(WIDE, levels, &integer.to_le_bytes()),
+            },
             Some(Value::Float(float)) => self.put(FLOAT, levels, &float.to_le_bytes()),
             Some(Value::Bytes(bytes)) => {
                 self.put(BYTES, levels, &(bytes.len() as u32).to_le_bytes());
@@ -228,9 +209,9 @@ mod tests {
         let mut buffer = RowBuffer::default();
         buffer.end_row();
         buffer.push(1, levels, Some(Value::Integer(i128::MAX)));
-        assert!(buffer.has_entry(1) && buffer.has_large_integer(1));
+        assert!(buffer.has_entry(1));
         buffer.discard_row();
-        assert!(!buffer.has_entry(1) && !buffer.has_large_integer(1));
+        assert!(!buffer.has_entry(1));
         buffer.end_row();
         buffer.push(1, levels, Some(Value::Integer(-7)));
         buffer.end_row();

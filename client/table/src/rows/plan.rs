@@ -21,6 +21,8 @@ const DEPTHS: [usize; 5] = [16, 8, 4, 2, 1];
 const NESTED_LEAVES_MAX: usize = 900;
 /// Bounds the fields without a column, which the limit on columns does not count.
 const PLAN_BYTES_MAX: usize = 8 << 20;
+/// No column has this id, so a name with it counts as dropped.
+const DROPPED_ID: i32 = -1;
 /// The column of a value that is not a record.
 const WHOLE_VALUE: &str = "value";
 
@@ -222,12 +224,13 @@ impl<'a> Planner<'a> {
         }
         let column = first.and_then(|position| scope.fields.get(position));
         // Other versions of the schema have only one of the names.
-        if let Some(column) = column.filter(|_| !member.aliases.is_empty()) {
+        if !member.aliases.is_empty() {
+            let id = column.map_or(DROPPED_ID, |column| column.id);
             for other in std::iter::once(name).chain(&member.aliases) {
                 if matches!(scope.names.resolve(other), Ok(Resolved::New(_)))
                     && self.lineage.name_count() < LEAVES_MAX
                 {
-                    self.lineage.add_name(scope.parent, other, column.id);
+                    self.lineage.add_name(scope.parent, other, id);
                 }
             }
         }

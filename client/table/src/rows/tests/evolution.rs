@@ -124,3 +124,16 @@ fn dropped_member_of_a_struct_does_not_return_and_a_time_column_continues() {
     });
     assert_eq!(table.commit_one(id, &value), json!({"s": {"kept": 2}, "t": 3000}));
 }
+
+#[test]
+fn dropped_column_does_not_return_under_the_new_name_of_its_field() {
+    let mut table = Table::new(Format::Registry, &["old:int"]);
+    table.commit_records(&[]);
+    table.alter(|fields| fields.truncate(7));
+    let mut renamed = avro_record("Root", &[("new", json!("int"))]);
+    for aliases in [json!(["old"]), json!([])] {
+        renamed["fields"][0]["aliases"] = aliases;
+        let id = table.register(Language::Avro, &renamed.to_string());
+        assert_eq!(table.commit_one(id, &json!({"new": 1})), json!({}));
+    }
+}

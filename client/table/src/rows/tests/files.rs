@@ -45,7 +45,7 @@ fn invalid_timestamp_and_headers_are_kept_beside_the_columns() {
     let row = rows(&finished).remove(0);
     let encoded = format!("02ff01026b8001{}", "00".repeat(64));
     assert_eq!(row["_headers"], json!([{"key": "cairn.encoded-headers", "value": encoded}]));
-    assert_eq!(row["a"], json!(1));
+    assert_eq!(row["a"], json!(1.0));
     assert_eq!(row["_value"], json!(hex(br#"{"a":1}"#)));
     let error = row["_error"].as_str().unwrap();
     assert!(error.contains("9223372036854775807") && error.contains("not UTF-8"), "{error}");
@@ -62,7 +62,7 @@ fn writer_without_rows_has_no_file() {
 
 #[test]
 fn metrics_and_field_ids_describe_the_file() {
-    let mut table = Table::new(Format::Json, &[]);
+    let mut table = Table::new(Format::Json, &["n:long"]);
     let values =
         (0..10_000).map(|n| if n % 2 == 0 { format!(r#"{{"n":{}}}"#, n - 5) } else { "{}".to_owned() });
     let records: Vec<_> = (0..).zip(values).map(|(offset, value)| record(offset, value.as_bytes())).collect();
@@ -85,7 +85,7 @@ fn metrics_and_field_ids_describe_the_file() {
 
 #[test]
 fn footer_has_no_statistics_of_floats_strings_or_bytes() {
-    let text = format!(r#"{{"n":1,"x":0.5,"s":"{}"}}"#, "\x7f".repeat(100_000));
+    let text = format!(r#"{{"n":9007199254740993,"x":0.5,"s":"{}"}}"#, "\x7f".repeat(100_000));
     let records = [record(0, text.as_bytes()), record(1, &vec![0xff; 100_000])];
     let finished = Table::new(Format::Json, &[]).commit_records(&records);
     let file = &finished.files[0];
@@ -118,13 +118,13 @@ fn large_key_value_or_header_needs_memory_before_it_becomes_a_row() {
 fn row_group_makes_types_final_and_a_later_column_starts_a_file() {
     let mut table = Table::new(Format::Json, &[]);
     let huge = vec![b'x'; (16 << 20) + 1];
-    let values: [&[u8]; 4] = [br#"{"a":1}"#, &huge, br#"{"a":1.5}"#, br#"{"a":2,"b":true}"#];
+    let values: [&[u8]; 4] = [br#"{"a":1}"#, &huge, br#"{"a":9007199254740993}"#, br#"{"a":2,"b":true}"#];
     let records: Vec<_> = (0..).zip(values).map(|(offset, value)| record(offset, value)).collect();
     let finished = table.commit_records(&records);
     let layout: Vec<_> = finished.files.iter().map(|file| (file.rows, file.split_offsets.len())).collect();
     assert_eq!(layout, [(2, 2), (2, 1)]);
     assert_eq!(finished.misfits, 2);
-    assert_eq!(table.columns(), ["a: long", "b: boolean"]);
+    assert_eq!(table.columns(), ["a: double", "b: boolean"]);
     let stored = super::read(&finished.files[0]).remove(1).into_columns().remove(5).1;
     assert!(stored == parquet::record::Field::Bytes(huge.into()));
 }
@@ -140,11 +140,11 @@ fn changes_of_another_engine_are_kept_and_ids_are_not_reused() {
     table.last_id = 20;
     assert_eq!(table.commit(&[r#"{"a":"x"}"#]), [json!({"a": "x"})]);
     assert_eq!(["theirs", "_offset", "a"].map(|name| table.schema.field(name).unwrap().id), [12, 21, 22]);
-    assert!(matches!(table.commit(&[r#"{"theirs":{}}"#])[0], Value::String(_)));
+    assert!(matches!(table.commit(&[r#"{"theirs":{}}"#])[0]["_error"], Value::String(_)));
 }
 
 #[test]
-fn declared_type_promotes_its_column_or_is_rejected() {
+fn declared_type_promotes_its_column_and_conflicts_are_rejected() {
     let mut table = Table::new(Format::Json, &["a:int"]);
     table.commit(&["{}"]);
     for declared in ["a:long", "a:int"] {
@@ -156,7 +156,7 @@ fn declared_type_promotes_its_column_or_is_rejected() {
         Err(WriteError::Schema { column, .. }) => column,
         _ => String::new(),
     };
-    table.options.columns = vec!["a:double".parse().unwrap()];
+    table.options.columns = vec!["a:double".parse().unwrap(), "a:date".parse().unwrap()];
     assert_eq!(rejected(&table), "a");
     table.schema.fields[3].required = true;
     assert_eq!(rejected(&table), "_key");
