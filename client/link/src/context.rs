@@ -136,6 +136,10 @@ impl Context {
 
     /// Deletes a topic of the target, and waits briefly until descriptions lack it.
     pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), LinkError> {
+        // The registry must release `_schemas` first.
+        if let Some(topic) = self.target.description(name).await?.filter(|topic| topic.summary.internal) {
+            Box::pin(self.link.link_topic(name, &topic.summary.topic_id)).await.on(self.target.side)?;
+        }
         Box::pin(self.target.client.admin().delete_topic(name)).await.on(self.target.side)?;
         for _ in 0..DELETION_POLLS_MAX {
             if self.target.description(name).await?.is_none() {

@@ -1,6 +1,7 @@
 //! The link's errors, and the conversion of the clients' errors.
 
 use cairn_client::{AdminError, ConsumeError, GroupError, ProduceError, SchemaError, link::PartitionError};
+use cairn_function::PoolError;
 use cairn_mirror::Side;
 use std::fmt::Display;
 
@@ -145,6 +146,17 @@ impl ClientError for GroupError {
 impl ClientError for ConsumeError {
     fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::LogTruncated { .. } | Self::OffsetOutOfRange { .. })
+    }
+}
+
+impl ClientError for PoolError {
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Admin(error) => ClientError::is_transient(error),
+            Self::Consume(error) => ClientError::is_transient(error),
+            Self::Group(error) => ClientError::is_transient(error),
+            other => matches!(other, Self::Timeout(_)),
+        }
     }
 }
 

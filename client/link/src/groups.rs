@@ -9,7 +9,7 @@ use crate::{
 };
 use cairn_client::GroupError;
 use cairn_link_state::{Activity, Change, Committed, Entry, GroupSeen, OffsetSteps, Phase, SeenOffset};
-use cairn_mirror::{Side::Target, is_local_group};
+use cairn_mirror::Side::Target;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use regex_lite::Regex;
 use std::{
@@ -192,44 +192,6 @@ pub(crate) async fn usage(
         usages.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await?;
     usages.retain(|_, usage| *usage != Usage::default());
     Ok(usages)
-}
-
-/// Fails if a group uses one of `topics` on `cluster`, and neither the link's pattern nor `skipped` matches it: its offsets could
-/// not be moved later. Returns a note for each group that no pattern can select.
-pub(crate) async fn check_selection(
-    context: &Context,
-    cluster: &dyn Source,
-    topics: &BTreeSet<String>,
-    skipped: Option<&Regex>,
-) -> Result<Vec<String>, LinkError> {
-    let advice =
-        "select them with `cairn link run --groups`, or leave them behind with --skip-groups PATTERN";
-    let pattern = context.group_pattern()?;
-    let is_other = |group: &str| {
-        !selects_group(pattern.as_ref(), group) && skipped.is_none_or(|skipped| !skipped.is_match(group))
-    };
-    let others = match Box::pin(usage(cluster, topics, is_other)).await {
-        Err(error) if !error.is_transient() => {
-            return Err(LinkError::blocked(
-                format!("cannot check the groups outside --groups: {error}"),
-                advice,
-            ));
-        }
-        others => others?,
-    };
-    let (local, omitted): (Vec<String>, Vec<String>) =
-        others.into_keys().partition(|group| is_local_group(group));
-    if !omitted.is_empty() {
-        let reason = format!(
-            "these groups use the topics, but the link does not move their offsets: {}",
-            omitted.join(", ")
-        );
-        return Err(LinkError::blocked(reason, advice));
-    }
-    Ok(local
-        .iter()
-        .map(|group| format!("group {group} uses these topics, and its offsets stay in its cluster"))
-        .collect())
 }
 
 /// Describes each group whose members read one of the topics. `place` names their cluster.

@@ -25,6 +25,7 @@ mod error;
 mod event;
 mod fence;
 mod groups;
+mod handover;
 mod locate;
 mod occupied;
 mod options;
@@ -62,6 +63,7 @@ use cairn_client::Client;
 use cairn_link_state::{LinkView, link_of_topic};
 use command::with_heartbeats;
 use context::Context;
+use handover::{Direction, Handover, Scope};
 use std::convert::Infallible;
 use store::Store;
 
@@ -141,24 +143,44 @@ impl Link {
         Box::pin(verify::run(&self.context, source.reader(), options)).await
     }
 
-    /// Completes and verifies copies, copies their groups' offsets, and opens them to producers.
+    /// Completes and verifies copies, moves the state that belongs to them, and opens them to producers.
     ///
     /// # Errors
     /// See [`LinkError`]. The source may stay fenced.
     pub async fn promote(&self, source: &Origin, options: &PromoteOptions) -> Result<Report, LinkError> {
         let source = source.confirming_leaders();
-        let command = Box::pin(promote::run(&self.context, source.reader(), options));
+        let scope = Box::pin(Scope::resolve(
+            &self.context,
+            Direction::ToTarget,
+            &options.topics,
+            options.skipped_groups.as_ref(),
+        ))
+        .await?;
+        let options = &PromoteOptions { topics: scope.topics.clone(), ..options.clone() };
+        let handover = Handover { context: &self.context, origin: &source, scope };
+        let command = Box::pin(promote::run(&self.context, source.reader(), &handover, options));
         Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await
     }
 
-    /// Opens copies to producers as they are, also during or after a revert. Of the options, it uses only `topics` and `is_dry_run`.
+    /// Opens copies to producers as they are, also during or after a revert. It ignores the options that need a source.
     ///
     /// # Errors
     /// See [`LinkError`].
     pub async fn force_promotion(&self, options: &PromoteOptions) -> Result<Report, LinkError> {
+        let scope = Box::pin(Scope::resolve(
+            &self.context,
+            Direction::ToTarget,
+            &options.topics,
+            options.skipped_groups.as_ref(),
+        ))
+        .await?;
+        let options = &PromoteOptions { topics: scope.topics.clone(), ..options.clone() };
         Box::pin(unlinking::bind_linked(&self.context, options)).await?;
         let command = Box::pin(unlinking::force(&self.context, options));
-        Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await
+        let mut report =
+            Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await?;
+        Box::pin(handover::after_forced_promotion(&self.context, &scope, &mut report)).await;
+        Ok(report)
     }
 
     /// After a failed call, says how to open the topics that an unfinished cutover may have closed on both sides. Sends no request.
@@ -173,7 +195,16 @@ impl Link {
     /// See [`LinkError`].
     pub async fn revert(&self, source: &Origin, options: &RevertOptions) -> Result<Report, LinkError> {
         let source = source.confirming_leaders();
-        let command = Box::pin(revert::run(&self.context, &source, options));
+        let scope = Box::pin(Scope::resolve(
+            &self.context,
+            Direction::ToSource,
+            &options.topics,
+            options.skipped_groups.as_ref(),
+        ))
+        .await?;
+        let options = &RevertOptions { topics: scope.topics.clone(), ..options.clone() };
+        let handover = Handover { context: &self.context, origin: &source, scope };
+        let command = Box::pin(revert::run(&handover, options));
         Box::pin(with_heartbeats(&self.context, &options.topics, options.is_dry_run, command)).await
     }
 }

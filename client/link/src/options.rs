@@ -49,13 +49,13 @@ pub struct VerifyOptions {
 /// What `promote` promotes, and how.
 #[derive(Clone, Debug, Default)]
 pub struct PromoteOptions {
-    /// The topics.
+    /// The topics. If empty, all of the link's topics.
     pub topics: Vec<String>,
     /// Whether to deny writes on the source.
     pub fences: bool,
     /// Whether the fence lets everyone read a Kafka topic that has no ACL.
     pub allows_reads: bool,
-    /// The groups outside the link's pattern that may stay behind.
+    /// The names of the groups and other state that may stay behind.
     pub skipped_groups: Option<Regex>,
     /// Whether the promotion may go ahead of the link's import of schemas.
     pub skips_schemas: bool,
@@ -68,7 +68,7 @@ pub struct PromoteOptions {
 /// What `revert` returns, and how.
 #[derive(Clone, Debug, Default)]
 pub struct RevertOptions {
-    /// The topics.
+    /// The topics. If empty, all of the link's topics.
     pub topics: Vec<String>,
     /// Whether a Cairn source's topic may be deleted, if the copy does not continue it.
     pub replaces: bool,
@@ -76,7 +76,7 @@ pub struct RevertOptions {
     pub is_forced: bool,
     /// Whether a revert to Kafka may omit records and tombstones that the copy no longer has.
     pub accepts_data_loss: bool,
-    /// The groups outside the link's pattern that may stay behind.
+    /// The names of the groups and other state that may stay behind.
     pub skipped_groups: Option<Regex>,
     /// How long to wait for the target's clients.
     pub timeout: Duration,

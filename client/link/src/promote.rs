@@ -10,6 +10,7 @@ use crate::{
     error::{LinkError, OnSide as _},
     fence,
     groups::{self, Ends, OFFSETS_AGE_MAX},
+    handover::{Handover, Plan},
     locate::locate,
     occupied,
     options::{PromoteOptions, VerifyOptions, selects_group},
@@ -34,6 +35,7 @@ use tokio::time::{Instant, sleep_until};
 struct Promotion<'a> {
     context: &'a Context,
     source: &'a dyn Source,
+    handover: &'a Handover<'a>,
     options: &'a PromoteOptions,
     /// The topics that are still linked.
     bindings: Vec<Binding>,
@@ -45,12 +47,14 @@ struct Promotion<'a> {
 pub(crate) async fn run(
     context: &Context,
     source: &dyn Source,
+    handover: &Handover<'_>,
     options: &PromoteOptions,
 ) -> Result<Report, LinkError> {
     context.load(source).await?;
     let mut report = Report::new(options.is_dry_run);
     let bindings = Box::pin(unlinking::resume(context, options, &mut report)).await?;
-    let mut promotion = Promotion { context, source, options, bindings, schemas_request: None, report };
+    let mut promotion =
+        Promotion { context, source, handover, options, bindings, schemas_request: None, report };
     if options.fences {
         Box::pin(promotion.fence_promoted()).await?;
     }
@@ -58,6 +62,7 @@ pub(crate) async fn run(
         Box::pin(promotion.run()).await?;
     }
     if !options.is_dry_run {
+        Box::pin(handover.finish()).await?;
         for binding in context.bindings(&options.topics)? {
             Box::pin(check_source_unwritten(context, source, &binding)).await?;
         }
@@ -79,8 +84,8 @@ impl Promotion<'_> {
         let mut compared = self.verify(&routes).await?;
         // The comparison may have taken hours.
         context.store.refresh().await?;
-        Box::pin(self.check()).await?;
-        self.begin(&fences).await?;
+        let plan = Box::pin(self.check()).await?;
+        Box::pin(self.begin(&fences, &plan)).await?;
         let mut wait = Wait::new(&context.status, options.timeout);
         loop {
             match Box::pin(self.attempt(&mut compared)).await {
@@ -181,9 +186,9 @@ impl Promotion<'_> {
         Err(LinkError::blocked(reason, advice))
     }
 
-    /// Fails if the promotion could not finish, or would leave groups or schemas behind. Changes nothing.
-    async fn check(&mut self) -> Result<(), LinkError> {
-        let Self { context, source, options, .. } = *self;
+    /// Fails if the promotion could not finish, or would leave state behind. Changes nothing.
+    async fn check(&mut self) -> Result<Plan, LinkError> {
+        let Self { context, handover, options, .. } = *self;
         // This lookup needs the permissions of an import and of the unlinking.
         let probes = stream::iter(&self.bindings).map(|binding| async move {
             Box::pin(context.link.ends(&binding.topic, &binding.copy_id))
@@ -196,9 +201,7 @@ impl Promotion<'_> {
         if !options.skips_schemas {
             context.store.with(|state| schemas::check_importer(state, now_ms()))?;
         }
-        let skipped = options.skipped_groups.as_ref();
-        let notes = groups::check_selection(context, source, &self.topics(), skipped).await?;
-        self.report.notes.extend(notes);
+        let plan = Box::pin(handover.check(&self.topics(), &mut self.report)).await?;
         let seen = |group: &str, at: &Committed| {
             context.store.with(|state| {
                 let seen = state.group(&state.binding(&at.topic)?.copy_id, group)?;
@@ -206,9 +209,9 @@ impl Promotion<'_> {
             })
         };
         match self.usages().await {
-            Ok(usages) => Box::pin(occupied::check(&context.target, &usages, seen)).await,
+            Ok(usages) => Box::pin(occupied::check(&context.target, &usages, seen)).await.map(|()| plan),
             // An open transaction hides a group's offsets, and may end only behind the fence.
-            Err(error) if error.is_transient() => Ok(()),
+            Err(error) if error.is_transient() => Ok(plan),
             Err(error) => Err(error),
         }
     }
@@ -223,7 +226,7 @@ impl Promotion<'_> {
             return Err(LinkError::Mismatch(mismatches));
         }
         let observation = self.observe(routes).await?;
-        self.report.waits_for = observation.obstacles();
+        self.report.waits_for.extend(observation.obstacles());
         self.report.groups.extend(observation.groups.into_keys());
         for (route, ends) in routes.iter().zip(observation.topics) {
             let verified =
@@ -248,7 +251,7 @@ impl Promotion<'_> {
         Ok(verified.topics.into_iter().map(|topic| (topic.topic, topic.offsets)).collect())
     }
 
-    async fn begin(&self, fences: &[Vec<Acl>]) -> Result<(), LinkError> {
+    async fn begin(&self, fences: &[Vec<Acl>], plan: &Plan) -> Result<(), LinkError> {
         self.context
             .store
             .update(|state| {
@@ -256,6 +259,7 @@ impl Promotion<'_> {
                 planned.map(|(binding, fence)| phases::begin(state, binding, fence, false)).collect()
             })
             .await?;
+        Box::pin(self.handover.prepare(plan)).await?;
         if self.options.fences {
             self.context.status.step("denying writes on the source");
             fence::raise(self.source, &fences.concat()).await?;
@@ -340,6 +344,10 @@ impl Promotion<'_> {
             && !context.store.with(|state| schemas::is_imported(state, *number))
         {
             return Ok(vec!["`cairn link run` has not imported the registry's schemas yet".to_owned()]);
+        }
+        let obstacles = Box::pin(self.handover.carry(&self.topics(), &mut self.report)).await?;
+        if !obstacles.is_empty() {
+            return Ok(obstacles);
         }
         self.copy_groups(&first).await?;
         let is_unchanged = self.ends(&routes).await? == first.topics;

@@ -11,8 +11,10 @@ pub struct Report {
     pub dry_run: bool,
     /// One entry for each topic.
     pub topics: Vec<TopicReport>,
-    /// The groups whose offsets moved.
+    /// The groups and queues whose offsets moved.
     pub groups: BTreeSet<String>,
+    /// The functions and tables that moved, such as `function:bill`.
+    pub moved: BTreeSet<String>,
     /// In a dry run, what the command would wait for.
     pub waits_for: Vec<String>,
     /// What the operator should know.

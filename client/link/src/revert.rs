@@ -9,13 +9,15 @@ mod to_kafka;
 use crate::{
     context::Context,
     error::LinkError,
-    fence, groups, occupied,
+    fence, groups,
+    handover::{Handover, Plan},
+    occupied,
     options::{RevertOptions, selects_group},
     phases,
     report::{Report, capped},
     restored,
     route::copy_of,
-    source::{Cluster, Origin, Source},
+    source::Cluster,
     unlinking::imported_ends,
 };
 use cairn_client::link::LinkedTopic;
@@ -31,11 +33,8 @@ struct Promoted {
     cutover: Cutover,
 }
 
-pub(crate) async fn run(
-    context: &Context,
-    origin: &Origin,
-    options: &RevertOptions,
-) -> Result<Report, LinkError> {
+pub(crate) async fn run(handover: &Handover<'_>, options: &RevertOptions) -> Result<Report, LinkError> {
+    let Handover { context, origin, .. } = *handover;
     let source = origin.reader();
     context.load(source).await?;
     let bindings = context.bindings(&options.topics)?;
@@ -58,10 +57,10 @@ pub(crate) async fn run(
                 return Err(LinkError::blocked(reason, "repeat `cairn link promote` first"));
             }
             Phase::Promoting => only_fenced.push((Promoted { binding, cutover }, Phase::Resumed)),
-            _ if topic == SCHEMAS_TOPIC => {
+            _ if topic == SCHEMAS_TOPIC && !Box::pin(handover.can_return_schemas()).await? => {
                 report
                     .notes
-                    .insert("the target keeps its registry, and its new schemas do not return".to_owned());
+                    .insert("the target keeps its registry, and its new schemas do not return; to follow the source again, use `cairn link run --replace _schemas`".to_owned());
                 only_fenced.push((Promoted { binding, cutover }, Phase::Reverted));
             }
             Phase::Promoted | Phase::Reverting => {
@@ -82,13 +81,13 @@ pub(crate) async fn run(
         }
     }
     if !promoted.is_empty() {
-        Box::pin(check(context, source, &promoted, options, &mut report)).await?;
+        Box::pin(check(handover, &promoted, options, &mut report)).await?;
         match &origin.0 {
             Cluster::Kafka(kafka) => {
-                Box::pin(to_kafka::run(context, kafka, &promoted, options, &mut report)).await?
+                Box::pin(to_kafka::run(handover, kafka, &promoted, options, &mut report)).await?
             }
             Cluster::Cairn(cairn) => {
-                Box::pin(to_cairn::run(context, cairn, &promoted, options, &mut report)).await?
+                Box::pin(to_cairn::run(handover, cairn, &promoted, options, &mut report)).await?
             }
         }
     }
@@ -110,32 +109,35 @@ pub(crate) async fn run(
             Vec::new(),
         );
     }
+    if !options.is_dry_run {
+        Box::pin(handover.finish()).await?;
+    }
     Ok(report)
 }
 
 /// Makes the checks that both kinds of source need before the copies become read-only.
 async fn check(
-    context: &Context,
-    source: &dyn Source,
+    handover: &Handover<'_>,
     topics: &[Promoted],
     options: &RevertOptions,
     report: &mut Report,
-) -> Result<(), LinkError> {
+) -> Result<Plan, LinkError> {
+    let Handover { context, origin, .. } = *handover;
     let names: BTreeSet<String> = topics.iter().map(|topic| topic.binding.topic.clone()).collect();
-    let skipped = options.skipped_groups.as_ref();
-    report.notes.extend(groups::check_selection(context, &context.target, &names, skipped).await?);
-    let Some(pattern) = context.group_pattern()? else { return Ok(()) };
-    let usages = groups::usage(&context.target, &names, |group| selects_group(Some(&pattern), group)).await?;
-    // Once the copies are read-only, an earlier attempt may have moved the groups, which then run on the source.
+    // Once the copies are read-only, an earlier attempt may have moved the groups and queues, which then run on the source.
     let linked = context.linked_topics().await?;
-    if names.iter().any(|name| linked.get(name).is_some_and(|linked| linked.is_promoted)) {
-        Box::pin(occupied::check(source, &usages, |_, _| None)).await?;
+    let is_writable = names.iter().any(|name| linked.get(name).is_some_and(|linked| linked.is_promoted));
+    let plan = if is_writable { Box::pin(handover.check(&names, report)).await? } else { Plan::default() };
+    let Some(pattern) = context.group_pattern()? else { return Ok(plan) };
+    let usages = groups::usage(&context.target, &names, |group| selects_group(Some(&pattern), group)).await?;
+    if is_writable {
+        Box::pin(occupied::check(origin.reader(), &usages, |_, _| None)).await?;
     }
     if options.is_dry_run {
-        report.waits_for = groups::readers(&usages, "the target");
+        report.waits_for.extend(groups::readers(&usages, "the target"));
         report.groups.extend(usages.into_keys());
     }
-    Ok(())
+    Ok(plan)
 }
 
 /// Looks up again where the imports ended. With lower ends, the revert would return records that came from the source. With higher

@@ -161,8 +161,11 @@ async fn is_replaceable(context: &Context, topic: &str) -> Result<bool, LinkErro
     }
     let is_damaged = context.store.with(|state| state.is_damaged(id));
     let is_linked = context.linked_topics().await?.get(topic).is_some_and(|linked| !linked.is_promoted);
-    Ok(is_linked
-        && match context.cutover(&binding).map(|cutover| cutover.phase) {
+    let phase = context.cutover(&binding).map(|cutover| cutover.phase);
+    // A revert that cannot return the schemas leaves their topic unlinked.
+    let is_own_registry = topic == cairn_proto::schemas::TOPIC && phase == Some(Phase::Reverted);
+    Ok((is_linked || is_own_registry)
+        && match phase {
             None | Some(Phase::Resumed) => is_damaged,
             Some(Phase::Reverted) => true,
             Some(Phase::Promoting) if is_damaged => {

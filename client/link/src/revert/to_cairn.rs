@@ -12,6 +12,7 @@ use crate::{
     context::Context,
     error::{LinkError, OnSide as _},
     fence,
+    handover::Handover,
     options::{PromoteOptions, RevertOptions, VerifyOptions},
     phases, promote,
     report::{Report, total_distance},
@@ -51,19 +52,21 @@ enum Start {
 /// In `back`, the roles are reversed: its target is the original source.
 struct Reversal<'a> {
     context: &'a Context,
+    handover: &'a Handover<'a>,
     source: &'a CairnSource,
     back: Context,
     options: &'a RevertOptions,
 }
 
 pub(super) async fn run(
-    context: &Context,
+    handover: &Handover<'_>,
     source: &CairnSource,
     topics: &[Promoted],
     options: &RevertOptions,
     report: &mut Report,
 ) -> Result<(), LinkError> {
-    let reversal = Reversal { context, source, back: reversed(context, source), options };
+    let context = handover.context;
+    let reversal = Reversal { context, handover, source, back: reversed(context, source), options };
     match reversal.back.load(&context.target).await {
         Ok(()) | Err(LinkError::UnknownLink(_)) => {}
         Err(error) => return Err(error),
@@ -148,25 +151,23 @@ impl Reversal<'_> {
         context.status.step("copying the topics back");
         Box::pin(catch_up(back, &context.target, &routes, options.timeout)).await?;
         Box::pin(verify::compare(back, &context.target, &routes, &VerifyOptions::default())).await?;
-        Box::pin(super::check(context, self.source, topics, options, report)).await?;
+        let moving = Box::pin(super::check(self.handover, topics, options, report)).await?;
+        Box::pin(self.handover.prepare(&moving)).await?;
         context.status.step("making the topics read-only");
         for Promoted { binding, .. } in topics {
             context.require_phase(binding, Phase::Reverting).await?;
             Box::pin(context.link.link_topic(&binding.topic, &binding.copy_id)).await.on(Side::Target)?;
         }
         let names = topics.iter().map(|topic| topic.binding.topic.clone()).collect();
-        let promotion = PromoteOptions {
-            topics: names,
-            skipped_groups: options.skipped_groups.clone(),
-            timeout: options.timeout,
-            ..PromoteOptions::default()
-        };
-        let command = Box::pin(promote::run(back, &context.target, &promotion));
+        let promotion =
+            PromoteOptions { topics: names, timeout: options.timeout, ..PromoteOptions::default() };
+        let command = Box::pin(promote::run(back, &context.target, self.handover, &promotion));
         let promoted = tokio::select! {
             promoted = Box::pin(with_heartbeats(back, &promotion.topics, false, command)) => promoted?,
             error = Box::pin(self.overtaken(topics)) => return Err(error),
         };
         report.groups.extend(promoted.groups);
+        report.moved.extend(promoted.moved);
         report.notes.extend(promoted.notes);
         for topic in topics {
             let ends = Box::pin(self.rebind(topic, Phase::Reverting, Phase::Resumed)).await?;

@@ -13,6 +13,7 @@ use crate::{
     error::{LinkError, OnSide as _},
     fence,
     groups::{self, Usage},
+    handover::Handover,
     options::{RevertOptions, selects_group},
     phases,
     reader::Reader,
@@ -38,6 +39,7 @@ type Usages = BTreeMap<String, Usage>;
 
 struct Reversal<'a> {
     context: &'a Context,
+    handover: &'a Handover<'a>,
     kafka: &'a KafkaSource,
     options: &'a RevertOptions,
     topics: &'a [Promoted],
@@ -58,13 +60,14 @@ struct Job<'a> {
 }
 
 pub(super) async fn run(
-    context: &Context,
+    handover: &Handover<'_>,
     kafka: &KafkaSource,
     topics: &[Promoted],
     options: &RevertOptions,
     report: &mut Report,
 ) -> Result<(), LinkError> {
-    let reversal = Reversal { context, kafka, options, topics };
+    let context = handover.context;
+    let reversal = Reversal { context, handover, kafka, options, topics };
     let mut routes = Vec::new();
     let mut all_starts = Vec::new();
     for topic in topics {
@@ -185,6 +188,9 @@ impl Reversal<'_> {
         if self.final_ends().await? != all_ends {
             return Err(LinkError::blocked("a copy has changed during the revert", "repeat the command"));
         }
+        let names = topics.iter().map(|topic| topic.binding.topic.clone()).collect();
+        // Only offsets move to Kafka, and they wait for nothing.
+        Box::pin(self.handover.carry(&names, report)).await?;
         for (group, usage) in &usages {
             Box::pin(self.move_group(group, usage, &results)).await?;
             report.groups.insert(group.clone());

@@ -42,6 +42,16 @@ impl CairnSource {
         }
     }
 
+    /// Sets offsets of a group that has no members.
+    pub(crate) async fn commit(&self, group: &str, offsets: &[Committed]) -> Result<(), LinkError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let commits =
+            offsets.iter().map(|at| (at.topic.clone(), at.partition, at.offset, at.metadata.clone()));
+        Box::pin(self.client.admin().set_group_offsets_with_metadata(group, commits)).await.on(self.side)
+    }
+
     async fn look_up(&self, topic: &str, partition: u32, at: OffsetAt) -> Result<PartitionOffset, LinkError> {
         let found = self.client.admin().list_offsets(topic, &[partition], at).await.on(self.side)?;
         only(found, self.side)

@@ -213,16 +213,19 @@ pub(crate) struct PromoteArgs {
     #[arg(value_parser = profile::name)]
     pub(super) name: String,
     /// Topics to promote
-    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',')]
+    #[arg(value_name = "TOPIC", required_unless_present = "all", value_delimiter = ',')]
     pub(super) topics: Vec<String>,
+    /// Move all of the link's topics, and stop if the other cluster lacks a topic, user, ACL or quota
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
     /// First deny writes to the topics on the source; without this, stop the producers yourself
     #[arg(long)]
     pub(super) fence: bool,
     /// With --fence, let every user read a source topic that has no ACL, as allow.everyone.if.no.acl.found did before
     #[arg(long, requires = "fence")]
     pub(super) allow_reads: bool,
-    /// Leave behind the groups outside the link's --groups whose whole name matches
-    #[arg(long, value_name = "PATTERN", value_parser = whole_name)]
+    /// Leave behind the state whose whole name matches, such as a group outside --groups, a queue or function:NAME
+    #[arg(long = "skip", visible_alias = "skip-groups", value_name = "PATTERN", value_parser = whole_name)]
     pub(super) skip_groups: Option<Regex>,
     /// Do not wait until the link has imported the schemas of its --registry
     #[arg(long)]
@@ -247,8 +250,11 @@ pub(crate) struct RevertArgs {
     #[arg(value_parser = profile::name)]
     pub(super) name: String,
     /// Topics to revert; for an unfinished promotion, this only lifts the fence
-    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',')]
+    #[arg(value_name = "TOPIC", required_unless_present = "all", value_delimiter = ',')]
     pub(super) topics: Vec<String>,
+    /// Move all of the link's topics, and stop if the other cluster lacks a topic, user, ACL or quota
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
     /// For a Cairn source whose topic does not end where the promotion did: delete that topic, and copy it again
     #[arg(long)]
     pub(super) replace: bool,
@@ -258,8 +264,8 @@ pub(crate) struct RevertArgs {
     /// For a Kafka source: revert although the copy has deleted unprocessed records, or its tombstones may have expired
     #[arg(long)]
     pub(super) accept_data_loss: bool,
-    /// Leave behind the groups outside the link's --groups whose whole name matches
-    #[arg(long, value_name = "PATTERN", value_parser = whole_name)]
+    /// Leave behind the state whose whole name matches, such as a group outside --groups, a queue or function:NAME
+    #[arg(long = "skip", visible_alias = "skip-groups", value_name = "PATTERN", value_parser = whole_name)]
     pub(super) skip_groups: Option<Regex>,
     /// How long to wait for this cluster's transactions and consumers to end
     #[arg(long, value_name = "DURATION", default_value = "5m")]

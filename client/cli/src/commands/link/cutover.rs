@@ -120,6 +120,8 @@ fn render(report: &Report) -> String {
             report.groups.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
         ));
     }
+    let verb = if report.dry_run { "would move" } else { "moved" };
+    lines.extend(report.moved.iter().map(|name| format!("{verb}: {name}")));
     lines.extend(report.waits_for.iter().map(|obstacle| format!("would wait: {obstacle}")));
     lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
     if report.dry_run {

@@ -68,7 +68,8 @@ impl Reversal<'_> {
                 losses.push(format!("the link deletes {older} offsets of {name} in the copy, because the source has deleted them"));
             }
         }
-        if !is_foreign {
+        // The registry fixes the settings of its topic.
+        if !is_foreign && !described.summary.internal {
             losses.extend(Box::pin(self.losses_by_settings(topic, &old, &described)).await?);
             let differences =
                 old.settings.iter().filter(|(key, value)| copy.settings.get(*key) != Some(value));

@@ -1,0 +1,180 @@
+//! Moves queues, and the settings of queues and groups.
+//!
+//! A queue continues at its first unfinished record in each partition. No call exposes the acknowledgements after that record or
+//! the delivery counts, so the new cluster delivers those records again.
+
+use super::{Handover, Location, Pair, Plan, offsets::NOT_SELECTED};
+use crate::{
+    error::{LinkError, OnSide as _},
+    options::selects_group,
+    report::Report,
+    source::{Bound, Cluster, Source as _, bounds, cairn::CairnSource, describe_one},
+};
+use cairn_client::{GroupError, QueueDescription};
+use cairn_kafka_client::GroupKind;
+use cairn_mirror::Side;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A queue that moves.
+pub(super) struct Transfer {
+    pub(super) name: String,
+    starts: Vec<(String, u32, i64)>,
+    has_unfinished: bool,
+}
+
+/// Gives a group in the new cluster the settings that it has in the old one.
+pub(super) struct SettingsChange {
+    group: String,
+    set: BTreeMap<String, String>,
+    reset: Vec<String>,
+}
+
+fn topics_of(queue: &QueueDescription) -> BTreeSet<&String> {
+    let subscribed = queue.members.iter().flat_map(|member| &member.topics);
+    queue.partitions.iter().map(|state| &state.topic).chain(subscribed).collect()
+}
+
+async fn describe(cluster: &CairnSource, queue: &str) -> Result<Option<QueueDescription>, LinkError> {
+    match Box::pin(cluster.client.admin().describe_queue(queue)).await {
+        Err(GroupError::Unknown { .. }) => Ok(None),
+        described => described.map(Some).on(cluster.side),
+    }
+}
+
+impl Handover<'_> {
+    pub(super) async fn plan_queues(&self, plan: &mut Plan) -> Result<(), LinkError> {
+        let Some(old) = self.old_cairn() else { return self.name_share_groups(plan).await };
+        let pattern = self.context.group_pattern()?;
+        for listed in Box::pin(old.client.admin().list_queues()).await.on(old.side)? {
+            let name = listed.name;
+            if self.scope.skips(&name) {
+                continue;
+            }
+            let Some(queue) = describe(old, &name).await? else { continue };
+            let topics = topics_of(&queue);
+            if !topics.iter().any(|topic| plan.topics.contains(*topic)) {
+                continue;
+            }
+            let staying = topics
+                .into_iter()
+                .chain(&queue.dead_letter_topic)
+                .find(|topic| self.location(topic) != Location::New);
+            match (self.pair(), staying) {
+                (None, _) => plan.leave(name, "a queue cannot move to Kafka"),
+                _ if !selects_group(pattern.as_ref(), &name) => plan.leave(name, NOT_SELECTED),
+                (_, Some(topic)) => {
+                    plan.leave(name, format!("the queue also uses {topic}: move that topic too"))
+                }
+                (Some(pair), None) => Box::pin(plan_queue(pair, &queue, plan)).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The link cannot read the state of Kafka's share groups, so one without members may use any topic.
+    async fn name_share_groups(&self, plan: &mut Plan) -> Result<(), LinkError> {
+        let Cluster::Kafka(kafka) = &self.origin.0 else { return Ok(()) };
+        let groups = Box::pin(kafka.client.list_groups()).await.on(Side::Source)?;
+        for group in
+            groups.into_iter().filter(|group| group.kind == GroupKind::Share && !self.scope.skips(&group.id))
+        {
+            let topics = kafka.members(&group.id).await?.topics;
+            if topics.is_empty() || !topics.is_disjoint(&plan.topics) {
+                plan.leave(
+                    group.id,
+                    "a share group of Kafka that may use these topics: let it finish their records",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn plan_settings(&self, plan: &mut Plan) -> Result<(), LinkError> {
+        let Some(Pair { old, new }) = self.pair() else { return Ok(()) };
+        let pattern = self.context.group_pattern()?;
+        let moving: BTreeSet<&String> = plan
+            .groups
+            .iter()
+            .map(|group| &group.name)
+            .chain(plan.queues.iter().map(|queue| &queue.name))
+            .collect();
+        let wanted = match Box::pin(old.client.admin().list_group_settings()).await.on(old.side) {
+            // The source may predate the call.
+            Err(error) if !error.is_transient() => {
+                plan.notes.push(format!("the settings of queues and groups stay behind: {error}"));
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        if wanted.has_hidden_groups {
+            plan.notes.push(
+                "the settings of groups on which this user lacks describe-configs stay behind".to_owned(),
+            );
+        }
+        let mut present = Box::pin(new.client.admin().list_group_settings()).await.on(new.side)?.groups;
+        for (group, set) in wanted.groups {
+            let current = present.remove(&group).unwrap_or_default();
+            // A queue has settings before its first worker joins.
+            let moves =
+                moving.contains(&group) || (self.scope.is_all && selects_group(pattern.as_ref(), &group));
+            if moves && current != set && !self.scope.skips(&group) {
+                let reset = current.into_keys().filter(|name| !set.contains_key(name)).collect();
+                plan.settings.push(SettingsChange { group, set, reset });
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -> Result<(), LinkError> {
+    let name = queue.summary.name.clone();
+    if describe(pair.new, &name).await?.is_some_and(|other| !other.members.is_empty()) {
+        plan.leave(name, format!("stop the queue's workers on the {}", pair.new.side));
+        return Ok(());
+    }
+    if !queue.members.is_empty() {
+        plan.obstacles.push(format!("queue {name} has workers on the {}", pair.old.side));
+    }
+    let known: BTreeMap<(&String, u32), i64> =
+        queue.partitions.iter().map(|state| ((&state.topic, state.partition), state.start_offset)).collect();
+    let mut starts = Vec::new();
+    for topic in topics_of(queue).into_iter().filter(|topic| plan.topics.contains(*topic)) {
+        let Some(described) = describe_one(pair.old, topic).await? else { continue };
+        // A partition that was added after the last worker left has no state, and starts at its beginning.
+        for (partition, log_start) in (0..).zip(bounds(pair.old, &described, Bound::Start).await?) {
+            starts.push((
+                topic.clone(),
+                partition,
+                known.get(&(topic, partition)).copied().unwrap_or(log_start),
+            ));
+        }
+    }
+    let has_unfinished = queue.partitions.iter().any(|state| state.unfinished > 0);
+    plan.queues.push(Transfer { name, starts, has_unfinished });
+    Ok(())
+}
+
+pub(super) async fn apply_settings(new: &CairnSource, changes: &[SettingsChange]) -> Result<(), LinkError> {
+    for SettingsChange { group, set, reset } in changes {
+        let set: Vec<_> = set.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let reset: Vec<_> = reset.iter().map(String::as_str).collect();
+        Box::pin(new.client.admin().alter_queue_settings(group, &set, &reset)).await.on(new.side)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn carry(
+    new: &CairnSource,
+    queues: &[Transfer],
+    report: &mut Report,
+) -> Result<(), LinkError> {
+    for Transfer { name, starts, has_unfinished } in queues {
+        Box::pin(new.client.admin().reset_queue(name, starts.clone())).await.on(new.side)?;
+        if *has_unfinished {
+            report.notes.insert(format!(
+                "queue {name} continues at its first unfinished record, and may repeat later ones"
+            ));
+        }
+    }
+    Ok(())
+}
