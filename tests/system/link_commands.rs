@@ -1,6 +1,7 @@
 //! `cairn link` between two brokers. The source is read through gRPC, and through its Kafka listener.
 
 mod going_back;
+mod handover;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{

@@ -1,0 +1,139 @@
+//! What a planned move takes along: functions, queues, a group's shared topics and schemas.
+
+use super::{GROUP, Pair, TOPIC};
+use anyhow::{Result, ensure};
+use cairn_client::{Client, NewTopic, Schema};
+use cairn_tests::{mirror::write, reading::read_all, waiting::eventually};
+use serde_json::{Value, json};
+
+const FUNCTION_GROUP: &str = "cairn-function-bill";
+const EVERYTHING: &str = "--regex .* --groups .*";
+
+async fn create(pair: &Pair, topics: &[&str]) -> Result<()> {
+    for topic in topics {
+        pair.source.admin().create_topic(NewTopic::named(*topic).partitions(1)).await?;
+        write(&pair.source, topic, 0..10, 10).await?;
+    }
+    Ok(())
+}
+
+async fn wait_for_copies(pair: &Pair, topics: &[&str]) -> Result<()> {
+    for topic in topics {
+        eventually(topic, async || Ok(read_all(&pair.target, topic).await?.pop())).await?;
+    }
+    Ok(())
+}
+
+async fn offsets(client: &Client, group: &str) -> Result<Vec<i64>> {
+    Ok(client.admin().describe_group(group).await?.offsets.iter().map(|at| at.offset).collect())
+}
+
+async fn queue_start(client: &Client) -> Result<i64> {
+    Ok(client.admin().describe_queue("packers").await?.partitions[0].start_offset)
+}
+
+fn on_source(pair: &Pair, words: &str) -> String {
+    format!("{words} --broker {}", pair.source_broker.grpc_address())
+}
+
+fn run(pair: &Pair, words: &str) -> Result<Value> {
+    pair.cairn.run(words.split_whitespace().chain(["--output", "json"]))?.expect_code(0)?.json()
+}
+
+/// Returns whether the function is paused on the source, and on the target.
+fn paused(pair: &Pair) -> Result<[bool; 2]> {
+    let describe = "function describe bill";
+    Ok([run(pair, &on_source(pair, describe))?, run(pair, describe)?]
+        .map(|function| function["state"] == "paused"))
+}
+
+fn expect_stop(pair: &Pair, arguments: &str, name: &str) -> Result<()> {
+    let output = format!("{:?}", pair.command(arguments, 1)?);
+    ensure!(output.contains(name), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn function_and_queue_move_in_both_directions() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    let at = |offset: i64| [(TOPIC.to_owned(), 0, offset)];
+    create(&pair, &[TOPIC, "invoices"]).await?;
+    let link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
+    link.kill()?;
+    // The standby's function starts at the end, so its own position would skip input.
+    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    run(&pair, deploy)?;
+    run(&pair, &on_source(&pair, deploy))?;
+    source.admin().set_group_offsets(FUNCTION_GROUP, at(4)).await?;
+    source.admin().reset_queue("packers", at(3)).await?;
+    create(&pair, &["late"]).await?;
+    source.admin().create_user("shop", "an example").await?;
+
+    expect_stop(&pair, "promote old orders", "function:bill")?;
+    expect_stop(&pair, "promote old --all --dry-run", "topic:late")?;
+    expect_stop(&pair, "promote old --all --skip topic:late", "user:shop")?;
+    assert_eq!(paused(&pair)?, [false, false]);
+    assert_eq!(
+        pair.command("promote old --all --skip topic:late|user:.*", 0)?.json()?["moved"],
+        json!(["function:bill"])
+    );
+    assert_eq!(paused(&pair)?, [true, false]);
+    assert_eq!(offsets(target, FUNCTION_GROUP).await?, [4]);
+    assert_eq!(queue_start(target).await?, 3);
+
+    run(&pair, "function pause bill")?;
+    target.admin().set_group_offsets(FUNCTION_GROUP, at(8)).await?;
+    target.admin().reset_queue("packers", at(7)).await?;
+    pair.command("revert old --all", 0)?;
+    assert_eq!(paused(&pair)?, [true, true], "the user's pause moves too");
+    assert_eq!(offsets(source, FUNCTION_GROUP).await?, [8]);
+    assert_eq!(queue_start(source).await?, 7);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revert_to_kafka_returns_offsets_in_a_shared_topic_and_names_a_queue() -> Result<()> {
+    let pair = Pair::start(true).await?;
+    let topics = [TOPIC, "customers"];
+    let at = |offset: i64| topics.map(|topic| (topic.to_owned(), 0, offset));
+    create(&pair, &topics).await?;
+    let link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &topics).await?;
+    link.kill()?;
+    pair.source.admin().set_group_offsets(GROUP, at(1)).await?;
+    pair.command("promote old orders", 0)?;
+    assert_eq!(offsets(&pair.target, GROUP).await?, [1, 1]);
+
+    pair.target.admin().set_group_offsets(GROUP, at(9)).await?;
+    pair.target.admin().reset_queue("packers", at(2)).await?;
+    expect_stop(&pair, "revert old orders", "packers")?;
+    pair.command("revert old orders --skip packers", 0)?;
+    assert_eq!(offsets(&pair.source, GROUP).await?, [9, 9]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let register = async |client: &Client, name: &str| {
+        let schema = Schema::new("AVRO", json!({"type": "record", "name": name, "fields": []}).to_string());
+        client.schemas().register(name, &schema).await.map(|registered| registered.id)
+    };
+    create(&pair, &[TOPIC]).await?;
+    register(&pair.source, "First").await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "_schemas"]).await?;
+    pair.command("promote old --all", 0)?;
+    let second = register(&pair.target, "Second").await?;
+
+    expect_stop(&pair, "revert old orders", "topic:_schemas")?;
+    pair.command("revert old --all", 0)?;
+    assert_eq!(pair.source.schemas().version("Second", None).await?.id, second);
+    ensure!(register(&pair.target, "Rejected").await.is_err(), "the standby's registry is writable");
+    let third = register(&pair.source, "Third").await?;
+    let copied = async || Ok(Some(pair.target.schemas().version("Third", None).await?.id));
+    assert_eq!(eventually("the new schema", copied).await?, third);
+    Ok(())
+}
