@@ -369,3 +369,25 @@ async fn schemas_of_a_hosted_registry_keep_their_ids() -> Result<()> {
     assert_eq!(pair.target.schemas().version("last-value", None).await?.id, id);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn omitted_options_keep_their_stored_values() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    pair.source
+        .admin()
+        .create_topic(NewTopic::named(TOPIC).partitions(1).config("segment.ms", "7777777"))
+        .await?;
+    write(&pair.source, TOPIC, 0..3, 10).await?;
+    let link = pair.run_link("orders --groups billing -c retention.ms=8888888 -c segment.ms=9999999")?;
+    pair.wait_for_equal_records().await?;
+    link.kill()?;
+    commit(&pair.source, 2).await?;
+    let _link = pair.run_link("orders --reset-config segment.ms")?;
+    eventually("the stored options", async || {
+        let configs = pair.target.admin().describe_topic(TOPIC).await?.configs;
+        let has = |value: &str| configs.iter().any(|entry| entry.value == value);
+        ensure!(has("7777777") && has("8888888"), "{configs:?}");
+        Ok(group_offset(&pair.target).await?.map(drop))
+    })
+    .await
+}

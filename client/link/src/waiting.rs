@@ -17,6 +17,8 @@ use tokio::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A poll takes requests for every topic and group, which hosted services count against a quota. A long wait slows down to this.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A message names this many of the things that a command waits for.
 const REASONS_SHOWN: usize = 5;
@@ -26,12 +28,13 @@ pub(crate) struct Wait<'a> {
     status: &'a Status,
     deadline: Instant,
     report_at: Instant,
+    interval: Duration,
 }
 
 impl<'a> Wait<'a> {
     pub(crate) fn new(status: &'a Status, timeout: Duration) -> Self {
         let now = Instant::now();
-        Self { status, deadline: now + timeout, report_at: now }
+        Self { status, deadline: now + timeout, report_at: now, interval: POLL_INTERVAL }
     }
 
     /// Pauses before the next attempt, or fails with `reasons` after the timeout.
@@ -49,7 +52,8 @@ impl<'a> Wait<'a> {
             self.status.step(format!("waiting: {text}"));
             self.report_at = now + REPORT_INTERVAL;
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(self.interval).await;
+        self.interval = POLL_INTERVAL_MAX.min(self.interval * 9 / 8);
         Ok(())
     }
 }

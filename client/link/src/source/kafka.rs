@@ -5,15 +5,15 @@ use super::{
 };
 use crate::{
     error::{LinkError, OnSide as _, only},
-    settings::is_copied,
+    settings,
 };
 use cairn_client::{
     Acl,
     link::{AbortedTransaction, SourceBatches},
 };
 use cairn_kafka_client::{
-    Client, ConfigSource, Configs, Error, ErrorCode, FetchOptions, Isolation, Metadata, OffsetAt, Position,
-    TopicPartition, Uuid,
+    Client, Configs, Error, ErrorCode, FetchOptions, Isolation, Metadata, OffsetAt, Position, TopicPartition,
+    Uuid,
 };
 use cairn_link_state::{Committed, SourceKind};
 use cairn_mirror::Side;
@@ -26,7 +26,8 @@ const SIDE: Side = Side::Source;
 const PARTITION_BYTES_MIN: u32 = 1 << 20;
 /// How long the brokers may take to apply a change of the ACLs.
 const ACL_TIMEOUT: Duration = Duration::from_secs(30);
-const ACL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const ACL_FIRST_PAUSE: Duration = Duration::from_millis(50);
+const ACL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct KafkaSource {
     pub(crate) client: Client,
@@ -35,6 +36,7 @@ pub(crate) struct KafkaSource {
 impl KafkaSource {
     async fn wait_for_acl(&self, acl: &Acl, is_present: bool) -> Result<(), LinkError> {
         let deadline = Instant::now() + ACL_TIMEOUT;
+        let mut pause = ACL_FIRST_PAUSE;
         loop {
             let presence = self.client.acl_presence(acl).await.on(SIDE)?;
             match presence.into_iter().find(|(_, has_acl)| *has_acl != is_present) {
@@ -43,8 +45,9 @@ impl KafkaSource {
                     let reason = format!("broker {broker} has not applied the change of the ACL to {acl}");
                     return Err(LinkError::unavailable(SIDE, reason));
                 }
-                Some(_) => sleep(ACL_POLL_INTERVAL).await,
+                Some(_) => sleep(pause).await,
             }
+            pause = ACL_PAUSE_MAX.min(pause * 2);
         }
     }
 
@@ -63,15 +66,13 @@ fn topic_of(
         Err(error) if error.is_unknown_topic() => return Ok(None),
         topic => topic?,
     };
-    let copied =
-        configs?.into_iter().filter(|(key, entry)| is_copied(key, entry.source == ConfigSource::Default));
     let leaders =
         topic.partitions.iter().map(|partition| partition.leader.map(|leader| i64::from(leader.broker)));
     Ok(Some(Topic {
         name: name.to_owned(),
         id: topic.id.map(|id| id.to_string()).unwrap_or_default(),
         leaders: leaders.collect(),
-        settings: copied.filter_map(|(key, entry)| Some((key, entry.value?))).collect(),
+        settings: settings::copied(&configs?),
     }))
 }
 
