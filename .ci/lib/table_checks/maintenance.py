@@ -65,7 +65,8 @@ class Scenario:
         self._feed.create_table("--format=json", "--column=number:long")
         self._write()
         self._feed.wait()
-        self._java.run("property commit.retry.num-retries 20")
+        self._java.run("property commit.retry.num-retries 50")
+        self._java.run("property commit.retry.max-wait-ms 200")
         # The first round has the spec that the worker has chosen.
         for unit in (None, *self._random.sample(("hour", "none", "day"), 3) * int(os.environ.get("ROUNDS", "1"))):
             is_done = Event()
@@ -85,7 +86,9 @@ class Scenario:
         self._feed.write({json.dumps(row).encode(): row for row in rows})
 
     def _write_until(self, is_done: Event) -> None:
-        while not is_done.wait(0.3):
+        """Pauses now and then, because on a busy machine a slow commit would lose every race."""
+        pauses = itertools.cycle([*12 * [0.3], 4])
+        while not is_done.wait(next(pauses)):
             self._write()
 
     def _run_round(self, unit: str | None) -> None:

@@ -62,6 +62,8 @@ def open_readers(store: Store, table: Table) -> list[Reader]:
 
     def scan_with_chdb(condition: str | None) -> Any:
         settings = "session_timezone = 'UTC', output_format_arrow_string_as_string = 0"
+        # ClickHouse cannot compare a time with a text that has an offset.
+        condition = condition and condition.replace("+00:00'", "'")
         # chDB reads only files below the working directory.
         with chdir("/"):
             result = chdb.query(f"select * from {store.chdb_table(table.location())} where {condition or 'true'} settings {settings}", "Arrow")

@@ -12,6 +12,7 @@ import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.RawLocalFileSystem;
+import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.iceberg.DataFile;
 import org.apache.iceberg.Table;
 import org.apache.iceberg.data.Record;
@@ -36,6 +37,10 @@ public record Maintenance(Table table, Random random) {
       }
       return delete(source, false);
     }
+
+    /** Hadoop would start a process for each file. */
+    @Override
+    public void setPermission(Path path, FsPermission permission) {}
   }
 
   public static void main(String[] arguments) {
