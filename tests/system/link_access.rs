@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::{fs, process::Command, time::Duration};
 
 const MANUAL: &str = include_str!("../../docs/reference/links.md");
+const FUNCTIONS_MANUAL: &str = include_str!("../../docs/reference/functions.md");
 const SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": []}"#;
 
 /// The profiles `source` and `target` belong to administrators, and `source-link` and `target-link` to the user `link`.
@@ -30,8 +31,8 @@ impl Clusters {
         }
         clusters.run("--profile source produce orders --create", "a\nb\n")?.expect_code(0)?;
         clusters.admin("source", "group reset-offsets billing --topic orders --partition 0 --to 1")?;
-        for line in MANUAL.lines().filter(|line| line.starts_with("cairn acl allow link ")) {
-            clusters.admin("target", line.trim_start_matches("cairn "))?;
+        for line in MANUAL.lines().filter_map(|line| line.strip_prefix("cairn acl allow link --operation ")) {
+            clusters.allow("target", line)?;
         }
         clusters.grant("copying")?;
         Ok(clusters)
@@ -82,6 +83,13 @@ impl Clusters {
         Ok(output.text()?.to_owned())
     }
 
+    /// Extends a grant for the manual's topic and group to a function's output and a queue.
+    fn allow(&self, side: &str, grant: &str) -> Result<()> {
+        let grant = grant.replace("--topic orders", "--topic orders --topic big-orders");
+        let grant = grant.replace("--group billing", "--group billing --group packers");
+        self.admin(side, &format!("acl allow link --operation {grant}")).map(drop)
+    }
+
     /// Grants what the manual's table lists for this purpose.
     fn grant(&self, purpose: &str) -> Result<()> {
         let (_, section) = MANUAL.split_once("## Permissions").context("no section")?;
@@ -89,7 +97,7 @@ impl Clusters {
         let row = section.lines().find_map(|line| line.strip_prefix(&start)).context(start.clone())?;
         for (side, cell) in ["target", "source"].into_iter().zip(row.split('|')) {
             for grant in cell.split('`').skip(1).step_by(2) {
-                self.admin(side, &format!("acl allow link --operation {grant}"))?;
+                self.allow(side, grant)?;
             }
         }
         Ok(())
@@ -100,7 +108,8 @@ impl Clusters {
     }
 
     async fn run_link(&self, options: &str) -> Result<MirrorProcess> {
-        let line = "--profile target-link link run old orders --groups billing --source-profile source-link";
+        let line =
+            "--profile target-link link run old orders --groups billing|packers --source-profile source-link";
         let link = MirrorProcess::spawn(self.command(&format!("{line} --refresh-interval 200ms {options}")))?;
         let is_running = async || {
             let status: Value =
@@ -130,6 +139,35 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
     clusters.link("revert old orders")?;
     assert_eq!(clusters.admin("source", "consume orders --group billing --count 2")?, "b\nc\n");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
+    let clusters = Clusters::start()?;
+    let (deploying, _) =
+        FUNCTIONS_MANUAL.split_once("also let it redrive").context("no ACLs for redrives")?;
+    for side in ["source", "target"] {
+        for grant in
+            deploying.lines().filter_map(|line| line.strip_prefix("cairn acl allow deployer --operation "))
+        {
+            clusters.allow(side, grant)?;
+        }
+        clusters.admin(side, "topic create b.out")?;
+        clusters.admin(side, "function deploy copy --pool b --from b.clicks --to b.out --jq .")?;
+        clusters.admin(side, "group reset-offsets --queue b.jobs --topic b.clicks --to 0")?;
+    }
+    clusters.admin("source", "topic create big-orders")?;
+    clusters.admin("source", "function deploy big --pool shop --from orders --to big-orders --jq .")?;
+    clusters.admin("source", "group reset-offsets --queue packers --topic orders --to 1")?;
+    clusters.admin("source", "queue config packers --set share.record.lock.duration.ms=41234")?;
+    let link = clusters.run_link("big-orders").await?;
+    link.wait_for("copying", 2).await?;
+    clusters.link("promote old orders big-orders")?;
+    clusters.admin("target", "function describe big --pool shop")?;
+    clusters.admin("target", "queue describe packers")?;
+    ensure!(clusters.admin("target", "queue config packers --output json")?.contains("41234"));
+    clusters.grant("`revert`")?;
+    clusters.link("revert old orders big-orders")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
