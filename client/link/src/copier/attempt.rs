@@ -110,11 +110,15 @@ async fn keep_log_start(context: &Context, route: &Route, import: &mut Import) -
     if start <= import.expected_end {
         return Ok(());
     }
-    import.source.gap_end = import.source.gap_end.max(start);
     let name = route.name();
     let partition = import.partition.partition;
     let stable = bound_of(&context.target, name, partition, Bound::Stable).await?;
     if stable >= import.expected_end {
+        // The gap goes first, because the first batch may still contain deleted records.
+        let mut gap = import.clone();
+        gap.source.batches.clear();
+        gap.source.gap_end = start;
+        import.expected_end = send(context, gap).await?;
         return Ok(());
     }
     let reason = format!(
