@@ -227,12 +227,8 @@ async fn host_name_is_checked_by_default_and_the_issuer_always() {
     let broker = tls_broker().await;
     let error = connect(&broker, &stores("ca.pem", "test-openssl.p12")).await.unwrap_err();
     assert!(matches!(&error, Error::Tls { reason, .. } if reason.contains("subjectAltName")), "{error}");
-    // The second certificate of this file is the broker's own, which is not an authority.
-    let leaf = include_str!("../../fixtures/test-encrypted.pem")
-        .split_inclusive("-----END CERTIFICATE-----")
-        .nth(1)
-        .unwrap();
-    let properties = format!("{ANY_HOST}ssl.truststore.certificates={}", leaf.replace('\n', " "));
+    // This certificate has the same issuer as the broker's, but is neither that issuer nor the broker's own.
+    let properties = format!("{ANY_HOST}ssl.truststore.location={FIXTURES}/common-name.pem");
     let error = connect(&broker, &properties).await.unwrap_err();
     assert!(
         matches!(&error, Error::Tls { reason, .. } if reason.contains("ssl.truststore.location")),
