@@ -2,6 +2,16 @@
 //!
 //! A call can end before its result is known, because the client disconnects or its deadline passes, and the change may
 //! still happen. An [`Audit`] that is dropped unfinished therefore records the request with an unknown outcome.
+//!
+//! Each request has one event, which summarizes it, and as many lines in the audit log as its items need.
+
+mod commits;
+mod records;
+pub(crate) mod text;
+mod writes;
+
+pub(crate) use commits::{CommitAudit, CommitSeries};
+pub use writes::WriteAudit;
 
 use crate::{
     Context,
@@ -9,10 +19,19 @@ use crate::{
 };
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{ClusterState, Command};
-use std::fmt::Display;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
 
-/// The number of items of a request that its event lists.
+/// The number of items of a request that its event, or one line of the audit log, lists.
 const ITEMS_LISTED_MAX: usize = 10;
+/// More than a valid request can have.
+const SETTINGS_LISTED_MAX: usize = 100;
+const SETTING_NAME_CHARACTERS_MAX: usize = 100;
+const VALUE_CHARACTERS_MAX: usize = 1024;
+/// The outcome of a write that takes effect if its transaction commits.
+const IN_TRANSACTION: &str = "in_transaction";
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -43,8 +62,12 @@ pub struct Audit {
     group: Option<String>,
     broker: Option<BrokerId>,
     detail: Option<String>,
-    /// Items that each get a line in the audit log.
-    all_items: Vec<String>,
+    /// In request order. The audit log omits those that are `None`.
+    items: Vec<Option<String>>,
+    items_per_line: usize,
+    settings: BTreeMap<String, Option<String>>,
+    /// A further topic for which the audit log repeats the lines.
+    other_topic: Option<String>,
     outcome: &'static str,
     error: Option<String>,
 }
@@ -61,32 +84,47 @@ impl Audit {
             group: None,
             broker: None,
             detail: None,
-            all_items: Vec::new(),
+            items: Vec::new(),
+            items_per_line: ITEMS_LISTED_MAX,
+            settings: BTreeMap::new(),
+            other_topic: None,
             outcome,
             error: None,
         }
     }
 
-    /// Begins to audit a command that changes topics or settings. The command's own event has the values. Returns `None`
-    /// for other commands, and for an internal topic, which the broker creates by itself.
+    /// Begins to audit a command that changes topics or settings. Returns `None` for other commands, and for an
+    /// internal topic, which the broker creates by itself.
     pub(crate) fn of_command(command: &Command, image: &ClusterState) -> Option<Self> {
         let name = |id| image.topic(id).map_or_else(|| id.to_string(), |topic| topic.name.clone());
         Some(match command {
             Command::CreateTopic { internal: true, .. } => return None,
-            Command::CreateTopic { name, .. } => Self::begin("create_topic").topic(name),
-            Command::AlterTopic { topic, .. } => Self::begin("alter_topic").topic(&name(*topic)),
+            Command::CreateTopic { name, partitions, configs, .. } => Self::begin("create_topic")
+                .topic(name)
+                .settings(configs, &[])
+                .setting("partitions", Some(partitions)),
+            Command::AlterTopic { topic, partitions, set, reset, .. } => Self::begin("alter_topic")
+                .topic(&name(*topic))
+                .settings(set, reset)
+                .setting("partitions", *partitions),
             Command::CreateLinkedTopic { link, create } => Self::of_command(create, image)?.link(link),
             Command::LinkTopic { topic, link } => Self::begin("link_topic").topic(&name(*topic)).link(link),
             Command::PromoteTopic { topic, link } => {
                 Self::begin("promote_topic").topic(&name(*topic)).link(link)
             }
             Command::DeleteTopic { topic } => Self::begin("delete_topic").topic(&name(*topic)),
-            Command::AlterThrottles { broker: None, .. } => Self::begin("alter_throttle"),
-            Command::AlterThrottles { broker: Some(broker), .. } => {
-                Self::begin("alter_throttle").broker(*broker)
+            Command::AlterThrottles { broker: None, set, reset } => {
+                Self::begin("alter_throttle").settings(set, reset)
             }
-            Command::AlterGroup { group, .. } => Self::begin("alter_group").group(group),
-            Command::AlterTopicDefaults { .. } => Self::begin("alter_topic_defaults"),
+            Command::AlterThrottles { broker: Some(broker), set, reset } => {
+                Self::begin("alter_throttle").broker(*broker).settings(set, reset)
+            }
+            Command::AlterGroup { group, set, reset } => {
+                Self::begin("alter_group").group(group).settings(set, reset)
+            }
+            Command::AlterTopicDefaults { set, reset } => {
+                Self::begin("alter_topic_defaults").settings(set, reset)
+            }
             _ => return None,
         })
     }
@@ -117,21 +155,61 @@ impl Audit {
 
     /// Names the request's link. The name is not validated yet, and may have any length.
     fn link(self, link: &str) -> Self {
-        self.detail(format_args!("link={link:.260}"))
+        self.detail(format_args!("link={}", text::name(link)))
     }
 
-    /// Describes the first few items of the request.
-    pub(crate) fn items(self, items: impl ExactSizeIterator<Item = String>) -> Self {
+    /// Names the topic that the request changes through an alias.
+    pub(crate) fn other_topic(mut self, topic: &str) -> Self {
+        self.other_topic = (self.topic.as_deref() != Some(topic)).then(|| topic.to_owned());
+        self
+    }
+
+    /// Adds a setting's new value, if the request has one.
+    pub(crate) fn setting(mut self, name: &str, value: Option<impl Display>) -> Self {
+        if let Some(value) = value {
+            self.insert_setting(name, Some(&value.to_string()));
+        }
+        self
+    }
+
+    fn settings(mut self, set: &BTreeMap<String, String>, reset: &[String]) -> Self {
+        for name in BTreeSet::from_iter(reset).into_iter().take(SETTINGS_LISTED_MAX) {
+            self.insert_setting(name, None);
+        }
+        for (name, value) in set.iter().take(SETTINGS_LISTED_MAX) {
+            self.insert_setting(name, Some(value));
+        }
+        self
+    }
+
+    fn insert_setting(&mut self, name: &str, value: Option<&str>) {
+        let value = value.map(|value| text::shortened(value, VALUE_CHARACTERS_MAX));
+        self.settings.insert(text::shortened(name, SETTING_NAME_CHARACTERS_MAX), value);
+    }
+
+    /// Describes the request's items. The event lists the first few, and the audit log all of them.
+    pub(crate) fn items(mut self, items: impl ExactSizeIterator<Item = String>) -> Self {
         let more = items.len().checked_sub(ITEMS_LISTED_MAX).filter(|more| *more > 0);
-        let listed = items.take(ITEMS_LISTED_MAX).chain(more.map(|more| format!("and {more} more")));
-        self.detail(listed.collect::<Vec<_>>().join("; "))
+        let log = self.caller.as_ref().and_then(|caller| caller.audit_log.if_enabled());
+        self.items = items.take(log.map_or(ITEMS_LISTED_MAX, |_| usize::MAX)).map(Some).collect();
+        let first = self.items.iter().flatten().take(ITEMS_LISTED_MAX).cloned();
+        let listed: Vec<_> = first.chain(more.map(|more| format!("and {more} more"))).collect();
+        self.detail(listed.join("; "))
     }
 
-    /// Like `items`, and the audit log lists all of them.
-    pub(crate) fn all_items(self, items: Vec<String>) -> Self {
-        let mut audit = self.items(items.iter().cloned());
-        audit.all_items = items;
-        audit
+    /// Like `items`, with a line for each item.
+    pub(crate) fn all_items(mut self, items: Vec<String>) -> Self {
+        self.items_per_line = 1;
+        self.items(items.into_iter())
+    }
+
+    /// Omits the denied items after the first line, so that a caller without permissions cannot fill the log's queue with a few
+    /// requests. Denials have their own lines.
+    pub(crate) fn only_allowed(mut self, allowed: impl Iterator<Item = bool>) -> Self {
+        for (item, is_allowed) in self.items.iter_mut().zip(allowed).skip(ITEMS_LISTED_MAX) {
+            item.take_if(|_| !is_allowed);
+        }
+        self
     }
 
     fn write_to_audit_log(&mut self) {
@@ -142,14 +220,28 @@ impl Audit {
             (.., Some(broker)) => format!("broker:{broker}"),
             _ => "cluster".into(),
         };
-        let entry = AuditEntry::of_principal(&context.principal, self.operation, resource, self.outcome);
-        let details = match std::mem::take(&mut self.all_items) {
-            items if items.is_empty() => vec![self.detail.clone()],
-            items => items.into_iter().map(Some).collect(),
-        };
-        details
-            .into_iter()
-            .for_each(|detail| audit_log.record_change(AuditEntry { detail, ..entry.clone() }));
+        let mut settings = std::mem::take(&mut self.settings);
+        if self.outcome != "succeeded" {
+            // No valid setting is a secret, but a client may send its own configuration by mistake.
+            settings.values_mut().flatten().for_each(|value| *value = "[hidden]".into());
+        }
+        let items: Vec<String> = self.items.drain(..).flatten().collect();
+        let mut details: Vec<_> =
+            items.chunks(self.items_per_line).map(|line| Some(line.join("; "))).collect();
+        if details.is_empty() {
+            details.push(self.detail.clone());
+        }
+        let other = self.other_topic.as_ref().map(|topic| format!("topic:{topic}"));
+        for resource in std::iter::once(resource).chain(other) {
+            let entry = AuditEntry::of_principal(&context.principal, self.operation, resource, self.outcome);
+            for detail in &details {
+                audit_log.record_change(AuditEntry {
+                    detail: detail.clone(),
+                    settings: settings.clone(),
+                    ..entry.clone()
+                });
+            }
+        }
     }
 
     /// Records the request with its result.
@@ -163,10 +255,19 @@ impl Audit {
         results: impl IntoIterator<Item = &'a Result<T, E>>,
     ) {
         let mut has_success = false;
-        for result in results {
+        let mut failed = Vec::new();
+        for (index, result) in results.into_iter().enumerate() {
             match result {
                 Ok(_) => has_success = true,
-                Err(error) => _ = self.error.get_or_insert_with(|| error.to_string()),
+                Err(error) => {
+                    self.error.get_or_insert_with(|| error.to_string());
+                    failed.push(index);
+                }
+            }
+        }
+        for index in failed {
+            if has_success && let Some(Some(item)) = self.items.get_mut(index) {
+                item.push_str(" (error)");
             }
         }
         self.outcome = match (&self.error, has_success) {

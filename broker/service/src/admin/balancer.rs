@@ -89,7 +89,10 @@ impl Admin {
     ) -> Result<MetadataIndex, TopicError> {
         let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         let command = Command::AlterBalancer { continuous, broker_bytes_per_second };
-        self.propose_audited(command, Audit::begin("alter_balancer"), timeout).await
+        let audit = Audit::begin("alter_balancer")
+            .setting("continuous", continuous)
+            .setting("broker_bytes_per_second", broker_bytes_per_second);
+        self.propose_audited(command, audit, timeout).await
     }
 
     /// Starts a rebalance, or cancels the one in progress.

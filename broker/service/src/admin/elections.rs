@@ -1,6 +1,10 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
-use crate::{Access, Admin, AdmissionError, Context, TopicError, audit::Audit, host, with_timeout};
+use crate::{
+    Access, Admin, AdmissionError, Context, TopicError,
+    audit::{Audit, text},
+    host, with_timeout,
+};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command, PartitionRecord, ProposeError, Rejection};
@@ -62,7 +66,7 @@ impl Admin {
         let partitions =
             if partitions.is_empty() { led_by_non_preferred(&self.metadata.image()) } else { partitions };
         let audit = Audit::begin("elect_preferred_leaders")
-            .items(partitions.iter().map(|(topic, index)| format!("{topic}/{index}")));
+            .items(partitions.iter().map(|(topic, index)| format!("{}/{index}", text::name(topic))));
         let elect = |named: NamedPartition| async move {
             let outcome = with_timeout(timeout, self.elect_preferred_one(&named)).await;
             (named, outcome.unwrap_or(Err(TopicError::TimedOut.into())))
@@ -116,7 +120,9 @@ impl Admin {
             accept_data_loss: election.accept_data_loss,
         };
         let audit = Audit::begin("elect_unclean_leader").topic(&election.topic).broker(election.replica);
-        let audit = audit.detail(format_args!("partition {}", election.partition));
+        let audit = audit
+            .detail(format_args!("partition {}", election.partition))
+            .setting("leader", Some(election.replica));
         let proposed = with_timeout(timeout, audit.run(host::propose(&self.metadata, command))).await;
         proposed.ok_or(TopicError::TimedOut)?.map_err(TopicError::Propose)?;
         Ok(election.replica)

@@ -5,7 +5,10 @@
 //! since, the change is computed again instead of overwriting the newer state.
 
 use crate::{
-    Access, Admin, AdmissionError, Context, TopicError, audit::Audit, host, status::quorum::quorum_view,
+    Access, Admin, AdmissionError, Context, TopicError,
+    audit::{Audit, text},
+    host,
+    status::quorum::quorum_view,
     with_timeout,
 };
 use cairn_access::Operation;
@@ -61,7 +64,7 @@ impl Reassignment {
             Placement::Automatic { .. } => "automatic".into(),
             Placement::Cancel => "cancel".into(),
         };
-        format!("{}/{} {target}", self.topic, self.partition)
+        format!("{}/{} {target}", text::name(&self.topic), self.partition)
     }
 }
 

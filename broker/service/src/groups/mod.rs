@@ -8,8 +8,10 @@ mod consumers;
 mod stable_offsets;
 
 use crate::{
-    Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics, audit::Audit,
-    part::part, topic_patterns::TopicPatterns,
+    Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics,
+    audit::{Audit, CommitAudit, CommitSeries, WriteAudit, text},
+    part::part,
+    topic_patterns::TopicPatterns,
 };
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
@@ -21,6 +23,7 @@ use cairn_coordinator::{
     native::{AssignmentUpdate, NativeHeartbeat},
     record::CommittedOffset,
 };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -57,13 +60,20 @@ pub struct Fields {
     base: Base,
     topics: Topics,
     topic_patterns: TopicPatterns,
+    commit_series: Mutex<CommitSeries>,
 }
 
 impl Groups {
     #[doc(hidden)]
     pub fn new(topics: Topics, coordinator: Coordinator) -> Self {
         let base = topics.base.clone();
-        Self::from(Fields { coordinator, base, topics, topic_patterns: TopicPatterns::default() })
+        Self::from(Fields {
+            coordinator,
+            base,
+            topics,
+            topic_patterns: TopicPatterns::default(),
+            commit_series: Mutex::default(),
+        })
     }
 
     /// The broker that coordinates a group.
@@ -168,10 +178,29 @@ impl Groups {
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
         let client = context.client();
+        let audit = self.audit_commit(context, group, member, &offsets);
         let commit = self.coordinator.commit(&client, group, member, offsets);
         let committed =
             self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
-        Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
+        let committed = committed.unwrap_or_else(|| Err(timeout_error()));
+        if let Some(audit) = audit {
+            audit.finish(&committed, false);
+        }
+        Ok(committed?)
+    }
+
+    /// Begins to audit a commit, unless it comes from a member of the group.
+    pub(super) fn audit_commit<'a>(
+        &'a self,
+        context: &'a Context,
+        group: &'a str,
+        member: &MemberRef,
+        offsets: &CommittedOffsets,
+    ) -> Option<CommitAudit<'a>> {
+        if member.generation >= 0 {
+            return None;
+        }
+        CommitAudit::begin(&self.base, &self.coordinator, &self.commit_series, context, group, offsets)
     }
 
     /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
@@ -216,10 +245,13 @@ impl Groups {
         commit: NativeCommit,
     ) -> Result<BTreeSet<PartitionKey>, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
+        let audit = WriteAudit::of_redrive(&self.base, context, group, &commit.offsets);
         let commit = self.coordinator.native_commit(group, commit);
         let committed =
             self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
-        Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
+        let committed = committed.unwrap_or_else(|| Err(timeout_error()));
+        WriteAudit::finish(audit, &committed, |error| !matches!(error, CoordinatorError::OutcomeUnknown(_)));
+        Ok(committed?)
     }
 
     /// Sets the offsets of an empty group. They are durable when this returns.
@@ -352,7 +384,7 @@ impl Groups {
             partitions.iter().map(|(topic, _)| topic),
         )?;
         self.coordinator.prove(group).await?;
-        let items = partitions.iter().map(|(topic, index)| format!("{topic}/{index}"));
+        let items = partitions.iter().map(|(topic, index)| format!("{}/{index}", text::name(topic)));
         let audit = Audit::begin("delete_group_offsets").group(group).items(items);
         let deleted = self
             .base

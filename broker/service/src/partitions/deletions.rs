@@ -1,7 +1,10 @@
 //! Deletes the records before an offset, on each partition's leader.
 
 use super::Partitions;
-use crate::{Access, AdmissionError, Context, TopicError, audit::Audit};
+use crate::{
+    Access, AdmissionError, Context, TopicError,
+    audit::{Audit, text},
+};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -86,8 +89,16 @@ impl Partitions {
         let end = Monotonic(self.base.clock.now().0.saturating_add(timeout));
         let audit = Audit::begin("delete_records").items(deletions.iter().map(|deletion| {
             let before = deletion.before.map_or("the high watermark".into(), |offset| offset.to_string());
-            format!("{}/{} before {before}", deletion.topic, deletion.partition)
+            format!("{}/{} before {before}", text::name(&deletion.topic), deletion.partition)
         }));
+        let audit = {
+            let permissions = self.base.security().permissions(&context.principal);
+            audit.only_allowed(
+                deletions
+                    .iter()
+                    .map(|deletion| permissions.allows(Access::topic(Operation::Delete, &deletion.topic))),
+            )
+        };
         let retry_until = Monotonic(self.base.clock.now().0 + DELETION_WAIT_MAX.min(timeout / 2));
         let mut outcomes = self.try_deletions(context, &deletions, end).await;
         let mut delay = DELETION_RETRY_AFTER;

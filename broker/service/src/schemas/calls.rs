@@ -3,9 +3,13 @@
 use super::{
     Result,
     call::{CALL_TIMEOUT, Call, normalize_subject},
+    changes::Deleted,
     decode, not_admitted, rejected,
 };
-use crate::{Access, Context, Principal, Schemas, audit::Audit};
+use crate::{
+    Access, Context, Principal, Schemas,
+    audit::{Audit, text::quoted},
+};
 use cairn_access::Operation;
 use cairn_coordinator::schemas::{Level, Mode};
 use cairn_metadata::SCHEMAS_TOPIC;
@@ -57,11 +61,17 @@ impl Schemas {
         }
         let has_metadata = request.schema.as_ref().is_some_and(|schema| has_content(schema.metadata()));
         let call = call.needing_contracts(has_metadata || request.guid.is_some());
-        let detail = format!("subject {}", request.subject);
+        let detail = format!("subject {}", quoted(&request.subject));
         let mut audit = Audit::begin("register_schema").topic(topic_of(&request.subject)).detail(detail);
         let result = call.send(SchemaMethod::Register, request).await;
         if let Ok(v2::RegisterSchemaResponse { version: Some(new), .. }) = &result {
-            audit = audit.detail(format!("subject {}, version {}, id {}", new.subject, new.version, new.id));
+            audit = audit.detail(format!(
+                "subject {}, version {}, id {}",
+                quoted(&new.subject),
+                new.version,
+                new.id
+            ));
+            audit = audit.other_topic(topic_of(&new.subject));
         }
         finish(audit, result)
     }
@@ -133,20 +143,29 @@ impl Schemas {
     ) -> Result<v1::DeleteSchemaVersionsResponse> {
         let call = self.admit_subject(context, Operation::Delete, &mut request.subject)?;
         let v1::DeleteSchemaVersionsRequest { subject, version, permanent } = request.clone();
-        let detail = |version: Option<i32>| {
+        let detail = |subject: &str, version: Option<i32>| {
             let versions =
                 version.map_or_else(|| "all versions".into(), |version| format!("version {version}"));
-            format!("subject {subject}, {versions}, {}", if permanent { "permanent" } else { "soft" })
+            format!(
+                "subject {}, {versions}, {}",
+                quoted(subject),
+                if permanent { "permanent" } else { "soft" }
+            )
         };
-        let mut audit = Audit::begin("delete_schema").topic(topic_of(&subject)).detail(detail(version));
+        let mut audit =
+            Audit::begin("delete_schema").topic(topic_of(&subject)).detail(detail(&subject, version));
         let result = call.send(SchemaMethod::Delete, request).await;
-        if let Ok(v1::DeleteSchemaVersionsResponse { versions, .. }) = &result {
-            audit = audit.detail(detail(version.and(versions.first().copied())));
+        if let Ok(Deleted { versions, subject: target }) = &result {
+            let target = target.as_ref().unwrap_or(&subject);
+            audit = audit
+                .other_topic(topic_of(target))
+                .detail(detail(target, version.and(versions.first().copied())));
             if permanent {
                 self.cache.lock().remove_subject(&subject);
+                self.cache.lock().remove_subject(target);
             }
         }
-        finish(audit, result)
+        Ok(v1::DeleteSchemaVersionsResponse { error: None, versions: finish(audit, result)?.versions })
     }
 
     pub async fn get_settings(
@@ -186,7 +205,7 @@ impl Schemas {
         let changed =
             cairn_proto::schemas::EXTENDED_SETTINGS.iter().filter(|name| extended.contains_key(**name));
         let details = [
-            request.subject.as_ref().map(|subject| format!("subject {subject}")),
+            request.subject.as_ref().map(|subject| format!("subject {}", quoted(subject))),
             level.map(|level| format!("compatibility {}", level.name())),
             set.normalize.map(|normalize| format!("normalize {normalize}")),
             mode.map(|mode| format!("mode {}", mode.name())),
@@ -196,6 +215,10 @@ impl Schemas {
         let details: Vec<String> =
             details.into_iter().flatten().chain(changed.map(|name| format!("change {name}"))).collect();
         let mut audit = Audit::begin("alter_schema_settings").detail(details.join(", "));
+        // The other extended settings are metadata and rules, which can hold secrets.
+        for name in ["alias", "compatibilityGroup"] {
+            audit = audit.setting(name, extended.get(name).and_then(Value::as_str));
+        }
         if let Some(subject) = request.subject.as_deref().filter(|subject| !split(subject).1.is_empty()) {
             audit = audit.topic(topic_of(subject));
         }

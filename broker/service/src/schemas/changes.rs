@@ -19,6 +19,16 @@ use cairn_proto::{
 /// The losses that the rejection of an adoption quotes.
 const LOSSES_QUOTED_MAX: usize = 10;
 
+/// The leader's response to a deletion. It extends `v1::DeleteSchemaVersionsResponse`, which brokers of level 4 send and expect.
+#[derive(prost::Message)]
+pub(super) struct Deleted {
+    #[prost(int32, repeated, tag = "2")]
+    pub(super) versions: Vec<i32>,
+    /// The subject that had the versions, which differs from the requested one if that is an alias.
+    #[prost(string, optional, tag = "1000")]
+    pub(super) subject: Option<String>,
+}
+
 impl Leader {
     pub(super) async fn register(
         &self,
@@ -72,10 +82,7 @@ impl Leader {
         )
     }
 
-    pub(super) async fn delete(
-        &self,
-        request: v1::DeleteSchemaVersionsRequest,
-    ) -> Result<v1::DeleteSchemaVersionsResponse> {
+    pub(super) async fn delete(&self, request: v1::DeleteSchemaVersionsRequest) -> Result<Deleted> {
         let v1::DeleteSchemaVersionsRequest { subject, version, permanent } = request;
         let written = self.write(move |leader, snapshot| {
             let subject = leader.target(snapshot, Operation::Delete, &subject)?;
@@ -85,8 +92,11 @@ impl Leader {
                 None => snapshot.delete_subject(&subject, permanent),
             }
         });
-        let versions = written.await?.versions.iter().map(|deleted| deleted.version).collect();
-        Ok(v1::DeleteSchemaVersionsResponse { error: None, versions })
+        let deleted = written.await?.versions;
+        Ok(Deleted {
+            versions: deleted.iter().map(|deleted| deleted.version).collect(),
+            subject: deleted.first().map(|deleted| deleted.subject.to_string()),
+        })
     }
 
     pub(super) async fn alter_settings(

@@ -8,7 +8,7 @@ use cairn_values::text::printable_json;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io::{self, Write as _},
     net::IpAddr,
     os::unix::fs::OpenOptionsExt as _,
@@ -27,7 +27,7 @@ const SUMMED_MAX: usize = 10_000;
 const QUEUED_MAX: usize = 2 * SUMMED_MAX;
 
 /// Who did what.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 pub(crate) struct AuditEntry {
     pub(crate) principal: Option<String>,
     pub(crate) address: Option<IpAddr>,
@@ -37,6 +37,9 @@ pub(crate) struct AuditEntry {
     pub(crate) outcome: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) detail: Option<String>,
+    /// The new value of each changed setting, or `None` if it is reset.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, Option<String>>,
 }
 
 impl AuditEntry {
@@ -56,7 +59,7 @@ impl AuditEntry {
             action,
             resource,
             outcome,
-            detail: None,
+            ..Self::default()
         }
     }
 
@@ -74,7 +77,7 @@ impl AuditEntry {
             action: "login",
             resource: format!("method:{method}"),
             outcome,
-            detail: None,
+            ..Self::default()
         }
     }
 }
@@ -123,18 +126,11 @@ impl Queue {
         let repeated = std::mem::take(&mut self.repeats).into_iter().filter(|(_, count)| *count > 0);
         repeated.for_each(|(entry, count)| self.push(entry, count));
         if self.dropped > 0 {
-            let principal = None;
-            let address = None;
-            let listener = None;
-            let resource = "audit-log".into();
             let entry = AuditEntry {
-                principal,
-                address,
-                listener,
                 action: "audit",
-                resource,
+                resource: "audit-log".into(),
                 outcome: "dropped",
-                detail: None,
+                ..AuditEntry::default()
             };
             self.lines.push(Line { time: timestamp(), entry, count: std::mem::take(&mut self.dropped) });
         }
@@ -159,6 +155,11 @@ impl AuditLog {
     pub fn open(path: PathBuf) -> io::Result<Self> {
         append(&path, &[])?;
         Ok(Self { path: Some(Arc::new(path)), ..Self::default() })
+    }
+
+    /// Returns the log if it has a file.
+    pub(crate) fn if_enabled(&self) -> Option<&Self> {
+        self.path.as_ref().map(|_| self)
     }
 
     /// Records an administrative change. These are never summed.

@@ -4,7 +4,11 @@ use super::{
     restore::{Restored, StartupRestore, not_empty_message},
     restore_notes,
 };
-use crate::{Admin, Phase, audit::Audit};
+use crate::{
+    Admin, Phase,
+    audit::Audit,
+    security::{AuditEntry, AuditLog},
+};
 use cairn_proto::tiering::PENDING_RESTORE;
 use cairn_tier::restore::StartupState;
 use parking_lot::Mutex;
@@ -33,7 +37,7 @@ impl Admin {
             let logged = Mutex::default();
             let report = |state| broker.report_restore(&request, state, &mut logged.lock());
             if let Some(restored) = tier.restore_at_startup(&request, &report).await {
-                log_result(&restored);
+                log_result(&restored, broker.base.security().audit_log());
             }
         };
         task.spawn_on(work, runtime);
@@ -94,11 +98,19 @@ impl Admin {
     }
 }
 
-fn log_result(restored: &Restored) {
+fn log_result(restored: &Restored, audit_log: &AuditLog) {
     let source = restored.backup.cluster;
-    Audit::begin("restore_cluster")
-        .detail(format!("from={source} by=restore-from"))
-        .finish(&Ok::<(), &str>(()));
+    let action = "restore_cluster";
+    let detail = format!("from={source} by=restore-from");
+    Audit::begin(action).detail(&detail).finish(&Ok::<(), &str>(()));
+    // The configuration has requested the restore, so the line has no principal.
+    audit_log.record_change(AuditEntry {
+        action,
+        resource: "cluster".into(),
+        outcome: "succeeded",
+        detail: Some(detail),
+        ..AuditEntry::default()
+    });
     for note in restored.notes.iter().cloned().chain(restored.contents.iter().filter_map(restore_notes::note))
     {
         tracing::info!("restore: {note}");

@@ -8,8 +8,10 @@ pub use calls::{Exchanged, TransactionPeers};
 pub use offsets::TransactionRef;
 
 use crate::{
-    Access, AdmissionError, Base, Context, Groups, Partitions, TopicError, Topics, audit::Audit,
-    offsets_topic, part::part,
+    Access, AdmissionError, Base, Context, Groups, Partitions, TopicError, Topics,
+    audit::{Audit, WriteAudit},
+    offsets_topic,
+    part::part,
 };
 use cairn_access::Operation;
 use cairn_base::{
@@ -104,6 +106,10 @@ impl Transactions {
         request: Request,
     ) -> Result<Identity, TransactionCallError> {
         let timeout = self.prepare_transactions(context, id, Operation::Write).await?;
+        let audit = match request {
+            Request::End { commits: true, .. } => WriteAudit::of_transaction(&self.base, context, id),
+            _ => None,
+        };
         let result = self.base.with_timeout(timeout, async {
             match self.coordinator.request(id, request.clone(), None).await {
                 Err(TransactionError::NeedsProducerId) => {}
@@ -115,7 +121,12 @@ impl Transactions {
             let allocated = Allocation { producer_id, client: context.client() };
             Ok(self.coordinator.request(id, request, Some(allocated)).await?)
         });
-        result.await.unwrap_or_else(|| Err(TransactionCallError::NotAvailable("its write timed out".into())))
+        let result = result
+            .await
+            .unwrap_or_else(|| Err(TransactionCallError::NotAvailable("its write timed out".into())));
+        // A deposed coordinator may have stored the commit before it failed.
+        WriteAudit::finish(audit, &result, |_| false);
+        result
     }
 
     /// Aborts an id's open transaction and fences its producer. Returns whether one was open, or `None` for an unknown id.

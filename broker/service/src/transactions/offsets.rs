@@ -61,9 +61,14 @@ impl Transactions {
         let timeout = self.groups.prepare_group(context, group, Operation::Read).await?;
         let writer = TransactionalWriter { transactional_id: id.into(), registers, is_internal: true };
         let client = context.client();
+        let audit = self.groups.audit_commit(context, group, member, &offsets);
         let commit =
             self.groups.coordinator.commit_in_transaction(&client, group, member, writer, producer, offsets);
         let commit = self.groups.coordinator.prove_rejection(group, commit);
-        Ok(self.base.with_timeout(timeout, commit).await.unwrap_or_else(|| Err(timeout_error()))?)
+        let committed = self.base.with_timeout(timeout, commit).await.unwrap_or_else(|| Err(timeout_error()));
+        if let Some(audit) = audit {
+            audit.finish(&committed, true);
+        }
+        Ok(committed?)
     }
 }

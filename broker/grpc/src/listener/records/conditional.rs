@@ -10,7 +10,7 @@ mod write;
 use super::{
     Call, Failure, Handler,
     batches::PartitionBatch,
-    leader::{Position, Route, check, forward_failure, topic_id},
+    leader::{Position, Route, check, forward_failure, is_rejection, topic_id},
 };
 use crate::listener::{convert, error_code::ToErrorCode as _, metering, service_macro::grpc_service};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use cairn_proto::{
     v1::{self, ErrorCode, appends_server::Appends},
 };
 use cairn_replication::{Isolation, ProduceError, StoredWrite, identify_write};
-use cairn_service::{Broker, Context};
+use cairn_service::{Broker, Context, audit::WriteAudit};
 use std::{
     sync::{
         Arc,
@@ -148,12 +148,19 @@ impl Call<'_> {
         let request = &leader_request(write, batch);
         let attempt = |route: Route| async move {
             unresolved.fetch_add(1, Ordering::Relaxed);
+            let audit = match route {
+                Route::Local => None,
+                Route::Remote(_) => {
+                    self.broker().partitions().audit_forwarded(&self.context, write.partition, &request.batch)
+                }
+            };
             let result = self.send_to_leader(route, request.clone()).await;
-            if let Err(Failure {
-                code: ErrorCode::OutcomeUnknown | ErrorCode::NotEnoughReplicasAfterAppend,
-                ..
-            }) = result
-            {
+            let appended = result.clone().and_then(|result| match result.end_offset {
+                None => Ok(()),
+                Some(_) => Err(invalid(CONFLICT)),
+            });
+            WriteAudit::finish(audit, &appended, is_rejection);
+            if result.as_ref().is_err_and(|failure| !is_rejection(failure)) {
                 return Err(leader_changed());
             }
             unresolved.fetch_sub(1, Ordering::Relaxed);

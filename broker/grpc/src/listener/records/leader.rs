@@ -17,7 +17,7 @@ use cairn_base::{
 use cairn_proto::v1::{self, ErrorCode, offset_query::At};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, OffsetQuery, ProduceRequest, ReadRequest};
-use cairn_service::{AdmissionError, FetchOnce, NotLeader, OffsetRequest};
+use cairn_service::{AdmissionError, FetchOnce, NotLeader, OffsetRequest, audit::WriteAudit};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -72,7 +72,13 @@ impl Call<'_> {
             async move {
                 let outcome = match route {
                     Route::Local => self.append_locally(partition, batch, sent).await,
-                    Route::Remote(leader) => self.append_remotely(&leader, partition, batch, sent).await,
+                    Route::Remote(leader) => {
+                        let audit =
+                            self.broker().partitions().audit_forwarded(&self.context, partition, &batch);
+                        let outcome = self.append_remotely(&leader, partition, batch, sent).await;
+                        WriteAudit::finish(audit, &outcome, is_rejection);
+                        outcome
+                    }
                 };
                 sent.store(false, Ordering::Relaxed);
                 outcome
@@ -333,6 +339,11 @@ impl Call<'_> {
     fn client_for(&self, leader: &Leader) -> &LeaderClient {
         if leader.is_internal { &self.handler.leaders } else { &self.handler.level_1_leaders }
     }
+}
+
+/// Whether a failed attempt has certainly not appended its batch.
+pub(super) fn is_rejection(failure: &Failure) -> bool {
+    !matches!(failure.code, ErrorCode::OutcomeUnknown | ErrorCode::NotEnoughReplicasAfterAppend)
 }
 
 /// Whether the attempt had no effect, and a later one or one on another leader may succeed.

@@ -12,12 +12,13 @@ pub(crate) mod producer_ids;
 
 use crate::{
     Access, AdmissionError, AppliedImages, Context, Maintenance, MemoryPermit, Partitions,
-    admission::acquire_bytes, security::ClientProblem,
+    admission::acquire_bytes, audit::WriteAudit, security::ClientProblem,
 };
+use bytes::Bytes;
 use cairn_access::Operation;
 use cairn_base::{
     clock::{Monotonic, SharedClock},
-    ids::{Offset, TopicId},
+    ids::{Offset, TopicId, TopicPartition},
 };
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use cairn_telemetry::metrics::Metrics;
@@ -120,6 +121,17 @@ impl Partitions {
         }
     }
 
+    /// Begins to audit a batch that this broker forwards to its leader.
+    #[doc(hidden)]
+    pub fn audit_forwarded(
+        &self,
+        context: &Context,
+        partition: TopicPartition,
+        batch: &Bytes,
+    ) -> Option<Box<WriteAudit>> {
+        WriteAudit::of_batch(&self.base, context, partition, batch)
+    }
+
     /// Hands a client's batch to its partition, and records the produce metrics. `done` is called exactly once.
     fn append(
         &self,
@@ -137,12 +149,14 @@ impl Partitions {
             Ok(charge) => charge,
             Err(error) => return done(Err(error)),
         };
+        let audit = WriteAudit::of_batch(&self.base, context, request.partition, &request.batch);
         let completions = Arc::clone(&self.completions);
         let done = move |outcome: Result<Produced, ProduceError>| {
             if let Some(charge) = charge.filter(|_| outcome.is_ok()) {
                 completions.producers.lock().keep(charge);
             }
             completions.record(admitted);
+            WriteAudit::finish(audit, &outcome, ProduceError::nothing_appended);
             done(outcome);
         };
         let is_internal = |images: &AppliedImages| {
