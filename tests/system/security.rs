@@ -2,6 +2,7 @@
 
 mod acl_forms;
 mod apply;
+mod audit;
 mod bad_input;
 mod before_login;
 mod command_line;

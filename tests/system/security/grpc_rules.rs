@@ -27,6 +27,9 @@ macro_rules! m {
     }};
 }
 
+// After the macro, which it uses.
+pub(super) mod audit;
+
 /// Passes messages through as bytes.
 #[derive(Clone, Copy)]
 struct Raw;

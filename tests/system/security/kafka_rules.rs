@@ -33,6 +33,7 @@ macro_rules! m {
 }
 
 // After the macro, which they use.
+pub(super) mod audit;
 mod cluster;
 mod share_groups;
 mod topic_ids;

@@ -92,8 +92,13 @@ async fn new_cluster_reports_a_backup_and_serves_nothing_until_the_right_one_is_
         new.run_line("topic create early --request-timeout 1s", 3)?;
         let correct = async {
             wrong.kill()?;
-            restored = Some(new.launch(1, &from_source, "restored cluster").await?);
-            Ok(())
+            let audit_log = new.fixture.path().join("audit.jsonl");
+            let flags = format!("{from_source} --audit-log {}", audit_log.display());
+            restored = Some(new.launch(1, &flags, "restored cluster").await?);
+            let is_audited = async || {
+                Ok(fs::read_to_string(&audit_log)?.contains(&format!("from={source}")).then_some(()))
+            };
+            eventually("the restore is audited", is_audited).await
         };
         doctor.resolve("restore-pending", correct).await
     };
