@@ -6,6 +6,7 @@ mod cache_id;
 mod deferred;
 pub(crate) mod missing;
 pub(crate) mod replay;
+mod rewrites;
 pub(crate) mod salvage;
 pub(crate) mod sweep;
 pub(crate) mod truncations;
@@ -30,6 +31,7 @@ use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{Disk, DiskError, DiskErrorKind, read_file};
 use missing::MissingFrames;
 use replay::{Replay, rebuild_at_startup};
+use rewrites::Rewrites;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
@@ -202,8 +204,10 @@ pub(crate) fn recover(
         found.unwrap_or(LoadedCheckpoint { checkpoint: Checkpoint::default(), damaged_copy: None });
     report.problems.extend(damaged_copy.map(|damage| describe_damaged_copy(&files.path, &damage)));
     let mut logs = BTreeMap::new();
+    let mut producer_deltas = Vec::new();
     for (log, entry) in &checkpoint.logs {
-        let state = read_entry(files, *log, entry, now_ms, &mut report)?;
+        let (state, producer_delta) = read_entry(files, *log, entry)?;
+        producer_deltas.push((*log, producer_delta));
         logs.insert(*log, state);
     }
     let scan = deferred::scan_journal(files, reserve, &logs, checkpoint.covers)?;
@@ -242,6 +246,12 @@ pub(crate) fn recover(
     logs.retain(|log, state| !deleted.contains(log) && !is_former(log, state));
     // The id may be in use again before the first pass ends. That pass covers the delete frame, and does not visit the new log.
     checkpoint.logs.retain(|log, _| logs.contains_key(log));
+    // Only now, because the files of a deleted log may be gone.
+    for (log, delta) in producer_deltas {
+        if let Some(state) = logs.get_mut(&log) {
+            load_producers(files, log, state, &delta, now_ms, &mut report)?;
+        }
+    }
     let mut replay = Replay {
         files,
         options,
@@ -251,12 +261,14 @@ pub(crate) fn recover(
         deleted,
         recreated,
         removals,
+        rewrites: Rewrites::default(),
         frames: 0,
         next_sequence: checkpoint.covers,
         missing: MissingFrames::default(),
         problems: Vec::new(),
     };
     scan.replay(&mut |sequence, frame| replay.apply(sequence, frame))?;
+    replay.finish()?;
     if !scan.damage.is_empty() {
         replay.missing.record_tail_gap(scan.next_sequence.saturating_sub(replay.next_sequence));
         replay.salvage_remaining()?;
@@ -314,14 +326,8 @@ fn describe_journal(scan: &Scan, missing: &MissingFrames, report: &mut RecoveryR
     }
 }
 
-/// Loads one log from the checkpoint, with its producer state.
-fn read_entry(
-    files: &SegmentFiles,
-    log: LogId,
-    entry: &[u8],
-    now_ms: i64,
-    report: &mut RecoveryReport,
-) -> Result<LogState, OpenError> {
+/// Loads one log from the checkpoint. Also returns the changes of its producer state since its snapshot.
+fn read_entry(files: &SegmentFiles, log: LogId, entry: &[u8]) -> Result<(LogState, Vec<u8>), OpenError> {
     let decoded = LogState::decode(entry, LogOptions::default(), files.index_interval_bytes);
     let (mut state, producer_delta) = decoded.map_err(|error| OpenError::Damaged {
         file: files.path.join(CHECKPOINT_FILE),
@@ -336,7 +342,19 @@ fn read_entry(
         }
         state.record_damage(range);
     }
-    let Some(base) = state.snapshot_base else { return Ok(state) };
+    Ok((state, producer_delta))
+}
+
+/// Loads a log's producer snapshot and applies `delta`, or rebuilds the state from the batches.
+fn load_producers(
+    files: &SegmentFiles,
+    log: LogId,
+    state: &mut LogState,
+    delta: &[u8],
+    now_ms: i64,
+    report: &mut RecoveryReport,
+) -> Result<(), OpenError> {
+    let Some(base) = state.snapshot_base else { return Ok(()) };
     let path = files.file(log, LogFile::Producers(base));
     let file = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX);
     // A truncation after the checkpoint removes the snapshot.
@@ -347,7 +365,7 @@ fn read_entry(
             crate::state::producers::Producers::decode_snapshot(&content, base).map_err(|e| e.to_string())
         })
         .and_then(|mut producers| {
-            let mut bytes = crate::decode::Cursor::new(&producer_delta);
+            let mut bytes = crate::decode::Cursor::new(delta);
             producers.decode_onto(&mut bytes).map_err(|error| error.to_string())?;
             bytes.finish().map_err(|error| error.to_string())?;
             Ok(producers)
@@ -361,12 +379,12 @@ fn read_entry(
             state.snapshot_base = None;
             state.producers = {
                 let end = state.end;
-                rebuild_at_startup(files, log, &mut state, end, now_ms)?
+                rebuild_at_startup(files, log, state, end, now_ms)?
             };
             state.dirty = true;
         }
     }
-    Ok(state)
+    Ok(())
 }
 
 fn sweep(files: &SegmentFiles, reserve: &Reserve, recovered: &mut Recovered) -> Result<(), OpenError> {

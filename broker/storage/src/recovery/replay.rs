@@ -4,7 +4,7 @@
 //! Appends are rewritten at their exact position, which restores a segment's lost page, size, directory entry or file.
 //! Replay reads segments only to index the end of a truncated one, and where frames are missing.
 
-use super::{missing::MissingFrames, truncations::PendingRemovals};
+use super::{missing::MissingFrames, rewrites::Rewrites, truncations::PendingRemovals};
 use crate::{
     DamagedRange, LogOptions, OpenError, StoreOptions,
     engine::reserve::Reserve,
@@ -12,7 +12,7 @@ use crate::{
     log::{rebuild_producers, truncate_index, truncation_point},
     segment::{
         Segment,
-        files::{OpenSegment, SegmentFiles},
+        files::SegmentFiles,
         layout::{LogFile, SegmentId},
     },
     state::{LogState, producers::Producers},
@@ -39,6 +39,7 @@ pub(crate) struct Replay<'a> {
     pub(crate) recreated: BTreeMap<LogId, u64>,
     /// Truncations in the tail.
     pub(crate) removals: PendingRemovals,
+    pub(crate) rewrites: Rewrites,
     pub(crate) frames: u64,
     /// The sequence of the next frame, if none is missing.
     pub(crate) next_sequence: u64,
@@ -89,6 +90,13 @@ impl Replay<'_> {
         applied
     }
 
+    /// Writes the batches that are still collected. Call it after the last frame.
+    pub(crate) fn finish(&mut self) -> DiskResult<()> {
+        self.logs
+            .iter_mut()
+            .try_for_each(|(log, state)| self.rewrites.flush(self.files, self.reserve, *log, state))
+    }
+
     fn apply_to(
         &mut self,
         log: LogId,
@@ -96,6 +104,9 @@ impl Replay<'_> {
         sequence: u64,
         body: FrameBody,
     ) -> Result<(), OpenError> {
+        if self.missing.any() || self.rewrites.is_full(log) || !continues_rewrite(state, &body) {
+            self.rewrites.flush(self.files, self.reserve, log, state)?;
+        }
         if self.missing.any() {
             self.salvage_before(log, sequence, state, &body)?;
         }
@@ -106,7 +117,7 @@ impl Replay<'_> {
             FrameBody::Truncate { end, .. } if self.removals.is_undone(log, sequence, end) => {}
             FrameBody::Append { segment_base, position, batch } => {
                 if self.check_continues(log, sequence, state, segment_base, position, batch.header()) {
-                    self.append(log, state, segment_base, &batch)?;
+                    self.append(log, state, segment_base, batch)?;
                 }
             }
             FrameBody::InPlace { segment_base, position, header, .. } => {
@@ -178,11 +189,11 @@ impl Replay<'_> {
     }
 
     fn append(
-        &self,
+        &mut self,
         log: LogId,
         state: &mut LogState,
         segment_base: Offset,
-        batch: &StampedBatch,
+        batch: StampedBatch,
     ) -> Result<(), OpenError> {
         let marker = Marker::parse(batch.header(), batch.body());
         if self.removals.removes_segment(log, segment_base) {
@@ -196,13 +207,9 @@ impl Replay<'_> {
             }
         }
         self.enter_segment(state, segment_base);
-        let bytes = batch.total_bytes();
-        self.reserve.with_space(|| {
-            let open = self.allocate_position(log, state, bytes as u64)?;
-            let position = state.segments.last().map_or(0, |segment| segment.bytes);
-            open.file.write_at(position, &[batch.header_bytes(), batch.body()])
-        })?;
+        self.reserve.with_space(|| self.allocate_position(log, state, batch.total_bytes() as u64))?;
         state.record_batch(batch.header(), marker, self.now_ms);
+        self.rewrites.push(log, batch);
         Ok(())
     }
 
@@ -231,16 +238,14 @@ impl Replay<'_> {
         }
     }
 
-    /// Returns the active segment's file with space allocated at its end. Recreates the file if it is missing.
-    fn allocate_position(
-        &self,
-        log: LogId,
-        state: &mut LogState,
-        bytes: u64,
-    ) -> DiskResult<Arc<OpenSegment>> {
+    /// Allocates space at the active segment's end. Recreates its file if that is missing.
+    fn allocate_position(&self, log: LogId, state: &mut LogState, bytes: u64) -> DiskResult<()> {
         let Some(active) = state.segments.last_mut() else {
             panic!("cannot replay an append frame: the log has no segment");
         };
+        if !active.needs_space(bytes) {
+            return Ok(());
+        }
         let id = active.id();
         let published = active.bytes;
         let open = match active.file(self.files, log) {
@@ -266,7 +271,7 @@ impl Replay<'_> {
             }
             active.allocate_for_replay(self.files, &open, bytes)?;
         }
-        Ok(open)
+        Ok(())
     }
 
     /// Finds the truncation point by scanning the segment, for use when frames are missing.
@@ -333,6 +338,16 @@ pub(crate) fn rebuild_at_startup(
 ) -> DiskResult<Producers> {
     state.snapshots = files.snapshots(log)?;
     rebuild_producers(files, log, state, end, now_ms)
+}
+
+/// Whether a frame leaves the collected batches at the end of the active segment, and does not read them.
+fn continues_rewrite(state: &LogState, body: &FrameBody) -> bool {
+    match body {
+        FrameBody::Append { segment_base, .. } => {
+            state.segments.last().is_some_and(|last| last.base == *segment_base)
+        }
+        other => matches!(other, FrameBody::Epoch { .. } | FrameBody::HighWatermark { .. }),
+    }
 }
 
 /// Returns the reason why a batch does not continue its log, if it does not.
