@@ -60,17 +60,22 @@ impl Replicas {
     /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
     /// the next call, or `None` if none is needed until something is appended.
     pub fn maintain(&self) -> Option<Duration> {
-        [self.maintain_partitions(), self.inner.stores.maintain()].into_iter().flatten().min()
+        let stores = self.inner.stores.all().enumerate();
+        let partitions =
+            stores.filter_map(|(directory, store)| self.maintain_partitions(directory, store)).min();
+        partitions.into_iter().chain(self.inner.stores.maintain()).min()
     }
 
     /// Returns the parts of [`Self::maintain`], each with the name for its thread. A slow disk or job then delays no other.
     pub fn maintenance_jobs(&self) -> Vec<(&'static str, impl Fn() -> Option<Duration> + Send + use<>)> {
-        let replicas = self.clone();
-        let retention: Box<dyn Fn() -> Option<Duration> + Send> =
-            Box::new(move || replicas.maintain_partitions());
-        let mut jobs = vec![("cairn-retention", retention)];
-        for job in cairn_storage::MaintenanceJob::ALL {
-            for store in self.inner.stores.all() {
+        let mut jobs = Vec::new();
+        for (directory, store) in self.inner.stores.all().cloned().enumerate() {
+            let replicas = self.clone();
+            let retained = store.clone();
+            let retention: Box<dyn Fn() -> Option<Duration> + Send> =
+                Box::new(move || replicas.maintain_partitions(directory, &retained));
+            jobs.push(("cairn-retention", retention));
+            for job in cairn_storage::MaintenanceJob::ALL {
                 let store = store.clone();
                 jobs.push((job.thread_name(), Box::new(move || store.run_maintenance(job))));
             }
@@ -78,26 +83,27 @@ impl Replicas {
         jobs
     }
 
-    fn maintain_partitions(&self) -> Option<Duration> {
-        let retention = self.apply_retention();
-        let local_retention = tier::retention::maintain(&self.inner.shared, &self.inner.stores);
+    fn maintain_partitions(&self, directory: usize, store: &Store) -> Option<Duration> {
+        let retention = self.apply_retention(directory, store);
+        let local_retention = tier::retention::maintain(&self.inner.shared, directory, store);
+        // Of all stores, by the first thread that finds them due.
         let high_watermarks = self.inner.table.store_high_watermarks();
         [retention, local_retention, high_watermarks].into_iter().flatten().min()
     }
 
-    /// Applies retention to every log with records, once per interval.
-    fn apply_retention(&self) -> Option<Duration> {
+    /// Applies retention to each of a store's logs that has records, once per interval.
+    fn apply_retention(&self, directory: usize, store: &Store) -> Option<Duration> {
         let inner = &*self.inner;
         if !inner.table.has_records() {
             return None;
         }
-        let mut retention_due = inner.retention_due.lock();
+        let mut retention_due = inner.retention_due.get(directory)?.lock();
         let now = inner.clock.now();
         if now < *retention_due {
             return Some(retention_due.since(now));
         }
-        for partition in inner.table.logs_with_records().into_iter().filter_map(|log| inner.table.by_log(log))
-        {
+        let logs = inner.table.logs_with_records().into_iter().filter(|log| store.log(*log).is_some());
+        for partition in logs.filter_map(|log| inner.table.by_log(log)) {
             partition.apply_retention();
         }
         *retention_due = Monotonic(now.0.saturating_add(inner.retention_interval));

@@ -72,8 +72,8 @@ pub(crate) struct Inner {
     workers: Option<WorkerPool<Job>>,
     reconciler: Mutex<Reconciler>,
     applied: watch::Sender<MetadataIndex>,
-    /// Only the background thread takes this lock, and holds it for a whole retention pass.
-    retention_due: Mutex<Monotonic>,
+    /// For each store. Only its retention thread takes the lock, and holds it for a whole pass.
+    retention_due: Vec<Mutex<Monotonic>>,
     clock: SharedClock,
     retention_interval: Duration,
     stopping: AtomicBool,
@@ -141,7 +141,7 @@ impl Replicas {
                 &report.suspect_logs,
             )),
             applied: watch::Sender::new(MetadataIndex(0)),
-            retention_due: Mutex::new(clock.now()),
+            retention_due: stores.all().map(|_| Mutex::new(clock.now())).collect(),
             retention_interval: options.retention_interval,
             stopping: AtomicBool::new(false),
             remote_copies: OnceLock::new(),

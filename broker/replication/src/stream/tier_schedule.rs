@@ -70,7 +70,8 @@ pub(crate) struct TierSchedule<P> {
 
 #[derive(Default)]
 struct Timers {
-    retention_at: Option<Monotonic>,
+    /// The time of each directory's next retention pass.
+    retention_at: BTreeMap<usize, Monotonic>,
     /// The directories that are nearly full and cannot free enough now, each with the time of its next check.
     shortages: BTreeMap<usize, (Shortage, Option<Monotonic>)>,
 }
@@ -99,7 +100,7 @@ impl<P: PartitionHandle> TierSchedule<P> {
     pub(crate) fn on_change(&self, partition: &P) {
         self.partitions.lock().insert(partition.log_id(), partition.clone());
         let mut timers = self.timers.lock();
-        timers.retention_at = None;
+        timers.retention_at.clear();
         timers.shortages.values_mut().for_each(|(_, check_at)| *check_at = None);
     }
 
@@ -117,12 +118,12 @@ impl<P: PartitionHandle> TierSchedule<P> {
         self.partitions.lock().values().cloned().collect()
     }
 
-    /// Returns whether local retention is due, and if so schedules the next pass.
-    pub(crate) fn take_retention(&self, now: Monotonic) -> bool {
+    /// Returns whether local retention is due in this directory, and if so schedules the next pass.
+    pub(crate) fn take_retention(&self, directory: usize, now: Monotonic) -> bool {
         let mut timers = self.timers.lock();
-        let is_due = timers.retention_at <= Some(now);
+        let is_due = timers.retention_at.get(&directory) <= Some(&now);
         if is_due {
-            timers.retention_at = Some(next_check(now));
+            timers.retention_at.insert(directory, next_check(now));
         }
         is_due
     }

@@ -26,7 +26,7 @@ use cairn_base::{
     ids::{LeaderEpoch, LogId, Offset},
     levels::{Feature, FeatureLevel},
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 pub use cleaning::CompactionPause;
 pub use follow::Urgency;
@@ -36,6 +36,9 @@ pub use repair::{MissingRange, Repair};
 pub use transactions::TransactionalProducer;
 pub(crate) use truncate::{truncate_index, truncation_point};
 pub use upload::{SegmentSummary, UploadRange};
+
+/// A lock that stays taken for this long is held by a thread that waits for the disk.
+const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 /// Whether a read may touch pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,7 +214,7 @@ impl Log {
     /// Records the high watermark for the next checkpoint to store. Returns `false` if the caller must try again, because the log
     /// is blocked on its disk.
     pub fn record_high_watermark(&self, high_watermark: Offset) -> bool {
-        let Some(mut state) = self.core.state.try_lock_for(start::BLOCKED_AFTER) else { return false };
+        let Some(mut state) = self.core.state.try_lock_for(BLOCKED_AFTER) else { return false };
         let clamped = high_watermark.clamp(state.start, state.end);
         state.high_watermark = clamped;
         if self.core.transactions.has_unstable() {

@@ -1,12 +1,12 @@
 //! Counts and expires a log's producers.
 
-use super::Log;
+use super::{BLOCKED_AFTER, Log};
 use cairn_base::ages::Ages;
 
 impl Log {
-    /// The number of producers that the log has state for. May block.
+    /// The number of producers that the log has state for, or 0 while it is blocked on its disk. May block briefly.
     pub fn producer_count(&self) -> usize {
-        self.core.state.lock().producers.len()
+        self.core.state.try_lock_for(BLOCKED_AFTER).map_or(0, |state| state.producers.len())
     }
 
     /// Whether the log has state for this producer. Returns `None` instead of waiting for the disk.
@@ -14,10 +14,11 @@ impl Log {
         Some(self.core.try_lock_state()?.producers.contains(producer_id))
     }
 
-    /// Forgets the producers that have been idle for `producer-expiry-ms`. Visits every producer, and may block.
+    /// Forgets the producers that have been idle for `producer-expiry-ms`. Visits every producer, and may block briefly.
+    /// Skips a log that is blocked on its disk.
     pub fn expire_producers(&self, ages: &Ages) {
         let expiry_ms = self.engine.options.producer_expiry_ms;
-        let mut state = self.core.state.lock();
+        let Some(mut state) = self.core.state.try_lock_for(BLOCKED_AFTER) else { return };
         if state.producers.expire_if(|recorded_ms| ages.age_ms(recorded_ms) > expiry_ms) == 0 {
             return;
         }

@@ -15,13 +15,10 @@ use crate::{
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_disk::DiskResult;
-use std::time::Duration;
 
 /// Maximum number of producers sent to a follower. The most recent are chosen, which include those with batches in
 /// flight. At up to 224 bytes each, they fit in any journal.
 pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
-/// A lock that stays taken for this long is held by a thread that waits for the disk.
-pub(super) const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 impl Log {
     /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
@@ -147,14 +144,13 @@ impl Log {
         Ok(())
     }
 
-    /// Deletes whole segments below `high_watermark` by size and age. Returns the new start if it moved. Skips a log
-    /// that is blocked on its disk, because the caller serves other disks too.
+    /// Deletes whole segments below `high_watermark` by size and age. Returns the new start if it moved.
     ///
     /// # Errors
     /// Nothing changed, except after `Failed`.
     pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
-        let Some(_write_guard) = self.core.write_lock.try_lock_for(BLOCKED_AFTER) else { return Ok(None) };
-        let Some(mut state) = self.core.state.try_lock_for(BLOCKED_AFTER) else { return Ok(None) };
+        let _write_guard = self.core.write_lock.lock();
+        let mut state = self.core.state.lock();
         let Some(start) = self.expired_locked(&state, &state.options, high_watermark) else {
             return Ok(None);
         };

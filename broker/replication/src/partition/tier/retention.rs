@@ -7,31 +7,30 @@ use crate::{
     stream::tier_schedule::{CHECK_INTERVAL, ProofPurpose, Shortage},
 };
 use cairn_base::ids::Offset;
-use cairn_storage::{DeletionCause, Log, LogOptions, Store, StoreSet};
+use cairn_storage::{DeletionCause, Log, LogOptions, Store};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How many partitions of a nearly full disk request a proof at once.
 const PROOFS_MAX: usize = 16;
 
-/// Runs the deletions that are due. Returns the longest delay before the next call. Blocking.
-pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Duration> {
+/// Runs the deletions that are due in one store. Returns the longest delay before the next call. Blocking.
+pub(crate) fn maintain(shared: &SharedState, directory: usize, store: &Store) -> Option<Duration> {
     if shared.tiers.is_empty() {
         return None;
     }
-    if shared.tiers.take_retention(shared.clock.now()) {
+    if shared.tiers.take_retention(directory, shared.clock.now()) {
         let mut partitions = shared.tiers.partitions();
+        partitions.retain(|partition| store.log(partition.log_id).is_some());
         partitions.iter().for_each(Partition::apply_local_retention);
         partitions.retain(Partition::adopt_leader_start);
         report_starts(&partitions);
     }
-    for (directory, store) in stores.all().enumerate() {
-        match store.failure().map_or_else(|| store.space_shortfall(), |_| 0) {
-            0 => shared.tiers.set_shortage(directory, None, shared.clock.now()),
-            bytes if shared.tiers.may_free(directory, shared.clock.now()) => {
-                free_space(shared, directory, store, bytes)
-            }
-            _ => {}
+    match store.failure().map_or_else(|| store.space_shortfall(), |_| 0) {
+        0 => shared.tiers.set_shortage(directory, None, shared.clock.now()),
+        bytes if shared.tiers.may_free(directory, shared.clock.now()) => {
+            free_space(shared, directory, store, bytes)
         }
+        _ => {}
     }
     Some(CHECK_INTERVAL)
 }
