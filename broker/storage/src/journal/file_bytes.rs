@@ -5,8 +5,9 @@ use bytes::Bytes;
 use cairn_disk::{AlignedBuffer, DiskFile, DiskResult};
 use std::sync::Arc;
 
-/// Bytes per read.
-const READ_BYTES: usize = 1 << 20;
+/// Reads double within these sizes, so that a short journal costs little and a long one keeps the disk busy.
+const READ_BYTES_MIN: usize = 1 << 20;
+const READ_BYTES_MAX: usize = 8 << 20;
 
 /// The part of a file that has been read so far.
 pub(super) struct FileBytes {
@@ -59,7 +60,7 @@ impl FileBytes {
     }
 
     fn read_more(&mut self) {
-        let end = self.length.min(self.filled + READ_BYTES);
+        let end = self.length.min(self.filled + self.filled.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
         if let Some(detail) = self.read(self.filled, end) {
             // Retry block by block, to lose as little as possible.
             let mut block = self.filled;
