@@ -53,6 +53,7 @@ impl DiskMonitor {
     pub(crate) fn record_commit(&self, commit: &Commit, is_delayed: bool, plan: &CommitPlan, now: Monotonic) {
         self.meter.lock().record_commit(commit, now);
         *self.committed_at.lock() = now;
+        self.scheduler.record_commit(commit.time(), plan.lacks_bytes);
         if is_delayed {
             self.scheduler.record_delay(now);
         }

@@ -11,16 +11,26 @@ const YIELD_MAX: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: f64 = 6.0;
 /// On a saturated disk an operation mostly waits for commits, so a longer pause would starve it.
 const PAUSE_MAX: Duration = Duration::from_millis(15);
+/// Commits that lack bandwidth grow until producers queue. A pause then lasts for this many commits, however short the operation
+/// was, but at most for [`SCARCE_PAUSE_MAX`].
+const SCARCE_PAUSE_COMMITS: u32 = 2;
+const SCARCE_PAUSE_MAX: Duration = Duration::from_millis(60);
 
 /// The recent delays of commits. Their effect fades linearly.
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
     yield_until: Monotonic,
+    /// The moving average of the commits' durations, in which those that had enough bandwidth count as zero.
+    scarce_commit: Duration,
 }
 
 impl Pressure {
     pub(super) fn record_delay(&mut self, now: Monotonic) {
         self.yield_until = Monotonic(now.0 + (self.yield_until.since(now) + YIELD_STEP).min(YIELD_MAX));
+    }
+
+    pub(super) fn record_commit(&mut self, time: Duration, lacks_bytes: bool) {
+        self.scarce_commit = (self.scarce_commit * 3 + if lacks_bytes { time } else { Duration::ZERO }) / 4;
     }
 
     pub(super) fn is_active(&self, now: Monotonic) -> bool {
@@ -29,13 +39,28 @@ impl Pressure {
 
     pub(super) fn pause_after(&self, duration: Duration, now: Monotonic) -> Duration {
         let share = self.yield_until.since(now).div_duration_f64(YIELD_MAX);
-        duration.mul_f64(PAUSE_FACTOR * share).min(PAUSE_MAX)
+        let for_commits = (self.scarce_commit * SCARCE_PAUSE_COMMITS).min(SCARCE_PAUSE_MAX).mul_f64(share);
+        duration.mul_f64(PAUSE_FACTOR * share).min(PAUSE_MAX).max(for_commits)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_follow_commits_that_lack_bandwidth() {
+        let now = Monotonic::default();
+        let mut pressure = Pressure::default();
+        for (commit_ms, lacks_bytes, pause_ms) in [(20, true, 40), (500, true, 60), (500, false, 6)] {
+            for _ in 0..100 {
+                pressure.record_delay(now);
+                pressure.record_commit(Duration::from_millis(commit_ms), lacks_bytes);
+            }
+            let pause = pressure.pause_after(Duration::from_millis(1), now);
+            assert!(pause.abs_diff(Duration::from_millis(pause_ms)) < Duration::from_micros(1), "{pause:?}");
+        }
+    }
 
     #[test]
     fn pauses_grow_with_delayed_commits_and_fade_without_them() {

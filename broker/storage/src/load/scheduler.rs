@@ -60,6 +60,11 @@ impl Scheduler {
         self.pressure.lock().record_delay(now);
     }
 
+    /// Records any commit's duration, and whether the disk's bandwidth limits commits.
+    pub(super) fn record_commit(&self, time: Duration, lacks_bytes: bool) {
+        self.pressure.lock().record_commit(time, lacks_bytes);
+    }
+
     pub(super) fn has_delayed_commits(&self) -> bool {
         self.pressure.lock().is_active(self.clock.now())
     }
