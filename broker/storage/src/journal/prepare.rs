@@ -33,8 +33,7 @@ impl Shared {
         let may_grow =
             ring.sizes().0.saturating_add(self.options.file_bytes_first.min(self.ring_bytes_max / 4))
                 <= self.ring_bytes_max;
-        let lacks_room =
-            ring.bytes_uncovered() > LONG_JOURNAL_BYTES && ring.append_room() < self.options.file_bytes_max;
+        let lacks_room = lacks_room(ring.bytes_uncovered(), ring.append_room(), self.options.file_bytes_max);
         ring.needed_bytes().is_some() || (may_grow && (ring.free_count() < FREE_FILES || lacks_room))
     }
 
@@ -139,6 +138,11 @@ impl Shared {
     }
 }
 
+/// Whether the journal is long, and appends have less room than a whole file.
+fn lacks_room(uncovered_bytes: u64, room: u64, file_bytes_max: u64) -> bool {
+    uncovered_bytes > LONG_JOURNAL_BYTES && room < file_bytes_max
+}
+
 /// Returns the zeros to write after `written` bytes of appends, so that the `missing` ones are complete well before appends have used
 /// their `room`.
 fn zeros_due(written: u64, room: u64, missing: u64) -> u64 {
@@ -154,6 +158,14 @@ pub(super) fn extra_bytes(needed: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_journal_keeps_the_room_of_a_whole_file() {
+        let file_bytes = 64 << 20;
+        assert!(lacks_room(LONG_JOURNAL_BYTES + 1, file_bytes - 1, file_bytes));
+        assert!(!lacks_room(LONG_JOURNAL_BYTES + 1, file_bytes, file_bytes), "the room is enough");
+        assert!(!lacks_room(LONG_JOURNAL_BYTES, 0, file_bytes), "a checkpoint frees a file soon");
+    }
 
     #[test]
     fn file_is_filled_evenly_before_the_room_is_used() {
