@@ -1,4 +1,4 @@
-//! The broker's maintenance threads: one for retention, and one for each job of each disk. They sleep until work is due or data is
+//! The broker's maintenance threads: one for each job of each disk, including retention. They sleep until work is due or data is
 //! written, so on an idle broker they sleep indefinitely.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};

@@ -86,7 +86,7 @@ impl Replicas {
     fn maintain_partitions(&self, directory: usize, store: &Store) -> Option<Duration> {
         let retention = self.apply_retention(directory, store);
         let local_retention = tier::retention::maintain(&self.inner.shared, directory, store);
-        // Of all stores, by the first thread that finds them due.
+        // Covers all stores, so each log that is blocked on another disk delays this round briefly.
         let high_watermarks = self.inner.table.store_high_watermarks();
         [retention, local_retention, high_watermarks].into_iter().flatten().min()
     }
