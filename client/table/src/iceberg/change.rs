@@ -8,8 +8,12 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use super::expiry;
 use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
 use super::specs::Specs;
+
+/// Protects a gap in the history, as [`expiry`] explains. It follows the workers' commits, so that it retains no old files.
+const GAP_TAG: &str = "cairn-history-gap";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
@@ -47,6 +51,13 @@ impl Change {
         set_branch.insert("action".to_owned(), json!("set-snapshot-ref"));
         set_branch.insert("ref-name".to_owned(), json!(MAIN_BRANCH));
         updates.push(Value::Object(set_branch));
+        if let Some(mut set_tag) = self.gap_tag(base) {
+            set_tag.insert("action".to_owned(), json!("set-snapshot-ref"));
+            set_tag.insert("ref-name".to_owned(), json!(GAP_TAG));
+            updates.push(Value::Object(set_tag));
+        } else if base.refs.contains_key(GAP_TAG) {
+            updates.push(json!({"action": "remove-snapshot-ref", "ref-name": GAP_TAG}));
+        }
         updates.push(json!({"action": "set-properties", "updates": self.properties}));
         // Older catalogs accept only one id in each update.
         for snapshot in &self.expired {
@@ -74,6 +85,8 @@ impl Change {
         next.last_sequence_number = snapshot.sequence_number;
         next.last_updated_ms = snapshot.timestamp_ms;
         next.refs.insert(MAIN_BRANCH.to_owned(), self.main_branch(base));
+        next.refs.remove(GAP_TAG);
+        next.refs.extend(self.gap_tag(base).map(|tag| (GAP_TAG.to_owned(), tag)));
         next.snapshot_log
             .push(LoggedSnapshot { snapshot_id: snapshot.snapshot_id, timestamp_ms: snapshot.timestamp_ms });
         self.expire(&mut next);
@@ -90,6 +103,17 @@ impl Change {
         branch.insert("type".to_owned(), json!("branch"));
         branch.insert("snapshot-id".to_owned(), json!(self.snapshot.snapshot_id));
         branch
+    }
+
+    /// Returns the tag at the new snapshot, if the table needs it. The table's maximum age for references must not remove it.
+    fn gap_tag(&self, base: &Metadata) -> Option<Map<String, Value>> {
+        expiry::needs_gap_tag(base, &self.expired).then(|| {
+            Map::from_iter([
+                ("type".to_owned(), json!("tag")),
+                ("snapshot-id".to_owned(), json!(self.snapshot.snapshot_id)),
+                ("max-ref-age-ms".to_owned(), json!(i64::MAX)),
+            ])
+        })
     }
 
     fn expire(&self, metadata: &mut Metadata) {

@@ -3,6 +3,9 @@
 //! The rules are Iceberg's, and apply to the snapshots of every engine, so a branch only ever loses its oldest ancestors. A gap
 //! would destroy rows: Iceberg Java before 1.10 takes a snapshot before the gap for one that was rolled back, and deletes the data
 //! files that it added.
+//!
+//! An old tag or branch makes a gap unavoidable. That library is safe while the table has a second reference, so workers keep a tag
+//! of their own until the snapshots before the gap have expired.
 
 use std::collections::HashSet;
 
@@ -74,6 +77,17 @@ pub(super) fn detached(metadata: &Metadata) -> Vec<&Snapshot> {
         // A staged write waits outside every branch until it is published.
         .filter(|snapshot| snapshot.summary.get("wap.id").is_none())
         .collect()
+}
+
+/// Whether a tag or a branch keeps a snapshot before a gap, or has kept one that remains after `expired` are removed.
+pub(super) fn needs_gap_tag(metadata: &Metadata, expired: &[Snapshot]) -> bool {
+    if metadata.refs.keys().all(|name| name == MAIN_BRANCH) {
+        return false;
+    }
+    let remains = |snapshot: &Snapshot| expired.iter().all(|other| other.snapshot_id != snapshot.snapshot_id);
+    let history = metadata.ancestors(metadata.current_snapshot_id).take_while(|snapshot| remains(snapshot));
+    let Some(start) = history.map(|snapshot| snapshot.sequence_number).min() else { return false };
+    metadata.snapshots.iter().any(|snapshot| snapshot.sequence_number < start && remains(snapshot))
 }
 
 fn is_enabled(metadata: &Metadata) -> bool {

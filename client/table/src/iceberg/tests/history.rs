@@ -71,6 +71,24 @@ async fn removed_data_file_is_deleted_with_the_last_snapshot_that_has_it() {
 }
 
 #[tokio::test]
+async fn workers_keep_a_tag_while_a_snapshot_precedes_a_gap() {
+    for world in World::both().await {
+        let mut table = prepared(&world).await;
+        let tagged = world.metadata().await.snapshots[0].snapshot_id;
+        world.edit(|table| table["refs"]["audit"] = json!({"type": "tag", "snapshot-id": tagged})).await;
+        commit(&mut table, 1, 0).await;
+        assert_eq!(world.metadata().await.refs.len(), 2);
+        commit(&mut table, 1, 6 * DAY_MS).await;
+        let document = world.document().await;
+        assert_eq!(document["refs"]["cairn-history-gap"]["snapshot-id"], document["current-snapshot-id"]);
+        world.edit(|table| table["refs"].as_object_mut().unwrap().retain(|name, _| name != "audit")).await;
+        commit(&mut table, 1, 6 * DAY_MS).await;
+        assert_eq!(world.metadata().await.refs.len(), 1);
+        assert_eq!(world.check().await, 5);
+    }
+}
+
+#[tokio::test]
 async fn data_file_in_a_rewritten_manifest_stays_even_if_that_is_unreadable() {
     let world = World::without_catalog();
     for is_truncated in [false, true] {

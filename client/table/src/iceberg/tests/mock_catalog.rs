@@ -149,8 +149,11 @@ fn apply(table: &mut Value, update: &Value) {
         "set-snapshot-ref" => {
             let mut branch = update.as_object().unwrap().clone();
             branch.retain(|key, _| key != "action" && key != "ref-name");
-            table["refs"]["main"] = Value::Object(branch);
-            table["current-snapshot-id"] = update["snapshot-id"].clone();
+            table["refs"][update["ref-name"].as_str().unwrap()] = Value::Object(branch);
+            table["current-snapshot-id"] = table["refs"]["main"]["snapshot-id"].clone();
+        }
+        "remove-snapshot-ref" => {
+            table["refs"].as_object_mut().unwrap().remove(update["ref-name"].as_str().unwrap());
         }
         "set-properties" => {
             for (key, value) in update["updates"].as_object().unwrap() {
