@@ -1,6 +1,7 @@
 //! A table's metadata document. Fields that a worker does not use pass through unchanged. Does no I/O.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io::Read as _;
 use std::iter::successors;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -27,6 +28,7 @@ const PREVIOUS_VERSIONS: &str = "write.metadata.previous-versions-max";
 const PREVIOUS_VERSIONS_DEFAULT: usize = 100;
 /// The limit for the document, where it arrives compressed or from a catalog.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 128 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -163,6 +165,16 @@ impl Metadata {
             metadata_log: Vec::new(),
             other: other.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
         })
+    }
+
+    /// Parses a metadata file, which may be compressed.
+    pub(super) fn parse(content: &[u8]) -> std::io::Result<Self> {
+        if !content.starts_with(&GZIP_MAGIC) {
+            return Ok(serde_json::from_slice(content)?);
+        }
+        let mut plain = Vec::new();
+        flate2::bufread::GzDecoder::new(content).take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut plain)?;
+        Ok(serde_json::from_slice(&plain)?)
     }
 
     /// Checks that a worker can append to the table without repeating or hiding rows, and returns the current schema.

@@ -4,6 +4,8 @@
 //! worker therefore repeats the positions in its header, where they do not enlarge the metadata. The worker reads the records again.
 //! Adding the abandoned data files instead would be unsafe, because other engines delete them with their snapshots.
 
+use serde_json::Value;
+
 use super::avro::Container;
 use super::error::Error;
 use super::metadata::{CHERRY_PICKED_FROM, Metadata, POSITIONS, SEQUENCE_NUMBER, Snapshot};
@@ -26,7 +28,11 @@ pub(super) async fn remaining_positions(
     warehouse: &Warehouse,
     metadata: &Metadata,
 ) -> Result<Option<String>, Error> {
-    let Some(Rollback { abandoned, remaining }) = detect(metadata) else { return Ok(None) };
+    let rollback = match detect(metadata) {
+        Some(rollback) => Some(rollback),
+        None => Box::pin(detect_in_expired_history(warehouse, metadata)).await?,
+    };
+    let Some(Rollback { abandoned, remaining }) = rollback else { return Ok(None) };
     if let Some(Snapshot { manifest_list, .. }) = remaining {
         let file = warehouse.read(manifest_list).await?;
         let list = Container::parse(&file).map_err(|problem| Error::corrupt(manifest_list, problem))?;
@@ -44,23 +50,57 @@ pub(super) async fn remaining_positions(
     )))
 }
 
-fn detect(metadata: &Metadata) -> Option<Rollback<'_>> {
+/// Returns the sequence number of the workers' last commit, unless an operator has accepted its rollback.
+fn last_commit(metadata: &Metadata) -> Option<i64> {
     let layout = metadata.layout();
-    let is_own = |snapshot: &Snapshot| layout.is_own_list(&snapshot.manifest_list);
     let number = |key: &str| metadata.property(key)?.parse::<i64>().ok();
     // The property outlasts the snapshot, but a worker of feature level 4 does not set it.
-    let own = metadata.snapshots.iter().filter(|snapshot| is_own(snapshot));
+    let own = metadata.snapshots.iter().filter(|snapshot| layout.is_own_list(&snapshot.manifest_list));
     let last = own.map(|snapshot| snapshot.sequence_number).chain(number(SEQUENCE_NUMBER)).max()?;
+    (number(ACCEPTED) != Some(last)).then_some(last)
+}
+
+/// If all ancestors are newer than the workers' last commit, follows them through the earlier metadata files that still exist.
+async fn detect_in_expired_history<'a>(
+    warehouse: &Warehouse,
+    metadata: &'a Metadata,
+) -> Result<Option<Rollback<'a>>, Error> {
+    let Some(last) = last_commit(metadata) else { return Ok(None) };
+    let Some(mut reached) = ancestor_near(metadata, metadata.current_snapshot_id, last) else {
+        return Ok(None);
+    };
+    for entry in metadata.metadata_log.iter().rev() {
+        if reached.sequence_number <= last {
+            break;
+        }
+        let Some(location) = entry.get("metadata-file").and_then(Value::as_str) else { break };
+        let Some(content) = warehouse.read_if_present(location).await? else { break };
+        let Ok(earlier) = Metadata::parse(&content) else { break };
+        // One transaction can add a snapshot and expire its parent.
+        let older = ancestor_near(&earlier, Some(reached.snapshot_id), last)
+            .or_else(|| ancestor_near(&earlier, reached.parent_snapshot_id, last));
+        let Some(older) = older else { break };
+        reached = older;
+    }
+    Ok((reached.sequence_number < last).then_some(Rollback { abandoned: last, remaining: None }))
+}
+
+/// Returns the newest ancestor of `head` whose sequence number is at most `limit`, or else the oldest one.
+fn ancestor_near(metadata: &Metadata, head: Option<i64>, limit: i64) -> Option<Snapshot> {
+    let found = metadata.ancestors(head).find(|snapshot| snapshot.sequence_number <= limit);
+    found.or_else(|| metadata.ancestors(head).last()).cloned()
+}
+
+fn detect(metadata: &Metadata) -> Option<Rollback<'_>> {
+    let last = last_commit(metadata)?;
     let ancestors = || metadata.ancestors(metadata.current_snapshot_id);
-    // If all ancestors are newer, the commit has merely expired.
-    let found = ancestors().find(|snapshot| snapshot.sequence_number <= last)?;
-    if found.sequence_number == last || number(ACCEPTED) == Some(last) {
+    if ancestors().find(|snapshot| snapshot.sequence_number <= last)?.sequence_number == last {
         return None;
     }
     // A cherry-pick may have restored some of the rows, which would then be repeated.
     let remaining = ancestors()
         .take_while(|snapshot| snapshot.summary.get(CHERRY_PICKED_FROM).is_none())
-        .find(|snapshot| is_own(snapshot));
+        .find(|snapshot| metadata.layout().is_own_list(&snapshot.manifest_list));
     Some(Rollback { abandoned: last, remaining })
 }
 

@@ -7,7 +7,7 @@ mod table_buckets;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_objects::{Backend, Location, MemoryStore, Settings, Store};
+use cairn_objects::{Backend, ErrorKind, Location, MemoryStore, Settings, Store};
 use url::Url;
 
 use super::error::Error;
@@ -108,6 +108,24 @@ impl Warehouse {
     pub(super) async fn read(&self, location: &str) -> Result<Bytes, Error> {
         let (store, name) = self.resolve(location).await?;
         Ok(store.get(&name).await?)
+    }
+
+    /// Returns `None` for a file that is missing or out of the worker's reach, and fails for other errors.
+    pub(super) async fn read_if_present(&self, location: &str) -> Result<Option<Bytes>, Error> {
+        if self.name_of(location).is_err() {
+            return Ok(None);
+        }
+        let (store, name) = self.resolve(location).await?;
+        match store.get(&name).await {
+            Ok(content) => Ok(Some(content)),
+            // S3 denies the read of a missing object to a client that may not list the bucket.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Archived) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     pub(super) async fn write(&self, location: &str, parts: Vec<Bytes>) -> Result<(), Error> {

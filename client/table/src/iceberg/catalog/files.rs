@@ -3,8 +3,6 @@
 //! Old versions are deleted, so a stalled worker can create one of them again. That is harmless only because a load takes the
 //! highest version of a listing, and uses `version-hint.text` merely as a lower bound.
 
-use std::io::Read as _;
-
 use bytes::Bytes;
 use cairn_objects::{ErrorKind, Object};
 use uuid::Uuid;
@@ -12,12 +10,11 @@ use uuid::Uuid;
 use super::{Listing, Version};
 use crate::iceberg::change::Change;
 use crate::iceberg::error::Error;
-use crate::iceberg::metadata::{DOCUMENT_BYTES_MAX, Metadata};
+use crate::iceberg::metadata::Metadata;
 use crate::iceberg::warehouse::Warehouse;
 use crate::schema::Schema;
 
 const SUFFIXES: [&str; 3] = ["metadata.json", "gz.metadata.json", "metadata.json.gz"];
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// How often one load corrects the hint. Only other writers can make a correction outdated, and they correct it too.
 const HINT_WRITES_MAX: usize = 3;
 
@@ -71,7 +68,7 @@ impl FileCatalog {
         }
         let Some(file) = files.last() else { return Ok(None) };
         let content = self.warehouse.store.get(&file.name).await?;
-        let metadata = parse(&content).map_err(|problem| Error::corrupt(&file.name, problem))?;
+        let metadata = Metadata::parse(&content).map_err(|problem| Error::corrupt(&file.name, problem))?;
         // A commit to a copy would write to the original's location, and delete the original's files.
         if self.warehouse.name_of(&metadata.location)? != self.root {
             return Err(Error::table(format!(
@@ -217,13 +214,4 @@ fn is_version_of_catalog(name: &str) -> bool {
 
 fn current_file(version: &Version) -> Result<&MetadataFile, Error> {
     version.files.last().ok_or_else(|| Error::table("the table has no metadata file"))
-}
-
-fn parse(content: &[u8]) -> std::io::Result<Metadata> {
-    if !content.starts_with(&GZIP_MAGIC) {
-        return Ok(serde_json::from_slice(content)?);
-    }
-    let mut plain = Vec::new();
-    flate2::bufread::GzDecoder::new(content).take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut plain)?;
-    Ok(serde_json::from_slice(&plain)?)
 }

@@ -177,6 +177,29 @@ async fn rollback_to_unknown_positions_fails_until_an_operator_accepts_it() {
 }
 
 #[tokio::test]
+async fn earlier_metadata_file_shows_a_rollback_whose_snapshots_have_expired() {
+    let earlier = "file:///lake/t/metadata/earlier.json";
+    for world in World::both().await {
+        for current in [0, 1] {
+            let table = prepared(&world).await;
+            world.edit(|table| set_current(table, current)).await;
+            world.commit_as_other_engine().await;
+            world.commit_as_other_engine().await;
+            let content = world.document().await.to_string();
+            world.warehouse.write(earlier, vec![content.into()]).await.unwrap();
+            let expire = |table: &mut Value| {
+                table["snapshots"].as_array_mut().unwrap().drain(..3);
+                table["metadata-log"] = json!([{"metadata-file": earlier, "timestamp-ms": 0}]);
+            };
+            world.edit(expire).await;
+            assert_eq!(table.is_current().await.is_err(), current == 0);
+            world.warehouse.delete(earlier).await.unwrap();
+            assert_eq!(table.is_current().await, Ok(true));
+        }
+    }
+}
+
+#[tokio::test]
 async fn metadata_of_a_catalog_in_the_folder_stops_commits_and_a_temporary_file_does_not() {
     let world = World::without_catalog();
     let mut table = prepared(&world).await;
