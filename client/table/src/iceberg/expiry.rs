@@ -90,8 +90,15 @@ pub(super) fn needs_gap_tag(metadata: &Metadata, expired: &[Snapshot]) -> bool {
     metadata.snapshots.iter().any(|snapshot| snapshot.sequence_number < start && remains(snapshot))
 }
 
+/// An invalid property stops the expiry, because the default could delete what the user meant to keep.
 fn is_enabled(metadata: &Metadata) -> bool {
-    !metadata.property("gc.enabled").is_some_and(|value| value.eq_ignore_ascii_case("false"))
+    let is_valid = |name: &str| {
+        metadata.property(&format!("history.expire.{name}")).is_none()
+            || setting(metadata, None, name).is_some_and(|value| value >= 0)
+    };
+    metadata.property("gc.enabled").is_none_or(|value| value.eq_ignore_ascii_case("true"))
+        && is_valid(AGE_SETTING)
+        && is_valid(COUNT_SETTING)
 }
 
 /// Returns each branch with its snapshots, the newest first. A catalog need not list the main branch.
@@ -159,6 +166,9 @@ mod tests {
             ("history.expire.max-snapshot-age-ms", "19998", &[1_i64][..]),
             ("history.expire.min-snapshots-to-keep", "10000", &[1][..]),
             ("gc.enabled", "false", &[][..]),
+            ("gc.enabled", "no", &[][..]),
+            ("history.expire.max-snapshot-age-ms", "30d", &[][..]),
+            ("history.expire.max-snapshot-age-ms", "-1", &[][..]),
         ] {
             let mut metadata = long.clone();
             metadata.properties.insert(key.to_owned(), value.to_owned());
