@@ -115,7 +115,11 @@ class Scenario:
         self._java.run(f"property history.expire.max-snapshot-age-ms {age_ms}")
 
     def _maintain(self, command: str) -> None:
-        """A command may fail only because the snapshot from which it started has expired."""
+        """A command may fail only because the snapshot from which it started has expired.
+
+        `expire` then reports "arraySize cannot be negative", before it commits or deletes anything. Iceberg Java keeps the ids from an
+        attempt that lost a race, and subtracts their number from that of the snapshots which the worker has left.
+        """
         has_succeeded, erased = self._java.attempt(command)
         if not has_succeeded:
             self._site.report(f"repeating `{command}` with a long retention: {erased:.100}")
