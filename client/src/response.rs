@@ -83,3 +83,10 @@ impl Answer for v1::ListTopicsResponse {
         (ErrorCode::None, "")
     }
 }
+
+/// This response reports errors only through the gRPC status.
+impl Answer for v1::ReadClockResponse {
+    fn error(&self) -> (ErrorCode, &str) {
+        (ErrorCode::None, "")
+    }
+}

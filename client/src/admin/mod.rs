@@ -22,6 +22,7 @@ mod security;
 mod settings;
 mod telemetry;
 mod tiering;
+mod time;
 mod topic_defaults;
 mod transactions;
 mod types;

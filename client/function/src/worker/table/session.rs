@@ -63,6 +63,12 @@ fn cannot_write(error: WriteError) -> Failure {
     Failure::new(Cause::Environment, error.to_string()).private("cannot write the table's columns")
 }
 
+/// A time in the future would expire young snapshots, and Iceberg Java could not commit to the table until then.
+async fn commit_time_ms(task: &Task<'_>) -> i64 {
+    let admin = task.shared.client.admin();
+    Box::pin(admin.limit_to_broker_time(now_ms())).await
+}
+
 fn new_writer(task: &Task<'_>, options: &Options, table: &Table) -> Result<Writer, Failure> {
     let writer = Writer::new(options, table.schema(), table.last_column_id()).map_err(cannot_write)?;
     Ok(writer.with_partitioning(table.partitioning(requested_partitioning(&task.definition.spec))))
@@ -129,9 +135,12 @@ impl<'a> Session<'a> {
                 .await
                 .map_err(cannot_load)?
                 .ok_or_else(|| identity::mismatch(task, known, "no table"))?,
-            None => Box::pin(Table::open(warehouse, catalog, &spec.destination, &initial, now_ms()))
-                .await
-                .map_err(cannot_load)?,
+            None => {
+                let time_ms = commit_time_ms(task).await;
+                Box::pin(Table::open(warehouse, catalog, &spec.destination, &initial, time_ms))
+                    .await
+                    .map_err(cannot_load)?
+            }
         };
         let stored = stored_positions(&table, &input).map_err(|reason| Failure::new(Cause::Stop, reason))?;
         let counters = stored.as_ref().map(|stored| stored.counters).unwrap_or_default();
@@ -278,7 +287,8 @@ impl<'a> Session<'a> {
         let task = self.task;
         let append = self.finish_files()?.with_partitioning(requested_partitioning(&task.definition.spec));
         loop {
-            let failure = match Box::pin(self.table.commit(&append, now_ms())).await {
+            let time_ms = commit_time_ms(task).await;
+            let failure = match Box::pin(self.table.commit(&append, time_ms)).await {
                 Ok(Outcome::Committed) => break,
                 Ok(Outcome::Superseded) => return Err(Interruption::Superseded),
                 Err(error) => Failure::cannot("commit to the table", &error),
