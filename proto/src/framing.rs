@@ -4,6 +4,9 @@
 //!
 //! Invariants: a declared length alone causes no allocation; a slice keeps a chunk of at most [`SHARE_MAX`] times its
 //! own length alive; many small chunks use no more memory than their bytes.
+//!
+//! Generated gRPC code copies each message into a new buffer, which would take most of the CPU time of a stream of batches.
+//! Both programs also use mimalloc, because it reuses large buffers instead of returning them to the kernel.
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
 use prost::{

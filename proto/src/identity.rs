@@ -2,6 +2,10 @@
 //!
 //! The caller names the cluster and the broker in request headers. Any other broker rejects the call without reading it, and the
 //! caller replaces the connection. Both headers are optional, and older brokers ignore them.
+//!
+//! A handshake for each connection would not hold through a proxy that routes each call. A request that any broker may
+//! serve names only the cluster, because its address may be a load balancer. The check detects mistakes, and authenticates
+//! nobody.
 
 use std::{
     sync::{Arc, OnceLock},

@@ -4,6 +4,9 @@
 //! * The last quarter is a reserve. A client may grow only while it holds less than is free, and the largest client only while it
 //!   holds less than an eighth of that. A flood therefore leaves room for other clients.
 //! * Loaded and replicated state is always accepted. It has no owner, and never takes the reserve.
+//!
+//! A budget rejects new state instead of evicting producers or offsets: a log that has forgotten a producer would append
+//! its retry twice.
 
 mod client;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Serves the console below a path prefix. A reverse proxy removes the prefix from each request and names it in
 //! `X-Forwarded-Prefix`. Handlers and templates use paths without it, and this module adds it to their responses.
+//!
+//! List each attribute that holds a URL here. Scripts must contain no absolute paths.
 
 use axum::{
     body::to_bytes,

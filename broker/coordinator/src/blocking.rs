@@ -1,4 +1,6 @@
 //! Keeps long work, and the waits for it, from stopping the other tasks of an async thread (decision 111).
+//!
+//! Most requests take microseconds, so a thread for each shard would add two thread switches to every commit.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::{cell::Cell, time::Duration};

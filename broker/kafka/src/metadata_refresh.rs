@@ -5,6 +5,9 @@
 //! * A share group's member gets an assignment with a topic id that does not exist, and requests metadata to resolve it.
 //! * An idle connection is closed, which makes librdkafka and Java's client request metadata. That also reaches members whose
 //!   coordinator is the frozen broker.
+//!
+//! Neither prompt ends a lock, whereas `REBOOTSTRAP_REQUIRED` or fencing the member would repeat jobs. Both rely on
+//! behavior of librdkafka 2.16, Java's client 4.3 and franz-go 1.22 that the protocol does not require.
 
 use cairn_base::clock::Monotonic;
 use std::time::Duration;

@@ -10,6 +10,9 @@
 //! Numbers are big-endian. Format 1 belongs to a log whose indexes equal the command indexes. Format 2 adds the
 //! position in the quorum's log and the membership at that position. Feature level 2 writes format 3,
 //! and each further level the next format.
+//!
+//! Commands and snapshots are JSON because they are rarely written, operators can read them, and a new field can have a
+//! default. Renaming a field changes the stored format.
 
 use crate::{
     BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SchemaIds, SecurityState,

@@ -1,5 +1,7 @@
 //! Verifies signed tokens (RFC 7519) against a set of public keys. The key decides the algorithm, and nothing in a token can
 //! name another source of keys.
+//!
+//! The `jsonwebtoken` crate would not do, because it lacks ES512.
 
 mod identity;
 mod key;

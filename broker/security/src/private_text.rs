@@ -2,6 +2,10 @@
 //!
 //! A ciphertext is the Base64 of a random salt, the encrypted text and its tag. The cipher is AES-256-GCM. Its key is the
 //! HMAC-SHA-256 of the salt and the topic's name under the cluster's secret, so each key encrypts one text and the nonce is zero.
+//!
+//! A function's errors and log lines can quote its input, but all readers of a pool share one status topic, which a broker
+//! cannot filter. No key leaves the brokers, so a revoked permission ends the access at once. A text's time and length stay
+//! visible. The secret cannot be replaced, and is in the metadata's backups.
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},

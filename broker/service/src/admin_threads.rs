@@ -2,6 +2,8 @@
 //! each other, but no produce request, fetch or heartbeat (decision 112).
 //!
 //! The program that owns the async runtime starts them. Without them, a request runs on its caller's thread.
+//!
+//! The blocking threads would not do, because a hung disk can occupy them all.
 
 use futures_util::future::BoxFuture;
 use std::{

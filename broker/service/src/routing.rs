@@ -3,6 +3,9 @@
 //!
 //! The replication streams show which links work, so no call has to test a link that is down. Nothing here sends or repeats a
 //! call.
+//!
+//! Moving leaderships could not replace relays, because any leader may call any coordinator. A failed call also counts
+//! against its route, since a firewall can block new connections while an old stream lives on.
 
 use crate::{AppliedImages, Planted, ServiceBug, part::part};
 use cairn_base::{

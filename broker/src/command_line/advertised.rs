@@ -1,6 +1,8 @@
 //! Implements `wait-for-advertised` and `--set-advertised`, which pass the advertised addresses to a broker that has not
 //! started yet. The two processes exchange one JSON message each over an abstract Unix socket, which needs no writable
 //! directory.
+//!
+//! Only the container engine knows a random host port. A broker that waits for it never advertises a wrong address.
 
 use crate::config::{Origin, Resolved};
 use serde::{Deserialize, Serialize};

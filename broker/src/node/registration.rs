@@ -1,6 +1,9 @@
 //! Registers a new incarnation of the broker. The cluster gets its id at the first startup, and the broker gets a new
 //! epoch at every startup. The epoch is durable before the broker uses it. With several voters, startup waits for the
 //! quorum and logs why.
+//!
+//! The broker may crash again before it registers, so recovery's findings stay on disk: `clean-shutdown` until the new
+//! epoch is durable, and a log's suspect mark until its replica is in the ISR.
 
 use super::{StartError, stores::Stores};
 use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};

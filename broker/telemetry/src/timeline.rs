@@ -3,6 +3,10 @@
 //! [Tracing](super::tracing) submits events to a queue without waiting for the disk. The tracing subscriber belongs to
 //! the process, and so does that queue. A broker's [`Writer`] moves the events to its [`Timeline`] and its files.
 //! Storing is best effort: a full, failed or slow disk affects only the files.
+//!
+//! The files are local because operators need them most during a fault, when a topic or the metadata log may reject writes.
+//! Clients merge the brokers' timelines. A program that embeds a broker gets events only if it calls
+//! `telemetry::tracing::start`.
 
 mod files;
 #[cfg(test)]

@@ -3,6 +3,10 @@
 //! Every change takes over the pool's one transactional id, reads the definitions, and then writes in one transaction. If
 //! another change starts in between, the coordinator fences this one, which starts again. A change therefore commits only if
 //! the definitions that it read are still current.
+//!
+//! A function's group is outside that transaction. An interrupted deployment can leave a group without a function, and a
+//! deployment that overtakes a deletion can lose its offsets, which stops the function. A killed editor's transaction stays
+//! open until the next change or its timeout, and blocks redrives meanwhile.
 
 use crate::{PoolError, read::read_definitions_before};
 use cairn_client::{Client, GroupError, Record, Transaction, TransactionError, TransactionalProducer};

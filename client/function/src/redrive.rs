@@ -5,7 +5,8 @@
 //! * A redrive fences earlier ones of its function before it reads their position.
 //! * A redrive ends at the offsets that the topic had at its start, so it never reads its own letters.
 //!
-//! Decision 085 gives the reasons for this design.
+//! Appending the letters to the input would repeat them for its other readers. A letter that fails is appended again,
+//! because one offset cannot both pass it and keep it.
 
 mod position;
 mod retry;

@@ -1,4 +1,7 @@
 //! Resolves a new function's start position to an offset in each input partition.
+//!
+//! The deployment commits these offsets before the definition. A worker that resolved the end itself would skip the records
+//! since the deployment, and could not tell a new function from one whose offsets have expired.
 
 use crate::PoolError;
 use cairn_client::{Admin, OffsetAt, PartitionOffset, TopicSummary};

@@ -7,8 +7,14 @@
 //!                one task for each table, which `table` describes
 //! ```
 //!
-//! Functions share only the client and the reporter, so a slow or failing function delays no other. Decision 072 gives the
-//! reasons for this design.
+//! Functions share only the client and the reporter, so a slow or failing function delays no other.
+//!
+//! The worker is a client, because a crash of user code must not abort a broker. No transaction waits for the sandbox, so
+//! the timeouts that bound a failover can be short. A record can run more than once, and only its committed outcome is
+//! unique.
+//!
+//! The group fences a stale worker, so each process takes a random transactional id and needs no configured name. After a
+//! crash, consumers of the outputs wait for the open transaction's timeout.
 
 mod dead_letter;
 mod definitions;

@@ -1,4 +1,8 @@
 //! Translates the committed offsets of the source's consumer groups, and commits them on the target.
+//!
+//! The state records these commits, because commit times do not show whether a group has moved: idle consumers repeat their
+//! commits. After a crash between a commit and its entry, the target's offset may lag until the group's next commit on the
+//! source.
 
 use crate::{
     Activity::TranslateGroup,

@@ -1,4 +1,7 @@
 //! Looks up the source's topics and end offsets, once or periodically.
+//!
+//! A broker that is cut off can look like a truncated or recreated topic. The mirror confirms either with fresh routes
+//! before it copies records again.
 
 use crate::{
     Activity::CheckTopic,

@@ -2,6 +2,8 @@
 //!
 //! A retry interrupts the other topics. All suspended topics therefore share one timer, and each failure restarts it, so that the
 //! others get time however many topics fail.
+//!
+//! A rejected record suspends its topic, because a skipped record could not be copied later in its order.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

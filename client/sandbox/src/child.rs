@@ -1,4 +1,8 @@
 //! The child process: it limits its own resources, runs the engine on one thread and the watchdog on another.
+//!
+//! The memory limit is `RLIMIT_DATA` on top of what the child has mapped at startup, which includes 64 MiB of allocator
+//! arenas. macOS does not enforce it. A failed heartbeat reveals a dead parent, because Linux's parent-death signal follows
+//! a thread and macOS has none.
 
 use crate::{
     host::{Host, Inbox},

@@ -3,6 +3,9 @@
 //! The parent uses [`Sandbox`]. The child is the same program, which calls [`serve_if_child`] when it starts. It has only
 //! its pipes, and limits its own CPU time and memory. The sandbox contains faults; it is not a boundary between hostile
 //! tenants.
+//!
+//! jaq limits neither time, memory nor stack, and only a process contains an abort. A limit on wall time would turn an
+//! overloaded machine into dead letters.
 
 mod child;
 mod denial;

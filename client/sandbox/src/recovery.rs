@@ -3,6 +3,9 @@
 //! A child buffers its outcomes, so a crash does not show which record caused it. The next child writes the outcomes of
 //! the same records one by one. A record fails only if it ends a new child to which the parent sent nothing else, or
 //! times out as a child's first record. A death from outside never fails a record.
+//!
+//! An earlier record may have leaked memory, so only a new child shows that a record is at fault. Writing every outcome at
+//! once would cost a context switch per record.
 
 use crate::{
     process::Death,

@@ -1,4 +1,7 @@
 //! The names of trees. Every checkpoint signs its tree's name, so the name holds all that an auditor must know about the tree.
+//!
+//! An unsigned first offset would let an attacker move a tree below the log start. Without generations, deleting a replaced
+//! tree would hide a loss.
 
 use crate::syntax::{FormatError, check_name, parse_count};
 use std::{fmt, str::FromStr};

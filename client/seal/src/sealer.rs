@@ -8,6 +8,9 @@
 //!
 //! A session starts from what is on disk. The sealer starts another one after a failure of the cluster or the group that affects all
 //! partitions.
+//!
+//! Brokers never hold the key. The sealer starts a new tree rather than sign a fork, but not on a witness's word, because a
+//! lying witness could force that. It cannot detect a truncation of offsets that retention or compaction has removed since.
 
 mod appender;
 mod group;

@@ -1,5 +1,8 @@
 //! Finds the root causes of a cluster's problems in a [`Snapshot`] of the brokers' reports. The crate does no I/O: `cairn doctor`
 //! and the console each collect their own snapshot.
+//!
+//! Brokers only report facts. Most causes show only in a comparison between them, and the controller is missing during the
+//! worst faults. The command line also sees addresses as a client does, and brings newer rules to an older cluster.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,7 @@
 //! The remedies that `cairn doctor --fix` may run, and advice that several rules share.
+//!
+//! The command runs only values of `Fix`, never a finding's text, so a new finding's advice cannot become automatic by
+//! accident.
 
 use crate::{
     finding::{Finding, FindingId, Severity},

@@ -3,6 +3,9 @@
 //! The crate does no I/O: a schema can refer only to the [`Dependency`] values that the caller supplies. Schemas
 //! and records are untrusted, so [`limits`] bounds every operation. A large schema still takes too long for an
 //! async worker thread.
+//!
+//! Only the Protobuf parser and linker come from libraries. The codecs are our own, because they must bound their recursion
+//! and output, keep exact digits and the order of fields, and name the field in each error.
 
 mod avro;
 mod compatibility;

@@ -2,6 +2,9 @@
 //!
 //! Clients parse a schema and print it again, so a request often spells it differently from the stored text. That
 //! text belongs to its id and never changes. Instead, each format derives a comparison key that is never stored.
+//!
+//! The key omits what Java's libraries drop or rearrange, and may change in any release. Equal text takes precedence, so a
+//! request keeps its id in a subject with several spellings of one schema. Subjects share an id only for equal text.
 
 use crate::{Form, Schema};
 

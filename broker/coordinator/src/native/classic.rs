@@ -1,6 +1,8 @@
 //! The protocol of classic members in a group whose coordinator assigns the partitions. Each such member rebalances on its
 //! own: a heartbeat tells it to rejoin, the join reports what it has released, and the sync returns its assignment. Its
 //! member epoch serves as the generation, and it is never the leader.
+//!
+//! A join carries no epoch, so one that arrives after a later join of the same member can free a partition early.
 
 use super::{
     Cluster, NativeEffect, NativeError, NativeGroup, NativeMember, Profile, Protocol,

@@ -39,7 +39,7 @@ impl NativeGroup {
     }
 
     /// Checks that a member of a Kafka protocol may commit all of these partitions. In its current epoch it may commit any
-    /// partition (decision 037).
+    /// partition, as in Kafka: some clients commit buffered records after they have released their partition.
     ///
     /// # Errors
     /// The member is unknown, or may not commit one of the partitions.

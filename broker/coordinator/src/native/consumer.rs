@@ -3,6 +3,11 @@
 //!
 //! A client adopts a new epoch before it releases partitions, so sending that epoch confirms nothing. The member
 //! confirms when its owned partitions match its assignment.
+//!
+//! Kafka clients reuse member ids, so their epochs come from one counter per group. A rejoin frees nothing, because it may
+//! be a late duplicate. The rebalance timeout starts with the response that carries the assignment, since it may be shorter
+//! than the heartbeat interval. Only members that have not reached their target get the short interval, so one slow member
+//! does not multiply the group's heartbeats.
 
 use super::{
     Cluster, ConsumerState, NativeEffect, NativeError, NativeGroup, NativeMember, Profile, Protocol,

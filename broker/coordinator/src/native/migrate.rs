@@ -1,5 +1,9 @@
 //! Converts a stable classic group without a rebalance: each member keeps its partitions, and the generation becomes its
 //! epoch.
+//!
+//! A group is stable between the two rounds of a cooperative rebalance. A partition that a member owned at its join, and
+//! that is in no assignment, therefore counts as still being released. Classic members work in a converted group, so it
+//! stays converted until it is empty.
 
 use super::{Cluster, NativeError, NativeGroup, NativeMember, OwnedPartitions, Profile, Protocol};
 use crate::{

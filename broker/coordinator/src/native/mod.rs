@@ -19,6 +19,9 @@
 //!   that its members may know.
 //! * A member of a Kafka protocol gets a successful response only after the changes of its request are durable, because
 //!   it does not repeat them.
+//!
+//! The group is one record, so every change is atomic, but costs time and bytes in proportion to the group's size. That
+//! limits a group to about 40,000 partitions.
 
 mod assign;
 mod classic;

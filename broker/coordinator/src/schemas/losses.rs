@@ -1,4 +1,7 @@
 //! Lists what the schemas topic has and the registry cannot serve, and what release 0.1.1 has left out after an adoption. Pure.
+//!
+//! Serializers get their rules from the registry, so dropping one would turn off validation or encryption without an error.
+//! An adoption or an import therefore needs consent to each loss.
 
 use super::{
     config::Config,

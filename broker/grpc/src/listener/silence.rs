@@ -1,5 +1,7 @@
 //! Detects a client that has gone silent. HTTP/2 keepalive cannot: on a slow link a ping and its reply wait behind data frames
 //! for longer than any reasonable timeout. Here any progress on the socket counts, and pings only make an idle client send bytes.
+//!
+//! TCP acknowledgements would show only that the peer's kernel or a proxy is alive.
 
 use std::{
     io,

@@ -1,5 +1,13 @@
 //! `Metadata`: returns the brokers, topics and leaders that clients route by. It creates a requested topic that does
 //! not exist if both the client and the configuration allow it.
+//!
+//! Clients notice a dead leader as early as the cluster does, and most wait a second before they repeat this request. A
+//! broker in a cluster therefore delays the response briefly, and longer while a leader that it has just lost has no
+//! successor.
+//!
+//! A failed broker stays listed for 30 s unless it is frozen, because librdkafka ignores the new leaders of a broker that
+//! disappears until its next refresh. After a controlled shutdown it stays for half a second, because sarama keeps
+//! returning to a listed follower.
 
 use super::{Call, describe_cluster::cluster_operations};
 use crate::{

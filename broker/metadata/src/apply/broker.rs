@@ -1,6 +1,13 @@
 //! Applies broker lifecycle commands. A registration atomically removes the broker from every ISR, taking into account
 //! how it stopped; unfencing lets it lead again. An (offset, leader epoch) pair therefore never identifies two records,
 //! even on a single broker.
+//!
+//! A registration from the same data directory is accepted at once, because the directory's lock proves that the previous
+//! process has ended. A copy of a running broker's disk therefore takes over its id. Any other directory waits until the
+//! broker is fenced. A registration names the epoch that it replaces, so a late one from a dead process is rejected.
+//!
+//! Decommissioning bars the broker's data directory. Otherwise a supervisor would restart the removed broker, which would
+//! join again and receive replicas.
 
 use super::{context::Change, reconcile::reconcile, unclean_stop::PreviousShutdown};
 use crate::{

@@ -2,6 +2,10 @@
 //!
 //! A topic that is only backed up has the kind [`TierKind::Backup`]. Its log stays complete on the replicas, and neither its
 //! retention nor its start depends on the store.
+//!
+//! State topics are recognized by name, because a setting made at creation would miss existing topics. Changing that rule
+//! needs a feature level. `remote.storage.enable` has no cluster-wide default, because resetting it would delete the only
+//! copy of records in every topic.
 
 use crate::{ClusterState, TierKind, TierPolicy, Topic};
 use cairn_base::levels::{Feature, FeatureLevel};

@@ -2,6 +2,9 @@
 //!
 //! Heartbeats and ISR membership need only outgoing connections, but a leader needs incoming ones. Every broker opens a
 //! replication stream to every live broker, and each heartbeat lists the streams that its sender lacks.
+//!
+//! An unreachable broker is not fenced, because it may be the only complete replica. Only the controller's memory holds the
+//! reports, so an election can still choose such a broker, and the next check corrects that.
 
 use crate::{
     BrokerSet, ClusterState, Command, Liveness, PartitionRecord, SessionStatus,

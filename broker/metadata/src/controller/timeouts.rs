@@ -1,5 +1,8 @@
 //! The timeouts on which brokers must agree, derived from the two that an operator sets. A broker that waits for a peer waits
 //! longer than that peer needs to notice a fault and work around it. Otherwise one fault would cost several brokers.
+//!
+//! Voters get a shorter grace period from a new controller, because the failed controller is one of them and its partitions
+//! wait for it to be fenced.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //! that a broker with a new directory never responds for its old node.
 //!
 //! An RPC may take one election timeout, plus the time that its bytes need on a slow link.
+//!
+//! One batch is in flight for each voter, which limits catch-up to 256 KiB per round trip.
 
 use super::codec::{
     messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},

@@ -4,6 +4,9 @@
 //! broker's log. If an entry of a later term appears first, the proposal was certainly not committed and is sent again.
 //! So no command is applied twice, and an outcome is unknown only after a timeout or when a snapshot skips over the
 //! entries.
+//!
+//! This needs no table of completed requests in the metadata. It relies on a restarted voter never resuming its term as
+//! leader.
 
 use super::codec::types::{ProposalId, Proposed};
 use bytes::Bytes;

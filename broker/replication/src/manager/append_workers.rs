@@ -1,6 +1,8 @@
 //! Append workers: plain threads that validate and append. A partition always uses the same worker, so its
 //! requests stay in order. An idle worker starts a request immediately. A busy one takes the queued ones in the rounds that
 //! its [`AppendQueue`] chooses.
+//!
+//! Appends stay off the async threads, because even a write to the page cache can block on the disk.
 
 use crate::protocol::{
     append_queue::{AppendQueue, ROOM_POLL_INTERVAL, Room},

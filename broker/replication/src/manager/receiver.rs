@@ -1,6 +1,9 @@
 //! The replica receiver: the follower's end of a connection. Applies one leader's pushes to the partitions. After each
 //! journal sync, one report carries all changed positions and the number of bytes consumed, so that the leader sends no
 //! faster than the follower's disk can write.
+//!
+//! A returning broker rejoins the ISR of quiet partitions while it still copies busy ones. Records below the leader's high
+//! watermark are therefore appended and synced on a second thread, so that producers do not wait for that backlog.
 
 use super::Replicas;
 use crate::{

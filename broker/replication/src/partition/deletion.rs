@@ -4,6 +4,8 @@
 //! until records are deleted. While markers are blocked, deletion therefore passes the transactions that are decided.
 //!
 //! The start of a tiered partition is in its pointer. A deletion raises it there first, and the local start follows.
+//!
+//! Deleting past an undecided transaction would let a producer commit records that are gone.
 
 use super::{Partition, Role};
 use crate::{DeleteRecordsError, FetchError, setup::is_planted};

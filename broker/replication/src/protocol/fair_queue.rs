@@ -5,6 +5,9 @@
 //! and none starves. Within a topic, partitions take turns in rotation, and each delivers its waiting items together.
 //!
 //! Invariant: a partition's items leave in the order in which they arrived.
+//!
+//! The topic is the only flow that every stage knows: a follower sees no clients, and each partition of a wide topic looks
+//! like a light producer. Newly active flows get no priority, because heavy producers are idle between their bursts too.
 
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -2,6 +2,8 @@
 //!
 //! Leaders push, so they enforce the followers' rates too. A broker's rate is divided evenly among the brokers with which
 //! it has a throttled copy in the metadata, so the sum stays within the rate without any message.
+//!
+//! A follower cannot throttle by reading slowly, because its in-sync partitions share the connection.
 
 use cairn_base::{
     clock::Monotonic,

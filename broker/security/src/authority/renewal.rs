@@ -1,6 +1,9 @@
 //! Renews the certificates of a stored authority, and the authority's own.
 //!
 //! A renewed certificate keeps its key, its names and its issuer. Old and new certificates therefore work together in any combination.
+//!
+//! A renewal does not retire a leaked key. Extending an authority needs `--authorities`, because it ends the brokers'
+//! alerts while each client's copy still expires.
 
 use super::{as_authority, as_leaf, parameters};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};

@@ -1,4 +1,7 @@
 //! Reads the user's names and groups from the claims of a verified token. Pure.
+//!
+//! Names and groups that a token does not prove bring only denials, so a user who chooses an address can only lose access.
+//! Fetching omitted groups would need credentials for each provider's API.
 
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
 //! Checks requests to keep a replica in a given data directory. Nothing here moves a replica (decision 056).
+//!
+//! A safe move would need a switch that is atomic across two journals. Deleting the replica and copying it again would
+//! leave acknowledged records with one replica less.
 
 use crate::{Access, Admin, AdmissionError, Context};
 use cairn_access::Operation;

@@ -3,6 +3,10 @@
 //!
 //! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
 //! since, the change is computed again instead of overwriting the newer state.
+//!
+//! The broker checks a drain on a copy of its image, because a check in the state machine would change the result of logged
+//! commands. Two concurrent drains can therefore both pass. A reassignment may wait for a stopped broker, as Kafka's tools
+//! expect.
 
 use crate::{
     Access, Admin, AdmissionError, Context, TopicError,

@@ -1,5 +1,8 @@
 //! Validates a sequence of changes by applying them to a copy of the metadata image. Each change sees the effects of the
 //! earlier ones, including those on the caller's permissions.
+//!
+//! `cairn apply` plans in the client, but only the broker knows its limits and its feature level. Validation is a call of
+//! its own, because an older broker would ignore a dry-run flag and make the change.
 
 use super::{
     group_configs::group_command,

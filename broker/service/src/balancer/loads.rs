@@ -1,4 +1,6 @@
 //! Measures this broker's disks and replicas, and collects the same from the other brokers.
+//!
+//! Loads are requested, so that heartbeats stay small and any broker can compute a dry run.
 
 use super::Balancer;
 use crate::{BrokerParts, Directories, with_timeout};

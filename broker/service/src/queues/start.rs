@@ -1,5 +1,8 @@
 //! Decides where a group starts in a topic (decision 086). The coordinator first applies the settings that were confirmed,
 //! then has the leaders look up the offsets, and stores them before a member joins or a leader opens the queue.
+//!
+//! A leader that decided at its first open might lack a confirmed setting, and would skip the jobs sent since the join. The
+//! cost is that a first subscription needs the quorum and, except with `earliest`, a leader for each partition.
 
 use super::{error::QueueError, own_context};
 use crate::{ListOffsetsError, OffsetRequest, Queues, ServiceBug};

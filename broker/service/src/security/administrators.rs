@@ -2,6 +2,8 @@
 //!
 //! Only principals that are known to have credentials count: the stored users, and the caller. Any other name in an ACL may be left
 //! from a deleted user, or belong to a certificate that nobody has.
+//!
+//! The proposing broker runs this check, because the state machine knows neither the caller nor `super-users`.
 
 use super::{Access, Principal, Security, Session};
 use cairn_access::{AclMode, Operation};

@@ -2,6 +2,9 @@
 //!
 //! A connection that logged in earlier keeps its access, and may authenticate again. A new gRPC or HTTP connection of a principal
 //! that may describe the cluster gets a session for diagnosis only. The restriction ends when the contact returns.
+//!
+//! Open connections stay because a broker cannot tell its own isolation from a lost quorum, and a leader that reaches its
+//! ISR must keep serving.
 
 use super::{Access, ListenerKind, LoginError, Principal, Security, Session};
 use cairn_access::Operation;

@@ -1,4 +1,7 @@
 //! Logs browsers in with OpenID Connect. The browser holds all state of a login, so any broker can finish it.
+//!
+//! The session cookie is the ID token, because an access token may be opaque or meant for another audience. Any ID token
+//! for the console's client works as a cookie, so no other application should share that client.
 
 use super::{Client, LoginError, Security, Tokens, issuer, tickets::ID_TOKEN_PREFIX};
 use cairn_base::clock::Monotonic;

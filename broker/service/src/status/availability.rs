@@ -2,6 +2,9 @@
 //!
 //! While the quorum works, the controller records every failure in the metadata within seconds. Without it the metadata cannot
 //! change, so the broker contacts its peers and applies the replication protocol's rules to those that respond.
+//!
+//! Probing while the quorum works would report one broker's broken link as an outage, and make each scrape wait for a
+//! silent peer.
 
 use crate::{Access, AdmissionError, Context, Status, with_timeout};
 use cairn_access::Operation;

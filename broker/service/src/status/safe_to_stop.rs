@@ -3,6 +3,9 @@
 //!
 //! A positive result never rests on cached state. The broker contacts the brokers that it counts on, because one that died a moment ago
 //! is still in the ISR, and then commits a command that changes nothing, which brings its image up to date.
+//!
+//! Unlike a Raft read index, that command works with a quorum leader of any release. A partition without a spare replica
+//! needs the caller's consent, because the caller may be about to discard the disk.
 
 use super::partition_list;
 use crate::{Status, with_timeout};

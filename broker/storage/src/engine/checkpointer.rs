@@ -12,6 +12,9 @@
 //!   state until step 4, so that a truncation or a repair finds them.
 //! * An entry may include frames that are not synced yet. That is safe because the data it depends on is durable, and
 //!   recovery never reuses those sequence numbers.
+//!
+//! In one burst, the syncs would delay all commits. A pass therefore advances in proportion to the appends, which run its
+//! steps themselves if it falls behind. Recovery reads the appends of up to two passes.
 
 mod files;
 mod pass;

@@ -9,6 +9,9 @@
 //! * While the reserve is incomplete, other appends and the journal's ring get no new space. Freed space refills the
 //!   reserve first.
 //! * A thread that needs both a log's state and the reserve locks the state first.
+//!
+//! Other transactional appends get none of it, because retrying producers would use it up. A follower cannot choose among
+//! its leader's batches, so it uses the reserve only once the ISR is below its minimum.
 
 use crate::segment::layout::RESERVE_FILE;
 use cairn_disk::{Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk};

@@ -6,6 +6,10 @@
 //! * The journal's sync covers the segments of all deferred frames before it.
 //! * Only appends that no caller needs to be durable follow a deferred frame before that sync. Ending the journal there
 //!   therefore loses nothing else.
+//!
+//! A sync blocks the next commit group, so groups of async appends postpone theirs for up to 200 ms. A batch is deferred
+//! only if it is in no write buffer, and is not the first of a segment, whose name must be durable. It is still copied
+//! where that writes fewer blocks, or shortly after an awaited group, so that synced writes do not wait for async segments.
 
 use super::in_place::{SegmentKey, SegmentWrite};
 use crate::load::CommitPlan;

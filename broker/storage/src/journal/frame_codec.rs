@@ -18,6 +18,9 @@
 //! optional producer snapshot. The other kinds have none. The CRC covers the whole frame, except that for an append it
 //! stops at the end of the batch header. That header has the CRC-32C of the rest, which the producer computed and every
 //! append has verified.
+//!
+//! That saves the journal thread a pass over the data. A batch with a wrong checksum would look like journal corruption at
+//! startup.
 
 use super::frame::{Frame, FrameBody, FrameKind};
 use crate::{DeletionCause, decode::Cursor};

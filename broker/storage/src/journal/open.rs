@@ -1,6 +1,9 @@
 //! Opens the journal for writing. Syncs what recovery accepted, then begins a generation higher than any before in a
 //! fresh file, and syncs its header before anything else. This ensures that frames discarded by this recovery are not
 //! accepted by the next one.
+//!
+//! Each startup uses up a file until a checkpoint frees it. If no file is left, startup writes its checkpoint first and
+//! reuses one.
 
 use super::{
     Journal, JournalSetup, Scan,

@@ -2,6 +2,8 @@
 //! every producer. The committer therefore starts a little after each group, in proportion to the group's size.
 //!
 //! Durability does not depend on this module: a checkpoint syncs the segments.
+//!
+//! A threshold for each log would not do, because partitions under one load reach it together.
 
 use cairn_base::clock::Monotonic;
 use std::{collections::VecDeque, ops::Range, time::Duration};

@@ -4,6 +4,9 @@
 //! Only groups that are copied into the journal measure the cost per byte. A volume lends bandwidth that it saved while a
 //! group waited for segment syncs, so other groups would underestimate it. The estimate therefore expires, and the few
 //! groups that are copied then renew it.
+//!
+//! A group is limited by time, because a limit in bytes that suits a local disk lets seconds of work queue on a cloud
+//! volume.
 
 use super::byte_cost::ByteCost;
 use crate::JournalOptions;

@@ -4,6 +4,9 @@
 //! of work take slots in rotation, so each gets the same share, however many threads another one has.
 //!
 //! Checkpoints, write-back and new journal files take no slots. Appends depend on them, so they advance in proportion to the appends.
+//!
+//! Reads that live traffic waits for never yield: those of internal topics, for an in-sync follower, or near the log end. A
+//! follower far behind a saturated leader catches up only if its partitions receive less than its share of the disk.
 
 use super::pressure::Pressure;
 use cairn_base::clock::{Monotonic, SharedClock};

@@ -1,5 +1,9 @@
 //! Computes a store's cache id, which changes when the store may have lost unsynced writes (decision 104). It combines the
 //! mounted file system's id with the last loss that recovery has detected.
+//!
+//! A lost tail can leave no trace on disk, and a volume that disconnects loses it without a reboot. The broker registers
+//! with this id in the field `boot_id`. Unlike a flag, an id need not be cleared afterwards. Without `/sys`, or on file
+//! systems other than ext4, XFS and btrfs, only a trace that recovery finds reveals a remount.
 
 use crate::{
     engine::reserve::Reserve,

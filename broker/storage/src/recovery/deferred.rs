@@ -1,4 +1,7 @@
 //! Verifies the batches of [deferred frames](crate::journal) that no sync is known to cover. A missing one is a torn write.
+//!
+//! Recovery rewrites the intact batches before it syncs them, because a failed sync leaves its pages readable and marked
+//! clean.
 
 use crate::{
     OpenError,

@@ -1,6 +1,10 @@
 //! The in-memory state of one segment. `bytes` is the published length. Below it are whole batches that never change.
 //! After it are zeros or, until this process first appends, bytes that no journal frame records, which are then
 //! truncated.
+//!
+//! An append may pad its write with zeros to a multiple of 32 KiB, because the page cache handles large aligned writes with
+//! less CPU time. No needed data may therefore lie after the log end. A sync writes the padding too, so small segments,
+//! segments that are synced in place, and slow or quiet disks get none.
 
 pub(crate) mod files;
 pub(crate) mod hole;

@@ -1,6 +1,9 @@
 //! Decides how many bytes a scan reads from disk at a time. The kernel adds no read-ahead of its own (decision 107).
 //!
 //! A scan loads up to the next multiple of its window, so that the next scan of a sequential reader starts a whole request.
+//!
+//! With the device's `read_ahead_kb`, one page fault could queue megabytes before the next commit, and changing that
+//! setting needs root. Direct I/O would need a cache of its own.
 
 use crate::load::{DiskMonitor, Work};
 use bytes::Bytes;

@@ -1,5 +1,8 @@
 //! The checkpoint file: the state of every log in the store, and the frame sequence below which the journal is no
 //! longer needed. The file holds its content twice, each copy with its own checksum, and is replaced atomically.
+//!
+//! Recovery scans no segments, so with one copy a bad sector would prevent the startup. The second copy needs no further
+//! sync.
 
 use crate::{
     DeletionCause, OpenError,

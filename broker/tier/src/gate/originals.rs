@@ -1,4 +1,8 @@
 //! Reads the source's objects in place of the copies that a restore could not write, because the store is read-only.
+//!
+//! A rehearsal thus needs no right to change the backup. The cluster writes the copies once it can, so correcting wrong
+//! keys completes a real restore. Until then it has no backup, and an interrupted restore cannot resume if the source has
+//! deleted the metadata backup that it began with.
 
 use crate::format::{Entry, Kind, Manifest, ObjectId, ObjectName, Page, partition_prefix};
 use bytes::Bytes;

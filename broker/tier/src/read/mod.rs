@@ -4,6 +4,9 @@
 //! * Every failure of the store is [`FetchError::Remote`], which clients retry at the same offset. That includes a missing or
 //!   corrupt object, because the broker cannot tell a lost object from a faulty gateway or the wrong bucket.
 //! * A read returns batches of one chunk, and the aborted transactions of that chunk's index.
+//!
+//! Clients skip records after an out-of-range or corruption error, and only an operator may give records up. A cache on
+//! disk would compete with the logs for space.
 
 mod batches;
 mod cache;

@@ -2,6 +2,10 @@
 //!
 //! Any broker can run a call. A call keeps its state only in the metadata, so the operator can repeat it after any failure.
 //! A restore changes no object of its source.
+//!
+//! A broker cannot know whether it is part of a rehearsal, so a restored cluster reads its source's objects in place until
+//! the operator adopts them. The source's topic defaults become run-time defaults, because the new brokers' retention could
+//! delete restored records.
 
 mod adopt;
 mod backup;

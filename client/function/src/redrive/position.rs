@@ -1,4 +1,8 @@
 //! Decides where a redrive starts in the dead-letter topic. Does no I/O.
+//!
+//! The position is the offsets of a group whose name ends in `.redrive`, which brokers never expire. Storing it with the
+//! definitions would give workers the right to deploy. A mirror copies each topic separately, so a copied position could
+//! pass letters whose outputs never arrived.
 
 use cairn_client::{GroupOffset, dead_letter::Deleted};
 use std::ops::Range;

@@ -1,6 +1,9 @@
 //! The task of one function. It runs one session after another for the current revision, and backs off between them.
 //!
 //! Between sessions the worker is not a member of the function's group, so an operator can reset the group's offsets.
+//!
+//! A function that is paused, stopped or between retries has no member, so an operator can reset its offsets and a healthy
+//! worker can take over.
 
 use super::{
     EventKind,

@@ -2,6 +2,9 @@
 //!
 //! The membership shows the doctor that the sealer runs, also on an idle topic, and lets a later sealer with a copy of the directory
 //! replace this one. The committed offsets show the lag, and reveal a directory that was restored from a backup.
+//!
+//! Those offsets trail the checkpoint by one commit, and an administrator can reset them. Only a witness or a saved
+//! checkpoint then reveals a fork.
 
 use super::Interruption;
 use crate::event::Reporter;

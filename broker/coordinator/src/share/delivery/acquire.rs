@@ -1,5 +1,8 @@
 //! Turns a read of the log into locks. Offsets that have nothing to deliver are finished on the way: markers, aborted
 //! records, what compaction has removed and what retention has deleted.
+//!
+//! Only offsets that have records are locked. Kafka's clients need not acknowledge a response without records, so a locked
+//! hole would stall its partition.
 
 use super::{
     Delivery, Now, Owner,

@@ -7,6 +7,10 @@
 //! * Such a record is also *exclusive*: its session gets no other record until it is acknowledged.
 //! * A last attempt is delayed, by a different time on each broker. Otherwise a restarted worker would get
 //!   one from every leader at once.
+//!
+//! A good record reaches the limit only by sharing every crash of a bad one, so keeping last attempts apart suffices. With
+//! several bad records a good one can still die: the delays separate leaders only for short jobs, and a last attempt can
+//! reach a session that already holds records.
 
 use super::{
     Delivery, Now, Owner,

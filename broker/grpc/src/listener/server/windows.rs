@@ -3,6 +3,10 @@
 //! SETTINGS frame shrinks those of all its streams.
 //!
 //! Invariant: without a lease, the connection's window covers those of all its streams, so a call that waits blocks no other.
+//!
+//! A window is a promise to buffer, and windows that fill a long link would take gigabytes for a thousand connections.
+//! Leases give that memory to the busy ones. Pausing the socket instead would stop heartbeats too, and only move the bytes
+//! to the kernel.
 
 use super::{Http2, request_body::Inbound};
 use crate::listener::GrpcOptions;

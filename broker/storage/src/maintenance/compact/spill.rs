@@ -5,6 +5,9 @@
 //! 3. [`Spill::load_superseded`] merges those lists while the round rewrites the log.
 //!
 //! Each phase has the round's memory to itself: for one block per bucket, or for the map.
+//!
+//! With one round for each map of keys, the work would grow with the square of the keys. The file takes up to 32 bytes per
+//! record, and its index is outside `compaction-memory-bytes`. Without space for the file, a round covers one map.
 
 mod file;
 

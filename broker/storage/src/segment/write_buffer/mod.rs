@@ -6,6 +6,9 @@
 //! * A write buffer behaves like dirty pages of its file. A sync writes it first, and a read sees it. A crash loses it,
 //!   but the journal holds whatever part was acknowledged.
 //! * Few files have a write buffer, and none keeps it for long without appends.
+//!
+//! Leaders bypass the cache only with `cache-bypass=unread`, because a consumer that starts shortly after its producer
+//! would wait for the disk.
 
 mod activity;
 mod buffer;

@@ -1,4 +1,10 @@
 //! A session's transactions: what they contain, and what follows when one does not commit.
+//!
+//! The counts of skipped and lost input are written before the commit, so a crash can make them too high, but never too
+//! low. Inside the transaction, they would block all readers of statuses after a crash.
+//!
+//! The session reads the topics' settings only after a rejection, because a cached limit could fail a record that the topic
+//! now accepts.
 
 use super::{Flow, Session, receive};
 use crate::worker::{

@@ -3,6 +3,8 @@
 //! openraft cancels every AppendEntries after one heartbeat interval and every vote request after the leader lease. Both have
 //! to stay short for a fast failover, which makes them too short for a round trip on a slow link. `network.rs` sets the
 //! deadline of each RPC instead.
+//!
+//! This depends on where openraft uses timeouts, so check it when you upgrade that crate.
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use std::time::Duration;
