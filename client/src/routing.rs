@@ -4,6 +4,11 @@
 //! A "wish" is a request for a topic's route or for a refresh. Invariant: a table that covers a wish comes from a watch
 //! opened after that wish, on a broker whose metadata is at least as new as anything this client has seen. "No such
 //! topic" is therefore never a stale result.
+//!
+//! The client trusts the highest leader epoch, not the latest response, because a lagging or isolated broker would send it
+//! back to an old leader. A leader update wakes waiting requests regardless of their backoff.
+//!
+//! A broker that is isolated from its peers sends no updates. After a minute without any, the client asks another broker.
 
 mod table;
 mod watching;

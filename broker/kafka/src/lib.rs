@@ -8,6 +8,9 @@
 //!
 //! Invariants: responses are sent in request order. No memory is allocated for a declared length until it passes the
 //! size limit and admission. Malformed input closes its own connection and affects no other.
+//!
+//! The listener ignores bytes after the end of a request, because librdkafka and kafka-go send some. Other users of the
+//! decoder reject them.
 
 mod call;
 mod close_reason;

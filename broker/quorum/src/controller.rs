@@ -2,6 +2,9 @@
 //! with the state and proposes the commands from [`plan`](cairn_metadata::plan). It makes no decisions itself and never trusts
 //! its local view of leadership: a majority confirms the term before each step, and commands are rejected in any other
 //! term.
+//!
+//! A long gap between two checks counts as a pause, so the loop must run even when idle. It starts before its own broker
+//! registers, because after a power failure of all brokers nothing else could fence the earlier incarnations.
 
 use crate::{Handle, PeerStreamKind, PeerTransport, heartbeat::Receiver};
 use cairn_base::{

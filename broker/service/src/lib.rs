@@ -4,6 +4,21 @@
 //!
 //! The simulator runs the first four parts. They take timers, threads and random ids from their `Host`, use only `biased`
 //! selects, and never depend on the order of a hash map, so that a seed gives one trace.
+//!
+//! A change that depends on the current value, such as appending to a list, blocks other topic changes until this broker
+//! has applied it.
+//!
+//! A response can be a thousand times larger than its request. The broker limits how many items a request names before it
+//! looks them up, and describes a repeated item once.
+//!
+//! A call that takes a name checks its own permission. One that takes a partition id, such as a produce or a fetch, trusts
+//! that the listener got the id from `Broker::view` or checked it with `Broker::authorize_topic`.
+//!
+//! Permissions come from the newest metadata image, not the applied one, so a blocked disk does not delay a revocation.
+//!
+//! Reports on the disks' load take no log's lock, whose holder may be waiting for a saturated disk.
+//!
+//! TLS may hold decrypted bytes while the socket is silent, and needs a flush after a write.
 
 pub mod accept;
 #[doc(hidden)]

@@ -5,6 +5,13 @@
 //! Invariants:
 //! * All batches of one [`RemoteCopy`] come from one manifest. A later backup may lack the tombstone for a value in an earlier one.
 //! * A copy is absent only if the store has the cluster's marker. Any other failure leaves open whether it has the records.
+//!
+//! A restored log may still use its source's backup. Those batches get the log's leader epochs, and group offsets are
+//! capped as in the restore.
+//!
+//! After a loss event, a backup whose last leader epoch differs from the log's is no source.
+//!
+//! A segment is repaired as a whole, so it stays corrupt if another of its corrupt batches has no copy.
 
 use crate::{
     context::Context,

@@ -15,6 +15,17 @@
 //!
 //! The group fences a stale worker, so each process takes a random transactional id and needs no configured name. After a
 //! crash, consumers of the outputs wait for the open transaction's timeout.
+//!
+//! Only an error that a record's content causes may fail that record (`records.rs`). Every other error keeps the function's
+//! position.
+//!
+//! A text that can quote a record enters a status only through `Fault::hide` or `Status::log_output`, so that brokers
+//! encrypt it.
+//!
+//! The worker checks a group's offsets before it joins. Joining recreates an expired group, which would then look like that
+//! of a recreated input topic.
+//!
+//! The session cancels its calls to the consumer and the sandbox many times a second, so they must keep their progress.
 
 mod dead_letter;
 mod definitions;

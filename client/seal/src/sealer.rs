@@ -11,6 +11,12 @@
 //!
 //! Brokers never hold the key. The sealer starts a new tree rather than sign a fork, but not on a witness's word, because a
 //! lying witness could force that. It cannot detect a truncation of offsets that retention or compaction has removed since.
+//!
+//! The sealer reads with a plain consumer, because a group consumer stops while its coordinator is unavailable. The group's
+//! member only commits.
+//!
+//! A deposed leader looks like a truncation, and an outdated broker like a recreated topic. The sealer updates its routes
+//! before it starts a tree for either.
 
 mod appender;
 mod group;

@@ -6,6 +6,13 @@
 //!
 //! Only the Protobuf parser and linker come from libraries. The codecs are our own, because they must bound their recursion
 //! and output, keep exact digits and the order of fields, and name the field in each error.
+//!
+//! The canonical text is part of a schema's identity, so a change to it can give a registered schema a second id.
+//!
+//! Schemas and records are untrusted, and a panic or stack overflow aborts the broker. Bound every recursion, and charge
+//! repeated work to a step budget. A comparison that exhausts its budget reports an incompatibility.
+//!
+//! Pass decoded JSON on as text. `serde_json::Value` would reorder its fields.
 
 mod avro;
 mod compatibility;

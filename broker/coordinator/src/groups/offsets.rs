@@ -1,5 +1,11 @@
 //! The committed offsets of one group. They are sorted vectors, because the spare room in tree nodes would triple the size of a
 //! small group.
+//!
+//! After a truncation and new appends, a committed offset can refer to a different record. A commit therefore stores the
+//! leader epoch of the preceding record, and the next consumer sends it with its first fetch.
+//!
+//! Offsets for a topic that is missing from the coordinator's image belong to a deleted topic, and may be dropped. Unlike
+//! elsewhere, absence is proof here: a commit needs its topic in the image, and every later coordinator has a later image.
 
 use crate::record::CommittedOffset;
 

@@ -1,4 +1,7 @@
 //! Loads a shard: replays all records that its partition held when the shard was created, and any committed after them.
+//!
+//! A coordinator must not hold a thread while it waits for its high watermark. With too few in-sync replicas the wait is
+//! long, and fifty partitions would exhaust the blocking pool.
 
 use super::{Context, Event, Machine, Shard};
 use bytes::Bytes;

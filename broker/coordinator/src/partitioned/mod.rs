@@ -6,6 +6,9 @@
 //!   blocks or calls back while it holds that lock.
 //! * The results of successful writes reach the machine in log order.
 //! * A shard is loaded again only after the writes of its predecessor have completed, so it misses none of them.
+//!
+//! A leader that becomes cut off fails its waiting writes within its epoch, although they may still be committed. A
+//! coordinator then loads that partition again, or it would miss their markers.
 
 mod load;
 mod worker;

@@ -2,6 +2,9 @@
 //!
 //! Each request first replays what was committed since the last one, so the records of an external registry and of a write
 //! with an unknown outcome need no special handling. Writers run one at a time, and plan only once the whole log is committed.
+//!
+//! A replay that resumes and finds offsets missing starts over, because compaction may have removed tombstones that it
+//! never saw.
 
 mod repair;
 mod salvage;

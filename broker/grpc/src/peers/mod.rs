@@ -4,6 +4,8 @@
 //!
 //! Invariants: records have their own connection, so they never delay a vote or a heartbeat. An unresponsive peer costs
 //! its callers a timeout and affects nothing else. Only the calls of the service layer take a relay.
+//!
+//! A new call between brokers must use `RoutedChannels`, or a cut link stops it.
 
 mod appenders;
 mod channels;

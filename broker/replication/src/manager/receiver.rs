@@ -4,6 +4,10 @@
 //!
 //! A returning broker rejoins the ISR of quiet partitions while it still copies busy ones. Records below the leader's high
 //! watermark are therefore appended and synced on a second thread, so that producers do not wait for that backlog.
+//!
+//! The journal may report a sync before the append that it covers has returned. A report sent at that moment omits those
+//! records, and no later event would correct it. The follower therefore checks for a completed sync each time it records a
+//! new log end.
 
 use super::Replicas;
 use crate::{

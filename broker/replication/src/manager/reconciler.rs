@@ -6,6 +6,9 @@
 //! corruption, and its partition goes offline unless the metadata does not rely on this replica. In that case the
 //! replica is refilled from the leader, or starts empty if the metadata records that it was lost with its directory. To
 //! make this sound, a partition accepts no record until its log is below the mark. `removal.rs` deletes logs.
+//!
+//! A paused or disconnected process can outlive the start of its replacement. Partitions therefore act only on images that
+//! contain their own broker's registration. A broker exits when it finds a later registration under its id, or none.
 
 mod diverged;
 mod missing;

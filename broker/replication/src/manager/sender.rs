@@ -1,5 +1,8 @@
 //! The replica sender: the leader's end of a connection. Applies one follower's reports to the partitions, and builds
 //! pushes for the partitions in its queues.
+//!
+//! A position may arrive before the receiving broker knows that it leads, or that the sender is a replica. The stream keeps
+//! the position until the metadata arrives, so a failover needs no retry.
 
 use super::Replicas;
 use crate::{

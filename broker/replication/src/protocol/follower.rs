@@ -1,6 +1,15 @@
 //! Follower state of a partition. Decides which pushes belong to the current stream, where the log diverges from the
 //! leader's, and what is committed. A log is truncated where the epochs diverge, and never below the high watermark
 //! without a recorded loss (I15). Does no I/O.
+//!
+//! A follower drops an epoch in which it has no records, because its next records may belong to an earlier epoch. The
+//! journal still lists the dropped epoch, so recovery must drop it again at the next record.
+//!
+//! If an epoch ends where the leader's log starts, the leader knows only its number. The two logs may hold different
+//! records below that offset, so the follower keeps none of them.
+//!
+//! After an unclean election, a follower may have diverged at offsets that it has since deleted. If it shares no later
+//! record with the leader, it discards its log and replicates from the leader's log start.
 
 use super::messages::{PushedRecords, StreamId};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};

@@ -1,4 +1,14 @@
 //! A worker's session with this broker: the partitions that it fetches from, and the locks that it holds.
+//!
+//! Unlike a plain fetch, a session checks its permissions itself before each acquisition, because an acquisition counts as
+//! a delivery. The listener charges the quota.
+//!
+//! A fetch can be cancelled between acquiring and responding. Its records then stay in the session, which returns them
+//! uncounted if no later fetch takes them.
+//!
+//! Every read verifies its batches, so a queue sizes each read by the records that the worker wants.
+//!
+//! All queues together get one consumer's share of the remote cache's downloads.
 
 mod acknowledge;
 mod fetch;

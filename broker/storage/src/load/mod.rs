@@ -1,5 +1,7 @@
 //! What a store measures of its disk, and the decisions that follow from it: which batches are written only once, how much
 //! may queue, and how far background work yields to commits.
+//!
+//! Durability never depends on them. A read that yields sleeps, so its caller must hold no lock that an append needs.
 
 mod byte_cost;
 mod cost;

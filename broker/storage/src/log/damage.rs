@@ -1,5 +1,9 @@
 //! Handles reads that find no valid batch. The cause is either corruption, which is recorded by offset range so that
 //! all other offsets are still served, or a read plan that a concurrent change made stale.
+//!
+//! A corrupt length or last offset can look like a gap, so a read that starts in a gap verifies the batch before it. For
+//! the same reason, a corrupt range includes the gaps on both sides of its batches. Compaction skips a segment that has a
+//! corrupt range.
 
 use super::{Log, read::ReadPlan, rewrite::Source};
 use crate::{

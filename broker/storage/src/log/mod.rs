@@ -1,5 +1,8 @@
 //! The public handle of one log. All methods take `&self`, and an internal lock serializes changes. Start and end
 //! offsets are mirrored in atomics, so reading them never blocks.
+//!
+//! The lock's holder may be blocked on disk I/O, so async threads never wait for it. Reads return `WouldBlock`, and other
+//! callers check `Log::is_blocked` first.
 
 mod append;
 mod cleaning;

@@ -1,4 +1,9 @@
 //! Timestamp lookups. The index gives the position to start from, and batch headers determine which batches to decode.
+//!
+//! A lookup by time passes corrupt batches that the index shows to be too old. It verifies the batches after its index
+//! entry, and fails at a corrupt one unless both the header and the readable records are too old. No index has the
+//! timestamps of batches that a corrupt journal has lost. A lookup assumes that they are too old if a later record is, and
+//! otherwise fails.
 
 use super::{Log, damage::ReadFailure, read::ReadPlan};
 use crate::{

@@ -1,6 +1,9 @@
 //! A cache of open segment files, with one limit for all logs. A segment holds a weak reference, and the cache keeps
 //! the file open while it is in use. This module also creates and removes the files, so that one place knows which
 //! directory must be synced.
+//!
+//! Open segments only through `SegmentFiles`, and never replace a live handle: only the appender's handle knows the
+//! segment's write buffer.
 
 use super::{
     index::Index,

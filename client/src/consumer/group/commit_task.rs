@@ -1,6 +1,9 @@
 //! The commit task. It sends commits in order, merging those that queued up in the meantime and splitting them into as
 //! many requests as needed. A commit that gets no response, as during a broker restart, is retried until the request
 //! timeout.
+//!
+//! Each retry of a commit gets a new number. Otherwise a delayed first attempt could arrive later and move the offsets
+//! back.
 
 use super::{
     Shared,

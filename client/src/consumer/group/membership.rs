@@ -4,6 +4,11 @@
 //! Invariants: the member confirms an epoch only after it has stopped reading the partitions that the epoch revoked.
 //! The session timeout runs from when the last acknowledged heartbeat was *sent*, so the session never expires later
 //! here than at the coordinator.
+//!
+//! A member measures its session from sending a heartbeat, and the coordinator from receiving it, so the member stops
+//! reading first.
+//!
+//! The client cancels a heartbeat that a newer one has superseded, because its response would describe an outdated state.
 
 use super::GroupPartition;
 use bytes::Bytes;

@@ -11,6 +11,9 @@
 //! * No file is modified, and the log is unchanged until the new files are complete and synced. The checkpoint is the
 //!   commit point, as for compaction (decision 007): recovery finds either the corrupt file or the repaired one.
 //! * The range counts as corrupt until a checkpoint lists the new files.
+//!
+//! Repairing a compacted log also replaces the rest of its compacted part. A less compacted source may hold a value whose
+//! tombstone this replica has already dropped.
 
 mod copier;
 mod outputs;
