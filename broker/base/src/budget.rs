@@ -1,4 +1,4 @@
-//! Memory budgets for the state that clients create (decision 113). Each object holds a [`Charge`] for its estimated size.
+//! Memory budgets for the state that clients create. Each object holds a [`Charge`] for its estimated size.
 //!
 //! * Up to three quarters of a budget, every request is admitted.
 //! * The last quarter is a reserve. A client may grow only while it holds less than is free, and the largest client only while it

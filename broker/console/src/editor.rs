@@ -1,4 +1,4 @@
-//! Changes a pool's definitions as the caller, with the protocol of the command line (decision 075).
+//! Changes a pool's definitions as the caller, with the protocol of the command line.
 //!
 //! A change takes over the pool's one transactional id, reads the definitions, and then writes in one transaction. If another
 //! change starts in between, the coordinator fences this one. A change therefore commits only if what it read is still current.

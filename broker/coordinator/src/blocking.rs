@@ -1,4 +1,4 @@
-//! Keeps long work, and the waits for it, from stopping the other tasks of an async thread (decision 111).
+//! Keeps long work, and the waits for it, from stopping the other tasks of an async thread.
 //!
 //! Most requests take microseconds, so a thread for each shard would add two thread switches to every commit.
 

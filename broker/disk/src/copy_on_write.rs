@@ -1,5 +1,5 @@
 //! Detects copy-on-write file systems, and turns copy-on-write off where that is possible (btrfs). The storage engine relies
-//! on writes into allocated blocks needing no more space; with copy-on-write, every overwrite allocates (decision 027).
+//! on writes into allocated blocks needing no more space; with copy-on-write, every overwrite allocates.
 
 use crate::{DiskError, DiskResult, map::has_shared_extents};
 use rustix::{

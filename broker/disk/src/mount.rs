@@ -1,4 +1,4 @@
-//! Identifies the mounted instance of a file system (decision 104).
+//! Identifies the mounted instance of a file system.
 //!
 //! ext4, XFS and btrfs each create a directory in `/sys/fs` when they mount a volume, and remove it with the last unmount. Sysfs
 //! gives every new directory the next inode number, which is the same in all namespaces. The kernel's own mount ids do not

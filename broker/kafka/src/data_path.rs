@@ -1,4 +1,4 @@
-//! Decides which requests run on the async threads. All others run on the admin threads (decision 112).
+//! Decides which requests run on the async threads. All others run on the admin threads.
 
 use super::call::{Body, Call};
 use cairn_base::ids::TopicId;

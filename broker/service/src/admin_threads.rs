@@ -1,5 +1,5 @@
 //! The threads for requests whose work grows with the cluster, such as listings, reports and console pages. Such requests delay
-//! each other, but no produce request, fetch or heartbeat (decision 112).
+//! each other, but no produce request, fetch or heartbeat.
 //!
 //! The program that owns the async runtime starts them. Without them, a request runs on its caller's thread.
 //!

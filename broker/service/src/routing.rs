@@ -1,4 +1,4 @@
-//! Chooses the route of a call to another broker: the direct link, or one relay (decision 083). Raft, heartbeats and
+//! Chooses the route of a call to another broker: the direct link, or one relay. Raft, heartbeats and
 //! replication do not use it.
 //!
 //! The replication streams show which links work, so no call has to test a link that is down. Nothing here sends or repeats a

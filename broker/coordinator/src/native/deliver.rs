@@ -71,7 +71,7 @@ impl NativeGroup {
         Some(NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch, assigned })))
     }
 
-    /// Delays the write that follows a large one, so that the changes of many members share it (decision 111).
+    /// Delays the write that follows a large one, so that the changes of many members share it.
     pub(crate) fn pause_writes(&mut self, record_bytes: usize, now: Monotonic) {
         if record_bytes >= PAUSE_FROM_BYTES {
             let pause = Duration::from_millis((record_bytes / PAUSE_BYTES_PER_MS) as u64);

@@ -1,4 +1,4 @@
-//! Decides which calls run on the async threads. All others run on the admin threads (decision 112).
+//! Decides which calls run on the async threads. All others run on the admin threads.
 
 /// Whether producers or consumers wait for this method, a path such as `/cairn.v1.Log/Fetch`.
 pub(super) fn includes(path: &str) -> bool {

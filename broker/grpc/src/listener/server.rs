@@ -1,5 +1,5 @@
 //! The HTTP/2 server of the client listeners. It drives `h2` directly, because the memory budget changes the flow-control windows
-//! of open connections (decision 054).
+//! of open connections.
 //!
 //! Polling a request body reserves shared memory, so a handler must wait for its stream's own limits before it polls.
 

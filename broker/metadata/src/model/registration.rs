@@ -34,7 +34,7 @@ pub struct Registration {
     /// The broker epoch on its disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_epoch: Option<BrokerEpoch>,
-    /// The cache id (decision 104), which changes when unsynced writes may be lost. Earlier releases send the kernel's boot id.
+    /// The cache id, which changes when unsynced writes may be lost. Earlier releases send the kernel's boot id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
     /// Logs that may have lost synced data, according to recovery.

@@ -30,7 +30,7 @@ impl LeaderState {
         let stall = &mut self.stall;
         stall.own = own;
         let mut is_expired = false;
-        // A replica that counts as not fetching has already been silent for one lag time (decision 022).
+        // A replica that counts as not fetching has already been silent for one lag time.
         let isolated_limit = limit - context.lag_time;
         for (since, holds, limit) in [
             (&mut stall.stalled_since, is_stalled, limit),

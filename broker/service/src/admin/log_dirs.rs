@@ -1,4 +1,4 @@
-//! Checks requests to keep a replica in a given data directory. Nothing here moves a replica (decision 056).
+//! Checks requests to keep a replica in a given data directory. Nothing here moves a replica.
 //!
 //! A safe move would need a switch that is atomic across two journals. Deleting the replica and copying it again would
 //! leave acknowledged records with one replica less.

@@ -1,4 +1,4 @@
-//! The empty partitions of a wide session, which its fetches skip until their queues signal a change (decision 112).
+//! The empty partitions of a wide session, which its fetches skip until their queues signal a change.
 
 use super::subscription::{Status, Subscription, UNKNOWN_END};
 use crate::{Queues, partitions::fetch::ready_queue::ReadyQueue};

@@ -1,4 +1,4 @@
-//! Decides where a group starts in a topic (decision 086). The coordinator first applies the settings that were confirmed,
+//! Decides where a group starts in a topic. The coordinator first applies the settings that were confirmed,
 //! then has the leaders look up the offsets, and stores them before a member joins or a leader opens the queue.
 //!
 //! A leader that decided at its first open might lack a confirmed setting, and would skip the jobs sent since the join. The

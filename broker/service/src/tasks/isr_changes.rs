@@ -1,6 +1,6 @@
 //! Proposes the ISR changes of this broker's leaders to the metadata log, and gets their leadership proofs. `replication` decides
 //! on the changes and interprets the results. This module delivers a result for each, and never proposes a change that may still
-//! be queued (decision 110).
+//! be queued.
 //!
 //! The controller's commands wait in the same queue, so the changes in flight are limited. The quorum takes a broker's
 //! proposals in order, so once a later empty command commits, a change that timed out is either applied or lost.

@@ -1,4 +1,4 @@
-//! Writes checkpoints, a few logs at a time (decision 106). The order of the steps matters:
+//! Writes checkpoints, a few logs at a time. The order of the steps matters:
 //!
 //! 1. Read the frame sequence that the journal has already synced, and then list the changed logs. This begins a *pass*.
 //! 2. *Stage* each of those logs: encode its state as an entry, and make the files that the entry depends on durable.

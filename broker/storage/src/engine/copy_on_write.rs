@@ -1,5 +1,5 @@
 //! Prepares a store on a copy-on-write file system, so that a full disk rejects appends instead of failing a write into
-//! allocated blocks (decision 027). Runs at every startup. Where that cannot be ensured, it logs a warning and the store opens
+//! allocated blocks. Runs at every startup. Where that cannot be ensured, it logs a warning and the store opens
 //! anyway.
 //!
 //! A file that has data cannot turn copy-on-write off, so older journal files are copied and older segments take no

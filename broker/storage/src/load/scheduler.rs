@@ -1,4 +1,4 @@
-//! Shares one disk among the background work that can wait (decision 106).
+//! Shares one disk among the background work that can wait.
 //!
 //! While commits are delayed, such work runs in *slots*: one at a time, each followed by a pause that is left to commits. The kinds
 //! of work take slots in rotation, so each gets the same share, however many threads another one has.

@@ -1,4 +1,4 @@
-//! Computes a store's cache id, which changes when the store may have lost unsynced writes (decision 104). It combines the
+//! Computes a store's cache id, which changes when the store may have lost unsynced writes. It combines the
 //! mounted file system's id with the last loss that recovery has detected.
 //!
 //! A lost tail can leave no trace on disk, and a volume that disconnects loses it without a reboot. The broker registers

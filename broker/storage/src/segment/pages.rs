@@ -1,4 +1,4 @@
-//! Decides how many bytes a scan reads from disk at a time. The kernel adds no read-ahead of its own (decision 107).
+//! Decides how many bytes a scan reads from disk at a time. The kernel adds no read-ahead of its own.
 //!
 //! A scan loads up to the next multiple of its window, so that the next scan of a sequential reader starts a whole request.
 //!

@@ -1,4 +1,4 @@
-//! A group's start in a topic (decision 086). It is decided once, and a record says that it is. From then on, a partition
+//! A group's start in a topic. It is decided once, and a record says that it is. From then on, a partition
 //! without a state starts at its beginning.
 //!
 //! Invariant: a member's subscription is stored only while each of its topics is started or does not exist. A topic that

@@ -1,5 +1,5 @@
 //! The partitions that a Kafka consumer has read to their end. They keep waiting on their replicas between its fetches, so a
-//! fetch visits only those that have woken (decision 112).
+//! fetch visits only those that have woken.
 //!
 //! Neither a new log start nor a high watermark beyond the last stable offset wakes a reader, so a wide session reports
 //! those late.

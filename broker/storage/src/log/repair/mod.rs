@@ -9,7 +9,7 @@
 //! * Only exactly the missing data is accepted: whole batches with valid checksums, with the epoch that this log has
 //!   for those offsets, that fit between the surrounding batches (I36).
 //! * No file is modified, and the log is unchanged until the new files are complete and synced. The checkpoint is the
-//!   commit point, as for compaction (decision 007): recovery finds either the corrupt file or the repaired one.
+//!   commit point, as for compaction: recovery finds either the corrupt file or the repaired one.
 //! * The range counts as corrupt until a checkpoint lists the new files.
 //!
 //! Repairing a compacted log also replaces the rest of its compacted part. A less compacted source may hold a value whose

@@ -1,4 +1,4 @@
-//! Finds the superseded records of a log whose new keys exceed the offset map, by a partitioned hash join (decision 108).
+//! Finds the superseded records of a log whose new keys exceed the offset map, by a partitioned hash join.
 //!
 //! 1. [`Spill::add`] writes each record's offset and key hash to one of several buckets in a scratch file.
 //! 2. [`Spill::join`] loads one bucket at a time into an offset map, and writes the offsets that the map supersedes.
