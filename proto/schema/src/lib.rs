@@ -9,7 +9,7 @@
 //!
 //! The canonical text is part of a schema's identity, so a change to it can give a registered schema a second id.
 //!
-//! Schemas and records are untrusted, and a panic or stack overflow aborts the broker. Bound every recursion, and charge
+//! A panic or stack overflow aborts the broker. Bound every recursion, and charge
 //! repeated work to a step budget. A comparison that exhausts its budget reports an incompatibility.
 //!
 //! Pass decoded JSON on as text. `serde_json::Value` would reorder its fields.

@@ -2,7 +2,7 @@
 //! voter that responds and is in contact with the leader. It applies the same entries with the same code, but only in memory, so
 //! it begins with a snapshot after every startup.
 //!
-//! A voter that hears from no leader does the same, and so learns that it was removed. Any candidate raises its term, so a
+//! A voter that hears from no leader follows too, and so learns that it was removed. Any candidate raises its term, so a
 //! broker adopts a view of the quorum only if it names a leader.
 
 use super::{

@@ -1,5 +1,11 @@
 //! The sparse index of one segment: where to start scanning for an offset or a timestamp. A lookup always points at or
 //! before the requested batch, so a missing entry costs time but never changes the result.
+//!
+//! An index is the greatest timestamp (8), the last append time (8), a count (4) and the entries. Each entry is a batch's
+//! offset relative to the segment's base (4), its byte position (4) and the greatest timestamp before it (8).
+//!
+//! An index file is `CIDX`, version 1 (1), the segment's base offset (8), the number of segment bytes covered (8), the
+//! index, and a CRC-32 of all preceding bytes (4).
 
 use crate::decode::{Cursor, DecodeError, append_checksum, encode_count, verify_checksum};
 use cairn_base::ids::Offset;

@@ -3,6 +3,15 @@
 //!
 //! Recovery scans no segments, so with one copy a bad sector would prevent the startup. The second copy needs no further
 //! sync.
+//!
+//! Each copy has this layout, with little-endian numbers and sizes in bytes:
+//!
+//! ```text
+//! "CAIRNCKP", format 1 (4), content length (8), CRC-32 of the format and the content (4), then the content:
+//! the frame sequence that the checkpoint covers (8)
+//! count (4), each deleted log whose files may remain: id (8), cause (1)
+//! count (4), each log in ascending order: id (8), entry length (4), entry
+//! ```
 
 use crate::{
     DeletionCause, OpenError,

@@ -12,8 +12,7 @@
 //! Only the image says whether a commit applied. A leader keeps every manifest that it may have proposed until the pointer
 //! reaches or passes it (`upload/chain.rs`).
 //!
-//! A partition runs one job at a time, and a manifest takes its sequence number after its objects. The sweep depends on
-//! this order to tell garbage from an upload in flight.
+//! A manifest takes its sequence number after its objects. The sweep needs this order to tell garbage from an upload in flight.
 //!
 //! Timestamps need not rise with offsets, so an expired local segment does not imply that the objects before it have
 //! expired.

@@ -5,9 +5,6 @@
 //! The session timeout runs from when the last acknowledged heartbeat was *sent*, so the session never expires later
 //! here than at the coordinator.
 //!
-//! A member measures its session from sending a heartbeat, and the coordinator from receiving it, so the member stops
-//! reading first.
-//!
 //! The client cancels a heartbeat that a newer one has superseded, because its response would describe an outdated state.
 
 use super::GroupPartition;

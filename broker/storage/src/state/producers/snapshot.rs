@@ -1,6 +1,18 @@
 //! The on-disk encoding of producer state: a complete snapshot file, and the delta against a snapshot that the
 //! checkpoint stores. Decoding either returns exactly what was written or fails. The state can always be rebuilt from
 //! the batches.
+//!
+//! ```text
+//! "CPRD", version 1 (1), log end (8)
+//! forgotten producers (1): 0 none, 1 any id, 2 only ids up to the one that follows (8); plus 128 if transactions
+//!   follow the producers. 2 and 128 need feature level 2
+//! count (4), then for each producer in order of id:
+//!   id (8), epoch (2), end offset of its latest batch (8), an unused offset or -1 (8), last write time in ms (8),
+//!   count of its latest batches, at most five (1), each: first sequence (4), last sequence (4), base offset (8), end offset (8),
+//!   whether the broker set the append time (1), append time (8)
+//! if transactions: see broker/storage/src/state/transactions/codec.rs
+//! CRC-32 (4)
+//! ```
 
 use super::{ANY_ID, BATCHES_MAX, CachedBatch, Producer, Producers};
 use crate::decode::{Cursor, DecodeError, append_checksum, encode_count, verify_checksum};
