@@ -3,6 +3,8 @@
 //! The memory limit is `RLIMIT_DATA` on top of what the child has mapped at startup, which includes 64 MiB of allocator
 //! arenas. macOS does not enforce it. A failed heartbeat reveals a dead parent, because Linux's parent-death signal follows
 //! a thread and macOS has none.
+//!
+//! The child runs as the worker's user, without a system call filter.
 
 use crate::{
     host::{Host, Inbox},

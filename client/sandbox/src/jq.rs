@@ -1,4 +1,6 @@
 //! The jq engine: it decodes a record, runs the function's expressions, and writes each result as an output.
+//!
+//! After an upgrade of jaq, run `.ci/extended function-jq`, which compares the results with jq's.
 
 mod builtins;
 mod codec;

@@ -1,4 +1,7 @@
 //! File access. All changes to the evidence go through [`Disk`], which tests replace with one that fails.
+//!
+//! On Linux, a round that changes many files uses `syncfs`. That waits for every writer on the file system, and reports
+//! write errors only from Linux 5.8 on.
 
 #![expect(clippy::disallowed_methods, reason = "evidence is not broker data")]
 

@@ -2,6 +2,9 @@
 //! no I/O, and takes the time from its caller.
 //!
 //! A broker ties locks to the stream that delivered them, so each [`Link`] owns its records, and they end with it.
+//!
+//! Credit is per broker, so a slow application would take only the nearest broker's records. A broker whose records the
+//! member has returned unseen therefore gets credit first.
 
 mod link;
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! How a record's JSON form writes numbers, and exact conversions of their text.
+//!
+//! An encoder rejects a float of more than 15 digits for a decimal, because it has probably been rounded.
 
 /// A double holds every decimal number of this many significant digits.
 pub(crate) const DOUBLE_DIGITS: usize = 15;

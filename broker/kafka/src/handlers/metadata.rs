@@ -5,9 +5,7 @@
 //! broker in a cluster therefore delays the response briefly, and longer while a leader that it has just lost has no
 //! successor.
 //!
-//! A failed broker stays listed for 30 s unless it is frozen, because librdkafka ignores the new leaders of a broker that
-//! disappears until its next refresh. After a controlled shutdown it stays for half a second, because sarama keeps
-//! returning to a listed follower.
+//! After a controlled shutdown a broker stays listed only briefly, because sarama keeps returning to a listed follower.
 
 use super::{Call, describe_cluster::cluster_operations};
 use crate::{

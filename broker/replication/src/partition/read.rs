@@ -1,6 +1,9 @@
 //! Read requests and their results. Reads stop at the high watermark (I28). A new leader shows no high watermark until
 //! it reaches the epoch start offset (I14). A consumer whose records were truncated gets an error instead of different
 //! records (I31).
+//!
+//! A follower can adopt a local start before its image has the pointer that allowed it. In a cluster with a store, it
+//! therefore leaves every read below that start to the leader.
 
 mod records;
 

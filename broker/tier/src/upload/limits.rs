@@ -1,5 +1,7 @@
 //! Limits the bytes that a broker's uploads have in flight, and their average rate. Both limits are first come, first
 //! served.
+//!
+//! `remote-upload-bytes-per-second` spaces out whole objects.
 
 use crate::{context::Context, options::TierOptions};
 use parking_lot::Mutex;

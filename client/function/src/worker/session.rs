@@ -5,6 +5,8 @@
 //! * A transaction holds the outcomes of the oldest uncommitted inputs, and the offsets after exactly those inputs (F1).
 //! * Outcomes are sent in the order of their inputs, by one idempotent producer (F2).
 //! * Whenever the session discards inputs, it discards all of them with the sandbox that holds them, and rewinds the consumer.
+//!
+//! All partitions share the transaction, so one blocked output partition blocks the whole function.
 
 mod committing;
 mod reading;
