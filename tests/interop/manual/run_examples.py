@@ -15,9 +15,17 @@ from pages import ROOT, build_pages, read_blocks, script
 
 KAFKA_PAGE = "docs/build/connect-a-kafka-client.md"
 PAGES_WITH_CLIENTS = (KAFKA_PAGE, "docs/build/transactions.md", "docs/build/grpc.md")
-# Only the first block of these runs. Other blocks of Operate need further hosts or a fault, or run `cairn doctor`, which fails
+# Only the first block of these sections runs. Other blocks need further hosts or a fault, or run `cairn doctor`, which fails
 # after the dead letter of an earlier example.
-OPERATE_PAGES = ("tamper-evidence", "apply", "scaling", "memory", "recovery", "monitoring")
+OTHER_SECTIONS = (
+    ("docs/reference/topic-settings.md", "Large records"),
+    ("docs/operate/tamper-evidence.md", "introduction"),
+    ("docs/operate/apply.md", "introduction"),
+    ("docs/operate/sizing.md", "Scaling"),
+    ("docs/operate/sizing.md", "Memory"),
+    ("docs/operate/lost-quorum.md", "introduction"),
+    ("docs/operate/monitoring.md", "introduction"),
+)
 SECURE_SECTION = "Connect securely"
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
 TIMEOUT_SECONDS = 300
@@ -28,7 +36,7 @@ LOG_TAIL_LINES = 40
 def plain_script(has_clients: bool) -> str:
     pages = [page for page in ["README.md", "docs/start/concepts.md", *build_pages()] if has_clients or page not in PAGES_WITH_CLIENTS]
     blocks = [block for page in pages for block in read_blocks(page) if block.section != SECURE_SECTION]
-    blocks += [read_blocks(f"docs/operate/{name}.md")[0] for name in OPERATE_PAGES]
+    blocks += [next(block for block in read_blocks(page) if block.section == section) for page, section in OTHER_SECTIONS]
     return f"cairn-broker > broker.log 2>&1 &\nwait_until curl -f localhost:9644/readyz\n{script(blocks)}"
 
 

@@ -58,10 +58,7 @@ impl Shell {
 #[test]
 fn commands_of_the_manual_work_as_printed() -> Result<()> {
     let shell = Shell::start()?;
-    let manual = concat!(
-        include_str!("../../../docs/build/schemas.md"),
-        include_str!("../../../docs/reference/schemas.md")
-    );
+    let manual = include_str!("../../../docs/build/schemas.md");
     for block in manual.split("```").skip(1).step_by(2) {
         if let Some(script) = block.strip_prefix("sh\n") {
             shell.text(script)?;
