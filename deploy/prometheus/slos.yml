@@ -1,4 +1,4 @@
-# Burn-rate alerts for the SLOs of docs/operate/slos.md, from the metrics of `cairn canary`.
+# Burn-rate alerts for the SLOs of docs/operate/monitoring.md, from the metrics of `cairn canary`.
 # The error budgets are 0.001 for availability and 0.01 for latency.
 #
 # An alert needs the burn rate in a long and in a short window. The short window ends the alert soon after the errors stop.

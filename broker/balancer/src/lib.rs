@@ -1,5 +1,5 @@
 //! Plans the reassignments that even out disk use and traffic. This crate does no I/O and has no clock: the broker
-//! describes the [`Cluster`], and carries out what the [`Scheduler`] returns. `docs/reference/balancer.md` describes the behaviour.
+//! describes the [`Cluster`], and carries out what the [`Scheduler`] returns. `docs/operate/sizing.md#scaling` describes the behaviour.
 //!
 //! Invariants:
 //! * A plan never changes a partition's number of replicas, and never lowers its number of racks.

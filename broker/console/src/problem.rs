@@ -29,7 +29,7 @@ pub(crate) struct Problem {
     pub(crate) status: u16,
     /// The name of the HTTP status.
     pub(crate) title: &'static str,
-    /// A stable name: a gRPC error code without its prefix, or one of those in docs/reference/http-api.md.
+    /// A stable name: a gRPC error code without its prefix, or one of those in docs/build/http-api.md.
     pub(crate) error: &'static str,
     /// What went wrong, and what to do.
     pub(crate) detail: String,

@@ -13,7 +13,7 @@ use cairn_metadata::{
     ClusterState, Command, DiskCondition, Registration, TieringState, Topic, topic_config::Values,
 };
 
-/// One event. `docs/reference/telemetry.md` lists the kinds and their fields.
+/// One event. `docs/operate/monitoring.md` lists the kinds and their fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Change {
     kind: &'static str,

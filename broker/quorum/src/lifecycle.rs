@@ -41,7 +41,7 @@ pub enum JoinError {
     },
     /// The voters that this broker reaches are from before a recovery that its directory has seen.
     #[error(
-        "this directory belongs to generation {known} of the cluster, but the quorum is still in generation {found}: stop the voters that run on old directories (docs/operate/recovery.md)"
+        "this directory belongs to generation {known} of the cluster, but the quorum is still in generation {found}: stop the voters that run on old directories (docs/operate/lost-quorum.md)"
     )]
     OlderQuorum {
         /// The generation of the directory's last registration.

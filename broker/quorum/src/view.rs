@@ -90,7 +90,7 @@ impl QuorumLoss {
 
     /// Returns advice for the operator.
     pub fn advice(&self) -> String {
-        let recover = "stop all brokers and run `cairn cluster recover --data-dir DIR` on a voter that kept its data (docs/operate/recovery.md)";
+        let recover = "stop all brokers and run `cairn cluster recover --data-dir DIR` on a voter that kept its data (docs/operate/lost-quorum.md)";
         if self.formation_blocker.is_some() {
             return format!(
                 "Start every voter with the same --quorum. If a cluster existed and most voters lost their data, {recover}."

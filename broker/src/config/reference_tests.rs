@@ -20,7 +20,7 @@ No key is required. Each key can be set in three ways, and the first one that ap
 `cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. `--help` lists the common keys and
 `--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC --all` shows them.
 
-Some defaults [follow the machine](../operate/memory.md#defaults-by-machine). This page shows them for two cores and 1 GiB.
+Some defaults [follow the machine](../operate/sizing.md#memory). This page shows them for two cores and 1 GiB.
 
 An unknown key is an error. An unknown `CAIRN_` variable causes only a warning, unless it looks like a misspelled key.
 

@@ -125,7 +125,7 @@ fn new_voters(snapshot: &Snapshot, usable: Vec<&cairn_proto::v1::BrokerStatus>) 
 
 /// An isolated host sees the same as one whose peers are dead. A recovery there would split the cluster.
 const WITHOUT_QUORUM: &str = "If it is running, this host may be the one that is cut off: run the doctor from another. \
-    If it cannot return, start the other voters first, or see docs/operate/recovery.md.";
+    If it cannot return, start the other voters first, or see docs/operate/lost-quorum.md.";
 
 /// Advises on a broker that cannot return. A replacement needs a controller and leaders. One with the same id works everywhere,
 /// including in a StatefulSet, whose pods have fixed ids.

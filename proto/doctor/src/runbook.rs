@@ -63,9 +63,9 @@ mod tests {
 
     #[test]
     fn lines_are_joined_and_links_become_paths() {
-        let text = "\nSee `x[5m]` and\n[a](memory.md#connections).\n\n1. [d](#disk-full)\n2. **Read**\n   [f](../README.md).\n";
+        let text = "\nSee `x[5m]` and\n[a](sizing.md#connections).\n\n1. [d](#disk-full)\n2. **Read**\n   [f](../README.md).\n";
         let expected = [
-            "See `x[5m]` and a (docs/operate/memory.md#connections).",
+            "See `x[5m]` and a (docs/operate/sizing.md#connections).",
             "1. d (docs/operate/runbook.md#disk-full)",
             "2. Read f (docs/README.md).",
         ];

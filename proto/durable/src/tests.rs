@@ -189,7 +189,7 @@ fn reference_page_is_current() {
     });
     let page = format!(
         "# Durable state\n\n\
-         What each way of copying a cluster carries. See [backup and restore](../operate/tiering.md#what-is-backed-up),\n\
+         What each way of copying a cluster carries. See [backup and restore](../operate/backup-and-restore.md#what-is-backed-up),\n\
          [`export` and `apply`](../operate/apply.md), the [mirror](../operate/mirror.md), and a link's [planned move](links.md#what-moves).\n\
          A restore and an export name what they omit.\n\n\
          This page is generated from `proto/durable/src/table.rs`: `WRITE_STATE_PAGE=1 cargo test -p cairn-durable --lib reference`.\n\n\

@@ -1,4 +1,4 @@
-//! Loss of the majority, `cairn cluster recover`, and the backup and restore procedures of docs/operate/recovery.md.
+//! Loss of the majority, `cairn cluster recover`, and the backup and restore procedures of docs/operate/lost-quorum.md.
 
 mod unassigned_logs;
 

@@ -146,7 +146,7 @@ impl Reason {
                 format_one_of(waiting_for)
             ),
             Self::Recovering { waiting_for } => format!(
-                "Start {} with all data directories. If that is no longer possible, see \"The election\" in docs/operate/recovery.md.",
+                "Start {} with all data directories. If that is no longer possible, see \"The election\" in docs/operate/lost-quorum.md.",
                 list(waiting_for)
             ),
             Self::NoCompleteReplica { is_automatic: true, .. } => {

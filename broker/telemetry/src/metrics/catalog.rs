@@ -279,7 +279,7 @@ fn security(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot) -> fmt
 #[rustfmt::skip]
 fn memory(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
     let budgets = || snapshot.budgets.iter();
-    out.section("Memory", "`kind` names a [budget for client state](memory.md#client-state).")?;
+    out.section("Memory", "`kind` names a [budget for client state](../operate/sizing.md#client-state).")?;
     out.optional("cairn_memory_anonymous_bytes", "The broker's own resident memory, without mapped files", snapshot.process.as_ref().map(|usage| Gauge(usage.anonymous_bytes)))?;
     out.family("cairn_state_memory_bytes", "Estimated size of the state", ["kind"], budgets().map(|usage| ([Text(usage.kind)], Gauge(usage.bytes))))?;
     out.family("cairn_state_memory_limit_bytes", "Size of the budget. Rejections begin at three quarters of it", ["kind"], budgets().map(|usage| ([Text(usage.kind)], Gauge(usage.bytes_max))))?;

@@ -25,7 +25,7 @@ pub(super) fn forming(snapshot: &Snapshot) -> Option<Finding> {
             .evidence([reason.to_owned()])
             .impact("clients can neither log in, produce nor consume")
             .remedy(
-                "Start every voter with the same --quorum. If a cluster existed and these brokers lost their data, see docs/operate/recovery.md instead.",
+                "Start every voter with the same --quorum. If a cluster existed and these brokers lost their data, see docs/operate/lost-quorum.md instead.",
                 "cairn cluster health --wait 10m",
             ),
     )

@@ -86,7 +86,7 @@ pub(in crate::raft) fn check_not_fenced(
 fn fenced_message(directory: &Path, later: Generation) -> String {
     format!(
         "this voter is fenced: the cluster was recovered without it (generation {later}). Copy its data directory if it may hold \
-         records that the recovery lost, then remove {} and start the broker again (docs/operate/recovery.md)",
+         records that the recovery lost, then remove {} and start the broker again (docs/operate/lost-quorum.md)",
         directory.display()
     )
 }

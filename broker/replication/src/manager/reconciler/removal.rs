@@ -155,7 +155,7 @@ impl Reconciler {
         let end = stored.end();
         let problem = format!(
             "broker {broker} keeps an unassigned log of {topic}/{partition} with offsets {start}..{end}, because {reason}: \
-             see \"Unassigned logs\" in docs/operate/recovery.md"
+             see \"Unassigned logs\" in docs/operate/lost-quorum.md"
         );
         if self.kept_logs.get(&log) != Some(&problem) {
             tracing::warn!(event = "log_kept", topic_id = %id.topic, partition, "{problem}");
