@@ -99,7 +99,7 @@ impl Backup {
             cleanups: tiering.cleanups.clone().into_iter().collect(),
             topic_defaults: TopicDefaults::clone(&state.topic_defaults),
             group_configs: state.group_configs.clone().into_iter().collect(),
-            security: SecurityState::clone(&state.security),
+            security: SecurityState { login_secret: None, ..SecurityState::clone(&state.security) },
             next_producer: state.next_producer,
             schema_ids: state.schema_ids,
         })

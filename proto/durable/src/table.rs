@@ -300,7 +300,7 @@ pub const STATES: &[State] = &[
         ],
     },
     State {
-        name: "the cluster's id, feature level, quorum and bootstrap",
+        name: "the cluster's id, login secret, feature level, quorum and bootstrap",
         backup: Never,
         restore: NotNeeded,
         export: NotNeeded,
@@ -313,6 +313,7 @@ pub const STATES: &[State] = &[
             "ClusterState.feature_level",
             "SnapshotBody.log",
             "SecurityState.is_bootstrapped",
+            "SecurityState.login_secret",
         ],
     },
 ];

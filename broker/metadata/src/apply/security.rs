@@ -56,6 +56,8 @@ impl SecurityState {
             SecurityChange::AlterQuotas { entity, values } => self.alter_quotas(entity, values)?,
             SecurityChange::CreateSecret(_) if self.secret.is_some() => {}
             SecurityChange::CreateSecret(secret) => self.secret = Some(secret.clone()),
+            SecurityChange::CreateLoginSecret(_) if self.login_secret.is_some() => {}
+            SecurityChange::CreateLoginSecret(secret) => self.login_secret = Some(secret.clone()),
         }
         Ok(())
     }

@@ -119,6 +119,17 @@ fn either_cluster_turns_on_the_backup_of_every_topic() {
 }
 
 #[test]
+fn backup_lacks_the_first_login_secret_which_stays() {
+    let secret = |text: &str| crate::ClusterSecret(text.into());
+    let mut source = source();
+    for text in ["hunter2", "later"] {
+        source.apply(Command::AlterSecurity(SecurityChange::CreateLoginSecret(secret(text)))).unwrap();
+    }
+    assert_eq!(source.state.security.login_secret, Some(secret("hunter2")));
+    assert!(!String::from_utf8_lossy(&Backup::of(&source.state).unwrap().encode()).contains("hunter2"));
+}
+
+#[test]
 fn restore_carries_the_secret() {
     let secret = crate::ClusterSecret("hunter2".into());
     let mut source = source();

@@ -35,6 +35,9 @@ pub struct SecurityState {
     /// Encrypts the texts that only a topic's readers may see. The first such text creates it, and it never changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<ClusterSecret>,
+    /// Signs the console's logins. The brokers create it for the first user. It must never leave them, not even in a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login_secret: Option<ClusterSecret>,
 }
 
 impl SecurityState {
@@ -144,6 +147,8 @@ pub enum SecurityChange {
     },
     /// Stores the cluster's secret, unless it has one.
     CreateSecret(ClusterSecret),
+    /// Stores the secret that signs logins, unless the cluster has one.
+    CreateLoginSecret(ClusterSecret),
 }
 
 mod shared {

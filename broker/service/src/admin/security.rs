@@ -307,7 +307,9 @@ fn audit_of(change: &SecurityChange) -> Audit {
     };
     match change {
         SecurityChange::Bootstrap(_) => Audit::begin("bootstrap_security"),
-        SecurityChange::CreateSecret(_) => Audit::begin("create_secret"),
+        SecurityChange::CreateSecret(_) | SecurityChange::CreateLoginSecret(_) => {
+            Audit::begin("create_secret")
+        }
         SecurityChange::AlterUser { name, set, .. } => {
             Audit::begin(if set.is_empty() { "delete_credentials" } else { "set_credentials" })
                 .detail(format!("user {name:?}"))

@@ -127,7 +127,7 @@ impl Security {
         }))
     }
 
-    /// Writes the audit log, refreshes the token keys, watches the quorum and wakes sessions, until `stop` is cancelled.
+    /// Writes the audit log, refreshes the token keys, creates the login secret, watches the quorum and wakes sessions, until `stop` is cancelled.
     #[doc(hidden)]
     pub async fn run(self, metadata: cairn_quorum::Handle, stop: CancellationToken) {
         let keys = async {
@@ -136,7 +136,12 @@ impl Security {
             }
         };
         let background = stop.run_until_cancelled(async {
-            tokio::join!(keys, self.announce_changes(), self.watch_quorum(&metadata))
+            tokio::join!(
+                keys,
+                self.announce_changes(),
+                self.watch_quorum(&metadata),
+                self.create_login_secret(&metadata)
+            )
         });
         tokio::join!(background, self.audit_log().run(&stop));
     }

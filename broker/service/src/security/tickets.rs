@@ -1,33 +1,51 @@
 //! Tickets, which the console keeps in a cookie after a login. Every broker accepts them, and none stores them.
 //!
-//! A ticket for a password is `USER.EXPIRY.SIGNATURE`. Its signing key derives from the user's verifier, so it is void once the
-//! password changes. A ticket for a token is the token, and one for single sign-on is the ID token. Both are verified on each use.
+//! A ticket for a password is `USER.EXPIRY.SIGNATURE`. Its signing key has two parts. The user's verifier makes the ticket void once the
+//! password changes. The cluster's login secret is in no backup, so that a reader of the verifiers cannot sign.
+//!
+//! A ticket for a token is the token, and one for single sign-on is the ID token. Both are verified on each use.
 
 use super::{Client, LoginError, Security, Session, login::Identity};
+use crate::host;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use cairn_access::{Credential, Mechanism};
+use cairn_base::levels::Feature;
+use cairn_metadata::{ClusterSecret, ClusterState, Command, SecurityChange};
 use cairn_security::scram;
 use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
 
 const LIFETIME_MAX: Duration = Duration::from_secs(8 * 3600);
 /// Starts a ticket that holds a token. Base64 has no such character.
 const TOKEN_PREFIX: char = '~';
 /// Starts a ticket that holds an ID token.
 pub(super) const ID_TOKEN_PREFIX: char = '!';
+/// How long a login waits for the login secret, and a broker before it proposes one again.
+const SECRET_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn signature(credential: &Credential, claim: &str) -> String {
+/// Returns the cluster's part of the key, or `None` until it is stored. It is empty at a feature level that allows older
+/// brokers, so that they accept the same tickets.
+fn login_secret(image: &ClusterState) -> Option<String> {
+    match &image.security.login_secret {
+        Some(ClusterSecret(secret)) => Some(secret.clone()),
+        None => (!image.feature_level.allows(Feature::MetadataFormat6)).then(String::new),
+    }
+}
+
+fn signature(secret: &str, credential: &Credential, claim: &str) -> String {
     // A SCRAM exchange signs text that the client chooses with the server key alone.
-    let key = [credential.stored_key.as_slice(), &credential.server_key].concat();
+    let key = [credential.stored_key.as_slice(), &credential.server_key, secret.as_bytes()].concat();
     URL_SAFE_NO_PAD.encode(scram::sign(Mechanism::ScramSha256, &key, claim.as_bytes()))
 }
 
-fn issue(user: &str, credential: &Credential, expiry_ms: i64) -> String {
+fn issue(secret: &str, user: &str, credential: &Credential, expiry_ms: i64) -> String {
     let claim = format!("{}.{expiry_ms}", URL_SAFE_NO_PAD.encode(user));
-    format!("{claim}.{}", signature(credential, &claim))
+    format!("{claim}.{}", signature(secret, credential, &claim))
 }
 
 /// Returns the user, the verifier that signed the ticket, and the remaining lifetime.
 fn verify(
+    secret: &str,
     ticket: &str,
     now_ms: i64,
     credential_of: impl FnOnce(&str) -> Credential,
@@ -37,11 +55,36 @@ fn verify(
     let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
     let left_ms = u64::try_from(expiry_ms.parse::<i64>().ok()?.checked_sub(now_ms)?).ok()?;
     let credential = credential_of(&user);
-    scram::is_equal(signature(&credential, claim).as_bytes(), signed.as_bytes())
+    scram::is_equal(signature(secret, &credential, claim).as_bytes(), signed.as_bytes())
         .then(|| (user, credential, Duration::from_millis(left_ms)))
 }
 
 impl Security {
+    /// Stores the login secret as soon as the cluster has a user, so that no later login needs the quorum.
+    pub(super) async fn create_login_secret(&self, metadata: &cairn_quorum::Handle) {
+        let mut images = self.0.images.clone();
+        while images
+            .wait_for(|image| !image.security.users.is_empty() && login_secret(image).is_none())
+            .await
+            .is_ok()
+        {
+            let change = SecurityChange::CreateLoginSecret(ClusterSecret(cairn_security::random_text()));
+            if host::propose(metadata, Command::AlterSecurity(change)).await.is_ok() {
+                return;
+            }
+            sleep(SECRET_TIMEOUT).await;
+        }
+    }
+
+    async fn await_login_secret(&self) -> Option<String> {
+        let mut images = self.0.images.clone();
+        let image = timeout(SECRET_TIMEOUT, images.wait_for(|image| login_secret(image).is_some()))
+            .await
+            .ok()?
+            .ok()?;
+        login_secret(&image)
+    }
+
     /// Checks a password, and returns a ticket with its lifetime.
     #[doc(hidden)]
     pub async fn ticket_for_password(
@@ -56,9 +99,10 @@ impl Security {
         // Read the verifier first: if the password changes during the check, the ticket must be void.
         let credential = self.credential_of(user, None);
         self.conclude(client, "plain", self.check_password(user, password).await).await?;
+        let secret = self.await_login_secret().await.ok_or(LoginError::Busy)?;
         let lifetime = self.ticket_lifetime();
         let expiry_ms = self.0.clock.wall_ms() + i64::try_from(lifetime.as_millis()).unwrap_or(0);
-        Ok((issue(user, &credential, expiry_ms), lifetime))
+        Ok((issue(&secret, user, &credential, expiry_ms), lifetime))
     }
 
     /// Checks a token, and returns a ticket with the longest time to keep it.
@@ -87,8 +131,9 @@ impl Security {
         match (ticket.strip_prefix(TOKEN_PREFIX), client.listener.auth) {
             (Some(token), auth) if auth.oauth => self.check_token(token).await.ok(),
             (None, auth) if auth.plain => {
+                let secret = login_secret(&self.0.images.borrow())?;
                 let (user, credential, left) =
-                    verify(ticket, self.0.clock.wall_ms(), |user| self.credential_of(user, None))?;
+                    verify(&secret, ticket, self.0.clock.wall_ms(), |user| self.credential_of(user, None))?;
                 let mut identity = self.identify_user(&user, Some(&credential)).ok()?;
                 identity.lifetime = Some(left);
                 Some(identity)
@@ -120,13 +165,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticket_is_bound_to_its_user_expiry_and_password() {
+    fn ticket_is_bound_to_its_user_expiry_password_and_secret() {
         let [own, changed] = ["a", "b"].map(|password| scram::credentials(password).remove(0));
-        let ticket = issue("a.b", &own, 1000);
+        let ticket = issue("secret", "a.b", &own, 1000);
         let check = |ticket: &str, now_ms, credential: &Credential| {
-            verify(ticket, now_ms, |_| credential.clone()).map(|(user, _, left)| (user, left.as_millis()))
+            verify("secret", ticket, now_ms, |_| credential.clone())
+                .map(|(user, _, left)| (user, left.as_millis()))
         };
         assert_eq!(check(&ticket, 400, &own), Some(("a.b".into(), 600)));
+        assert_eq!(check(&issue("", "a.b", &own, 1000), 400, &own), None);
         assert_eq!(check(&ticket, 1001, &own), None);
         assert_eq!(check(&ticket, 400, &changed), None);
         assert_eq!(check(&ticket.replace(".1000.", ".9000."), 400, &own), None);

@@ -63,6 +63,9 @@ impl ClusterState {
             Command::Restore(crate::RestoreStep::Copied) => {
                 self.require(Feature::MetadataFormat6, "a restore from a read-only store")
             }
+            Command::AlterSecurity(crate::SecurityChange::CreateLoginSecret(_)) => {
+                self.require(Feature::MetadataFormat6, "the secret for logins")
+            }
             Command::AlterTiering(Ownership(crate::OwnershipChange::Claim(claim)))
                 if claim.anchor.is_some() =>
             {
