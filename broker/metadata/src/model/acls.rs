@@ -136,6 +136,12 @@ impl Acls {
         patterns.any(|pattern| pattern.resource_type == resource_type && pattern.covers(name))
     }
 
+    /// Returns the ACLs of all principals that cover a resource by its name or a prefix, and not by `*`.
+    pub fn naming<'a>(&'a self, resource_type: ResourceType, name: &'a str) -> impl Iterator<Item = &'a Acl> {
+        let acls = self.by_principal.values().flat_map(move |names| prefixes(names, name).flatten());
+        acls.filter(move |acl| acl.pattern.resource_type == resource_type && acl.pattern.covers(name))
+    }
+
     /// Whether the subject may write to at least one topic, existing or not.
     pub fn allows_writing_any_topic(&self, subject: Subject<'_>) -> bool {
         self.allows_some(subject, Operation::Write, ResourceType::Topic, "")

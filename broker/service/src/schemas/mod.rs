@@ -15,6 +15,7 @@ mod health;
 mod leader;
 mod lists;
 mod messages;
+mod namesakes;
 mod queries;
 mod references;
 mod released;

@@ -5,7 +5,7 @@ use super::{
     candidate::Candidate,
     leader::Leader,
     messages::{rendered, settings},
-    parse_guid, selected,
+    namesakes, parse_guid, selected,
 };
 use bytes::Bytes;
 use cairn_access::Operation;
@@ -28,7 +28,7 @@ impl Leader {
     ) -> Result<v2::SchemaVersionResponse> {
         let subject = self.target(snapshot, Operation::Describe, &request.subject)?;
         let find = |subject: &str| self.find_in(snapshot, subject, &request);
-        let found = in_contexts(snapshot, &subject, request.search_contexts, find)?;
+        let found = self.in_contexts(snapshot, &subject, request.search_contexts, find)?;
         self.authorize_namesake(&subject, found)?;
         let version = Some(self.version_with(found, rendered(snapshot, found, request.serialized)?));
         Ok(v2::SchemaVersionResponse { version, ..Default::default() })
@@ -100,8 +100,16 @@ impl Leader {
     ) -> Result<wire::SchemaById> {
         let (found, users, depends_on_subject) = match request.guid.as_deref().map(parse_guid).transpose()? {
             Some(guid) => {
-                let found = snapshot.version_with_guid(guid, &request.subject)?;
+                let mut found = snapshot.version_with_guid(guid, &request.subject)?;
                 let mut users = snapshot.versions_with_guid(guid);
+                let state = self.schemas.base.security().state();
+                let is_trusted = |version: &&Version| {
+                    *version.subject == *request.subject
+                        || !namesakes::has_foreign_writer(&state, &version.subject)
+                };
+                if !is_trusted(&found) {
+                    found = users.iter().copied().find(is_trusted).unwrap_or(found);
+                }
                 let count = users.len();
                 // A GUID covers neither the format nor what the references mean in each context.
                 users.retain(|user| user.schema.has_definition_of(&found.schema));
@@ -151,7 +159,7 @@ impl Leader {
             Some(filter) => {
                 snapshot.version_with_properties(&subject, &Vec::from_iter(filter.properties), deleted)?
             }
-            None => in_contexts(snapshot, &subject, request.search_contexts, |subject: &str| {
+            None => self.in_contexts(snapshot, &subject, request.search_contexts, |subject: &str| {
                 snapshot.version(subject, number, deleted)
             })?,
         };
@@ -186,26 +194,30 @@ impl Leader {
         };
         Ok(wire::SubjectIdsResponse { subjects: request.subjects.iter().map(ids).collect() })
     }
-}
 
-/// Calls `find` for the subject. If it finds nothing and `searches` is set, tries the subjects of the same name in other contexts.
-/// The caller checks the permission for the result.
-fn in_contexts<'a>(
-    snapshot: &'a Snapshot,
-    subject: &str,
-    searches: bool,
-    find: impl Fn(&str) -> Result<&'a Version>,
-) -> Result<&'a Version> {
-    let own = find(subject);
-    if !searches || !own.as_ref().is_err_and(|error| error.code() / 100 == 404) {
-        return own;
-    }
-    for other in snapshot.namesakes(subject) {
-        match find(other) {
-            // A reference may not exist in that context.
-            Err(error) if error.code() / 100 == 404 || error.code() == code::INVALID_SCHEMA => {}
-            found => return found,
+    /// Calls `find` for the subject. If it finds nothing and `searches` is set, tries the subjects of the same name in other contexts.
+    /// The caller checks the permission for the result.
+    fn in_contexts<'a>(
+        &self,
+        snapshot: &'a Snapshot,
+        subject: &str,
+        searches: bool,
+        find: impl Fn(&str) -> Result<&'a Version>,
+    ) -> Result<&'a Version> {
+        let own = find(subject);
+        if !searches || !own.as_ref().is_err_and(|error| error.code() / 100 == 404) {
+            return own;
         }
+        let security = self.schemas.base.security();
+        let permissions = security.permissions(&self.principal);
+        for other in namesakes::trusted(&security.state(), permissions.subject(), snapshot.namesakes(subject))
+        {
+            match find(other) {
+                // A reference may not exist in that context.
+                Err(error) if error.code() / 100 == 404 || error.code() == code::INVALID_SCHEMA => {}
+                found => return found,
+            }
+        }
+        own
     }
-    own
 }

@@ -189,7 +189,7 @@ impl Permissions<'_> {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    fn subject(&self) -> Subject<'_> {
+    pub(crate) fn subject(&self) -> Subject<'_> {
         Subject {
             principal: self.principal.name(),
             groups: self.principal.groups(),

@@ -1,0 +1,66 @@
+//! Decides which subjects of other contexts may stand in for one that a client has named without a context. Pure.
+//!
+//! Rights on a context alone allow a registration there, under any topic's name. Such a subject must not become that topic's
+//! schema, unless the client's own ACLs name the context too.
+
+use cairn_access::{Acl, AclMode, Operation, Permission, ResourceType};
+use cairn_metadata::{SecurityState, Subject};
+use cairn_proto::schemas::topic_of;
+
+/// Returns the subjects that `caller` may get. Those that its ACLs name come first.
+pub(super) fn trusted<'a>(
+    state: &SecurityState,
+    caller: Subject<'_>,
+    subjects: Vec<&'a str>,
+) -> Vec<&'a str> {
+    let is_callers = |acl: &Acl| acl.principal == caller.principal || caller.groups.contains(&acl.principal);
+    let (mut own, others): (Vec<_>, Vec<_>) = subjects
+        .into_iter()
+        .partition(|subject| state.acl_mode != AclMode::Enforce || grants(state, subject).any(is_callers));
+    own.extend(others.into_iter().filter(|subject| !has_foreign_writer(state, subject)));
+    own
+}
+
+/// Whether a principal that may not write the subject's topic may register its versions.
+pub(super) fn has_foreign_writer(state: &SecurityState, subject: &str) -> bool {
+    let topic = (ResourceType::Topic, topic_of(subject));
+    grants(state, subject).filter(|acl| matches!(acl.operation, Operation::Write | Operation::All)).any(
+        |acl| {
+            let host = acl.host.split('/').next().and_then(|address| address.parse().ok());
+            let writer = Subject { principal: &acl.principal, groups: &[], host };
+            !state.super_users.contains(&acl.principal)
+                && state.acls.decide(writer, Operation::Write, topic) != Some(Permission::Allow)
+        },
+    )
+}
+
+/// The allowances that name a subject with its context.
+fn grants<'a>(state: &'a SecurityState, subject: &'a str) -> impl Iterator<Item = &'a Acl> {
+    let acls = state.acls.naming(ResourceType::Topic, subject);
+    acls.filter(|acl| acl.permission == Permission::Allow && acl.pattern.name.starts_with(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_access::{Pattern, PatternType};
+    use std::sync::Arc;
+
+    #[test]
+    fn context_of_another_team_stands_in_only_for_that_team() {
+        let acls = [("User:a", ":.a:"), ("User:b", ":.team:"), ("User:b", "b.")].map(|(user, prefix)| {
+            let mut pattern = Pattern::topic(prefix);
+            pattern.pattern_type = PatternType::Prefixed;
+            Acl::allow(user, Operation::All, pattern)
+        });
+        let acls = Arc::new(acls.to_vec().into());
+        let state = SecurityState { acl_mode: AclMode::Enforce, acls, ..SecurityState::default() };
+        let [foreign, plain, own] = [":.a:b.t-value", ":.plain:b.t-value", ":.team:b.t-value"];
+        let of = |principal| {
+            trusted(&state, Subject { principal, groups: &[], host: None }, vec![foreign, plain, own])
+        };
+        assert_eq!(of("User:b"), [own, plain]);
+        assert_eq!(of("User:reader"), [plain, own]);
+        assert_eq!(of("User:a"), [foreign, plain, own]);
+    }
+}
