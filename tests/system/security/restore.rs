@@ -47,6 +47,14 @@ async fn restore_brings_back_users_acls_and_quotas_and_keeps_the_administrator()
     let reader = new.connect(new.files.login("reader", password)?).await?.admin();
     eventually("the reader sees its topic", async || Ok(Some(reader.describe_topic(TOPIC).await?))).await?;
     ensure!(reader.delete_topic(TOPIC).await.is_err(), "the ACLs are not enforced");
+
+    // The restored cluster knows all that the bucket has, which must not suffice to sign a login of its source.
+    let [at_source, ..] = lost.http()?;
+    let [at_copy, ..] = new.http()?;
+    let login = serde_json::json!({"user": "reader", "password": password}).to_string();
+    let cookie = at_copy.send("POST session", &login).await?.cookies();
+    at_copy.with("Cookie", &cookie).ok("GET topics", "").await?;
+    assert_eq!(at_source.with("Cookie", &cookie).error("GET topics", "").await?, "401 NOT_AUTHENTICATED");
     eventually("the restore is audited", async || {
         let is_restore =
             |line: &str| ["restore_cluster", "User:admin", &source].iter().all(|part| line.contains(part));

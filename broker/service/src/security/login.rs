@@ -152,8 +152,11 @@ impl Security {
         let stored = image.security.users.get(user).into_iter().flat_map(|user| &user.credentials);
         let fitting = stored.filter(|stored| mechanism.is_none_or(|mechanism| stored.mechanism == mechanism));
         fitting.min_by_key(|stored| stored.mechanism).cloned().unwrap_or_else(|| {
-            // Only authenticated clients learn the cluster id, and all brokers share it.
-            let seed = image.cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+            // All brokers must use the same seed. A client that knows it can tell which users exist.
+            let seed = match &image.security.login_secret {
+                Some(secret) => secret.0.clone(),
+                None => image.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
+            };
             scram::decoy(mechanism.unwrap_or(Mechanism::ScramSha256), seed.as_bytes(), user)
         })
     }

@@ -131,7 +131,7 @@ impl Security {
         match (ticket.strip_prefix(TOKEN_PREFIX), client.listener.auth) {
             (Some(token), auth) if auth.oauth => self.check_token(token).await.ok(),
             (None, auth) if auth.plain => {
-                let secret = login_secret(&self.0.images.borrow())?;
+                let secret = self.await_login_secret().await?;
                 let (user, credential, left) =
                     verify(&secret, ticket, self.0.clock.wall_ms(), |user| self.credential_of(user, None))?;
                 let mut identity = self.identify_user(&user, Some(&credential)).ok()?;
