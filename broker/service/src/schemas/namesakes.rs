@@ -7,31 +7,46 @@ use cairn_access::{Acl, AclMode, Operation, Permission, ResourceType};
 use cairn_metadata::{SecurityState, Subject};
 use cairn_proto::schemas::topic_of;
 
-/// Returns the subjects that `caller` may get. Those that its ACLs name come first.
+/// Returns the subjects that `caller` may get, the most trusted first.
 pub(super) fn trusted<'a>(
     state: &SecurityState,
     caller: Subject<'_>,
     subjects: Vec<&'a str>,
 ) -> Vec<&'a str> {
     let is_callers = |acl: &Acl| acl.principal == caller.principal || caller.groups.contains(&acl.principal);
-    let (mut own, others): (Vec<_>, Vec<_>) = subjects
-        .into_iter()
-        .partition(|subject| state.acl_mode != AclMode::Enforce || grants(state, subject).any(is_callers));
-    own.extend(others.into_iter().filter(|subject| !has_foreign_writer(state, subject)));
-    own
+    if state.acl_mode != AclMode::Enforce {
+        return subjects;
+    }
+    let rank = |subject: &str| {
+        let own: Vec<&Acl> = grants(state, subject).filter(|acl| is_callers(acl)).collect();
+        match (has_foreign_writer(state, subject), own.is_empty()) {
+            (false, false) => Some(0),
+            (true, false) if own.into_iter().any(is_write) => Some(1),
+            (false, true) => Some(2),
+            // Reading another team's context must not let that team override the topic's writers.
+            (true, false) => Some(3),
+            (true, true) => None,
+        }
+    };
+    let mut ranked: Vec<_> =
+        subjects.into_iter().filter_map(|subject| Some((rank(subject)?, subject))).collect();
+    ranked.sort_by_key(|entry| entry.0);
+    ranked.into_iter().map(|entry| entry.1).collect()
+}
+
+fn is_write(acl: &Acl) -> bool {
+    matches!(acl.operation, Operation::Write | Operation::All)
 }
 
 /// Whether a principal that may not write the subject's topic may register its versions.
 pub(super) fn has_foreign_writer(state: &SecurityState, subject: &str) -> bool {
     let topic = (ResourceType::Topic, topic_of(subject));
-    grants(state, subject).filter(|acl| matches!(acl.operation, Operation::Write | Operation::All)).any(
-        |acl| {
-            let host = acl.host.split('/').next().and_then(|address| address.parse().ok());
-            let writer = Subject { principal: &acl.principal, groups: &[], host };
-            !state.super_users.contains(&acl.principal)
-                && state.acls.decide(writer, Operation::Write, topic) != Some(Permission::Allow)
-        },
-    )
+    grants(state, subject).filter(|acl| is_write(acl)).any(|acl| {
+        let host = acl.host.split('/').next().and_then(|address| address.parse().ok());
+        let writer = Subject { principal: &acl.principal, groups: &[], host };
+        !state.super_users.contains(&acl.principal)
+            && state.acls.decide(writer, Operation::Write, topic) != Some(Permission::Allow)
+    })
 }
 
 /// The allowances that name a subject with its context.
