@@ -26,6 +26,7 @@ mod time;
 mod topic_defaults;
 mod transactions;
 mod types;
+mod writers;
 
 pub use backups::{
     AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ExpiredTopic, ReplacedLog,

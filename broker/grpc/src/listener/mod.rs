@@ -43,6 +43,7 @@ mod tiering;
 mod topic_defaults;
 mod transactions;
 mod waiting;
+mod writers;
 
 pub use delegated::DelegatedServices;
 pub use guard::{context, login_status};
@@ -164,6 +165,7 @@ impl ClientServices {
             .add_service(links::server(&services))
             .add_service(imports::ImportsService { services: services.clone(), bytes_max: batches_max })
             .add_service(private_texts::server(&services))
+            .add_service(writers::server(&services))
             .add_service(disks::server(&services, monitor.clone()))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::probes_server(&services, monitor.clone()))
@@ -254,6 +256,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::schemas_server::SERVICE_NAME,
         cairn_proto::v2::schemas_server::SERVICE_NAME,
         cairn_proto::v1::group_settings_server::SERVICE_NAME,
+        cairn_proto::v1::writers_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

@@ -23,6 +23,7 @@ pub(super) mod topic_defaults;
 pub(super) mod topics;
 #[doc(hidden)]
 pub mod validation;
+mod writers;
 
 pub use crate::audit;
 

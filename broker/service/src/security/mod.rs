@@ -20,6 +20,7 @@ mod session;
 mod single_sign_on;
 mod tickets;
 mod tokens;
+mod writers;
 
 pub(crate) use audit_log::AuditEntry;
 pub use audit_log::AuditLog;

@@ -1,0 +1,46 @@
+//! Compares the caller's permissions with those of a topic's writers.
+
+use super::{Admin, check_code};
+use crate::{AdminError, response::Answer, retry::code_of};
+use cairn_proto::v1::{
+    CompareWritersRequest, CompareWritersResponse, ErrorCode, writers_client::WritersClient,
+};
+use tonic::{Code, Response};
+
+impl Answer for CompareWritersResponse {
+    fn error(&self) -> (ErrorCode, &str) {
+        (code_of(self.error), &self.message)
+    }
+}
+
+impl Admin {
+    /// Returns those of the topics `reads` and `writes` on which the caller has that permission, and a writer of `topic` may lack it.
+    /// A broker that predates the call reports none.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    #[doc(hidden)]
+    pub async fn compare_writers(
+        &self,
+        topic: &str,
+        reads: &[String],
+        writes: &[String],
+    ) -> Result<Vec<String>, AdminError> {
+        let request =
+            CompareWritersRequest { topic: topic.to_owned(), reads: reads.to_vec(), writes: writes.to_vec() };
+        let call = self.request_with_quorum(true, |channel| {
+            let request = request.clone();
+            async move {
+                match WritersClient::new(channel).compare_writers(request).await {
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        Ok(Response::new(CompareWritersResponse::default()))
+                    }
+                    result => result,
+                }
+            }
+        });
+        let reply: CompareWritersResponse = call.await?;
+        check_code("", reply.error, reply.message)?;
+        Ok(reply.restricted)
+    }
+}
