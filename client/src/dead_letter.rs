@@ -2,11 +2,17 @@
 //! release.
 
 pub use cairn_proto::dead_letter::{
-    Deleted, HEADER_PREFIX, MIRROR_HEADER, Origin, REDRIVE_GROUP_SUFFIX, added_name, added_value, belongs_to,
-    is_copied, remove_mirror_headers, unsent_offsets,
+    Content, Deleted, HEADER_PREFIX, MIRROR_HEADER, Origin, REDRIVE_GROUP_SUFFIX, added_name, added_value,
+    belongs_to, is_copied, remove_mirror_headers, unsent_offsets,
 };
 
 use crate::{ConsumedRecord, Header, Record};
+
+/// Returns the copy in a letter, or what a letter would copy from a record.
+#[must_use]
+pub fn content_of(record: &ConsumedRecord) -> Content {
+    Content::new(record.key.clone(), record.value.clone(), &record.headers)
+}
 
 /// Gives `record` the key and the value of `source`, and the headers that `is_kept` selects.
 #[must_use]

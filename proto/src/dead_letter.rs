@@ -1,10 +1,15 @@
 //! The dead letters of queues and functions. Does no I/O. Only Cairn's own tools use this module, and it may change in any release.
 //!
 //! A letter's headers are those copied from its record, then the added ones, then one from each mirror that it has passed.
+//!
+//! Any writer of the dead-letter topic can make up a letter. If one of them may not write the redrive's target, the redrive uses a
+//! copy only if it equals the original, or if its user vouches for it. Letters have no signature, which another cluster could not
+//! verify after a failover.
 
 mod progress;
 pub mod redrive;
 
+use bytes::Bytes;
 use cairn_record::{Header, Headers};
 use std::{ops::Range, str::FromStr};
 
@@ -64,6 +69,39 @@ impl Origin {
             partition: added_value(headers, "partition")?,
             offset: added_value(headers, "offset")?,
         })
+    }
+}
+
+/// What a dead letter copies from its record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Content {
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<(String, Option<Bytes>)>,
+}
+
+impl Content {
+    /// Returns the same for a record and for a genuine copy in a letter.
+    #[must_use]
+    pub fn new(key: Option<Bytes>, value: Option<Bytes>, headers: &Headers) -> Self {
+        let copied = headers.iter().filter(is_copied);
+        let headers = copied.map(|header| (String::from_utf8_lossy(&header.key).into_owned(), header.value));
+        Self { key, value, headers: headers.collect() }
+    }
+
+    /// Compares a letter's copy with the record at its offset in `topic`, if there is one.
+    ///
+    /// # Errors
+    /// Explains to the user why the redrive has not used the copy.
+    pub fn verify(&self, topic: &str, original: Option<&Self>) -> Result<(), String> {
+        let finding = match original {
+            Some(original) if original == self => return Ok(()),
+            Some(_) => "has a different record",
+            None => "has no readable record",
+        };
+        Err(format!(
+            "topic '{topic}' {finding} at its offset, and a user with fewer permissions may have written the letter; if it is genuine, add --trust-copies"
+        ))
     }
 }
 

@@ -29,6 +29,7 @@ macro_rules! methods {
 methods!({
     READ "v1.Records/Read" v1::ReadRecordsRequest => v1::ReadRecordsResponse;
     DECRYPT_TEXTS "v1.PrivateTexts/DecryptTexts" v1::TextsRequest => v1::DecryptTextsResponse;
+    COMPARE_WRITERS "v1.Writers/CompareWriters" v1::CompareWritersRequest => v1::CompareWritersResponse;
     STATUS "v1.Cluster/Status" v1::StatusRequest => v1::StatusResponse;
     CREATE_TOPIC "v1.Admin/CreateTopic" v1::CreateTopicRequest => v1::CreateTopicResponse;
     DELETE_TOPIC "v1.Admin/DeleteTopic" v1::DeleteTopicRequest => v1::DeleteTopicResponse;

@@ -60,6 +60,11 @@ pub enum PoolError {
         "topic {0} has dead letters that a mirror copied, and a redrive in their cluster may have retried them"
     )]
     MirroredLetters(String),
+    /// A redrive would run the function with a permission on this topic that its pool's users lack.
+    #[error(
+        "the function would use your permission on topic {0}, which some workers and deployers of its pool lack"
+    )]
+    RestrictedTopic(String),
     /// A topic's leader sent nothing for too long.
     #[error("timed out reading topic {0}")]
     Timeout(String),

@@ -10,7 +10,10 @@
 
 mod position;
 mod retry;
+mod trust;
 mod writer;
+
+pub use trust::RedriveTrust;
 
 use crate::{
     PoolError,
@@ -51,6 +54,8 @@ pub struct RedriveOptions {
     /// Of the letters that a mirror has copied from another cluster, retry those with this timestamp or a later one, and skip the
     /// others permanently. Without it or `all`, the redrive fails at the first such letter.
     pub mirrored_since_ms: Option<i64>,
+    /// Which checks to omit.
+    pub trust: RedriveTrust,
 }
 
 /// What a redrive has committed so far. A dry run counts what it would commit.
@@ -66,7 +71,7 @@ pub struct RedriveSummary {
     pub outputs: u64,
     /// Letters that have failed again.
     pub failed: u64,
-    /// Letters without a copy, whose record is gone from the input.
+    /// Letters without a trusted copy, whose record is not in the input.
     pub missing: u64,
     /// Mirrored letters that are older than [`RedriveOptions::mirrored_since_ms`].
     pub skipped: u64,
@@ -106,9 +111,9 @@ impl RedriveSummary {
                 self.failed += 1;
                 reason
             }
-            Outcome::Missing => {
+            Outcome::Missing(reason) => {
                 self.missing += 1;
-                "the dead letter has no copy of the record, and the input topic no longer has it".to_owned()
+                reason
             }
         };
         if self.failures.len() < FAILURES_MAX {
@@ -156,6 +161,8 @@ impl Redrive {
             Err(AdminError::UnknownTopic { .. }) => return Err(PoolError::NoDeadLetters(topic)),
             described => described?.summary,
         };
+        Box::pin(options.trust.check_definition(&admin, pool, &definition.spec)).await?;
+        let verifies_copies = Box::pin(options.trust.verifies_copies(&admin, &definition.spec)).await?;
         let bookmark = Bookmark {
             group: redrive_group(pool, name, &input),
             topic: topic.clone(),
@@ -183,7 +190,7 @@ impl Redrive {
             offsets_total: position.iter().zip(&ends).map(|(start, end)| end.abs_diff(*start)).sum(),
             ..RedriveSummary::default()
         };
-        let runner = Box::pin(Runner::start(client, pool, name, definition)).await?;
+        let runner = Box::pin(Runner::start(client, pool, name, definition, verifies_copies)).await?;
         let group = cairn_pool::group(pool, name);
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
         Ok(Self {

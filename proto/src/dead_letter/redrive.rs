@@ -7,7 +7,7 @@
 //! every other letter before its offset, and the next run tries those again.
 
 use super::{
-    Deleted, Origin, belongs_to, is_copied,
+    Content, Deleted, Origin, belongs_to,
     progress::{Progress, UNSENT_MAX},
 };
 use cairn_record::Headers;
@@ -25,6 +25,8 @@ pub struct Options {
     pub discard_unsent: bool,
     /// Sends the record at a letter's offset even if its topic may have been recreated.
     pub trust_offsets: bool,
+    /// Sends a letter's copy without comparing it with the original.
+    pub trust_copies: bool,
 }
 
 /// A partition that the queue reads. Anyone who may write to the dead-letter topic can name others in a header.
@@ -36,6 +38,8 @@ pub struct Source {
     pub partition: u32,
     /// Whether the queue has a dead or unfinished record there.
     pub has_failures: bool,
+    /// Whether a writer of the dead-letter topic may lack the permission to write there.
+    pub is_restricted: bool,
 }
 
 /// A committed offset of the redrive's group in the dead-letter topic.
@@ -56,10 +60,16 @@ pub struct Letter {
     pub offset: i64,
     /// When it was written.
     pub timestamp_ms: i64,
-    /// Whether it has a key or a value.
-    pub has_payload: bool,
+    /// Its copy of the record, which may be empty.
+    pub content: Content,
     /// Its headers, after [`remove_mirror_headers`](super::remove_mirror_headers).
     pub headers: Headers,
+}
+
+impl Letter {
+    fn has_copy(&self) -> bool {
+        self.content != Content::default()
+    }
 }
 
 /// Which record to send for a letter.
@@ -74,8 +84,8 @@ pub enum Choice {
 /// What the caller has found at the offset of a letter's original.
 #[derive(Debug)]
 pub enum Original {
-    /// A record with this timestamp.
-    Found(i64),
+    /// A record with this timestamp and content.
+    Found(i64, Content),
     /// The original no longer exists.
     Gone,
     /// The original may exist, but cannot be read now, for this reason.
@@ -236,16 +246,22 @@ impl Redrive {
             self.skip(pass, letter.offset, "its headers do not name a record".into());
             return None;
         };
-        if self.source(&origin).is_none() {
+        let Some(source) = self.source(&origin) else {
             let reason = format!(
                 "the queue does not read {}/{}; if that topic was recreated, start a worker first",
                 origin.topic, origin.partition
             );
             self.skip(pass, letter.offset, reason);
             return None;
-        }
-        let has_copy = letter.has_payload || letter.headers.iter().any(|header| is_copied(&header));
-        Some(if has_copy { Choice::Copy(origin) } else { Choice::Original(origin) })
+        };
+        Some(if !letter.has_copy() {
+            Choice::Original(origin)
+        } else if source.is_restricted && !self.options.trust_copies {
+            // Equal content is proof enough, and a link's copy of the topic has another id.
+            Choice::Original(Origin { topic_id: None, ..origin })
+        } else {
+            Choice::Copy(origin)
+        })
     }
 
     /// Returns whether to send the record at the original's offset. Otherwise it counts the letter as missing, or skips it.
@@ -256,8 +272,14 @@ impl Redrive {
         origin: &Origin,
         found: Original,
     ) -> bool {
+        if letter.has_copy() {
+            let original = if let Original::Found(_, content) = &found { Some(content) } else { None };
+            let Err(reason) = letter.content.verify(&origin.topic, original) else { return true };
+            self.skip(pass, letter.offset, reason);
+            return false;
+        }
         match found {
-            Original::Found(timestamp_ms) => {
+            Original::Found(timestamp_ms, _) => {
                 if self.options.trust_offsets || !self.may_be_replaced(origin, timestamp_ms, letter) {
                     return true;
                 }
@@ -321,7 +343,11 @@ mod tests {
     const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 
     fn redrive(options: Options, has_failures: bool) -> Redrive {
-        Redrive::new("q", options, vec![Source { topic: "jobs".into(), partition: 0, has_failures }])
+        Redrive::new(
+            "q",
+            options,
+            vec![Source { topic: "jobs".into(), partition: 0, has_failures, is_restricted: true }],
+        )
     }
 
     /// A letter without a copy, written at time 1.
@@ -331,7 +357,12 @@ mod tests {
             key: format!("{HEADER_PREFIX}{name}").into(),
             value: Some(value.to_owned().into()),
         });
-        Letter { offset, timestamp_ms: 1, has_payload: false, headers: headers.into_iter().collect() }
+        Letter {
+            offset,
+            timestamp_ms: 1,
+            content: Content::default(),
+            headers: headers.into_iter().collect(),
+        }
     }
 
     fn origin(topic_id: Option<&str>) -> Origin {
@@ -373,6 +404,22 @@ mod tests {
         }
         assert_eq!(redrive.position_after_error(&pass, 0), Some(position(5, "unsent:1,3")));
         assert_eq!(redrive.position_after_error(&pass, 3), None, "an earlier commit covers these copies");
+    }
+
+    #[test]
+    fn copy_for_a_restricted_topic_stays_unsent_unless_it_equals_the_original() {
+        let content = |value: &'static str| Content::new(None, Some(value.into()), &Headers::default());
+        let mut redrive = redrive(Options::default(), false);
+        let mut pass = redrive.begin(0, 0..3, &[]);
+        let found =
+            [Original::Found(9, content("job")), Original::Found(0, content("other")), Original::Gone];
+        for (offset, found) in (0..).zip(found) {
+            let letter = Letter { content: content("job"), ..letter(offset, "q", "jobs") };
+            assert_eq!(redrive.choose(&mut pass, &letter), Some(Choice::Original(origin(None))));
+            assert_eq!(redrive.accepts_original(&mut pass, &letter, &origin(None), found), offset == 0);
+        }
+        pass.advance(3);
+        assert_eq!(pass.position(), position(3, "unsent:1,2"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! What ACLs do to lists, to streams that are already open, and in the audit mode.
 
+mod other_teams;
+
 use super::{Secured, TOPIC, USER, code};
 use anyhow::{Context as _, Result};
 use cairn_client::{Acl, AclMode, NewTopic, Operation, Pattern, PatternType, Record, ResourceType, StartAt};

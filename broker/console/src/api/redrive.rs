@@ -9,7 +9,7 @@ mod outcome;
 use crate::{
     body::JsonBody,
     caller::Caller,
-    methods::{READ, SEND},
+    methods::{COMPARE_WRITERS, READ, SEND},
     problem::{Problem, Result},
     safety::NOTE_HEADER,
 };
@@ -20,7 +20,7 @@ use axum::{
 };
 use cairn_proto::{
     dead_letter::{
-        REDRIVE_GROUP_SUFFIX, is_copied,
+        Content, REDRIVE_GROUP_SUFFIX, is_copied,
         redrive::{Choice, Letter, Options, Pass, Position, Redrive, Source},
         remove_mirror_headers,
     },
@@ -31,7 +31,10 @@ use lock::Lock;
 use original::read_original;
 use outcome::{Redriven, conclude, summary};
 use serde::Deserialize;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
@@ -49,6 +52,8 @@ pub(super) struct RedriveOptions {
     max_age: Option<String>,
     /// Gives up the dead letters that cannot be sent, instead of keeping them for the next run.
     discard_unsent: bool,
+    /// Sends the copies in the dead letters even if their topic no longer has the same records.
+    trust_copies: bool,
 }
 
 /// A record to send, with the offset of its letter.
@@ -200,8 +205,8 @@ impl Sender {
             let offset = record.offset;
             let mut headers = headers_of(&record);
             remove_mirror_headers(&mut headers);
-            let has_payload = record.key.is_some() || record.value.is_some();
-            let letter = Letter { offset, timestamp_ms: record.timestamp_ms, has_payload, headers };
+            let content = Content::new(record.key.clone(), record.value.clone(), &headers);
+            let letter = Letter { offset, timestamp_ms: record.timestamp_ms, content, headers };
             let is_due = self.redrive.take(pass, &letter, self.caller.backend.now_ms()).map_err(|error| {
                 Problem::conflict(format!(
                     "{error}: set the maximum age to the time since the last redrive, or to a longer time to send them all"
@@ -307,7 +312,12 @@ pub(super) async fn redrive_queue(
     JsonBody(request, _memory): JsonBody<RedriveOptions>,
 ) -> Result<Response> {
     let max_age = request.max_age.as_deref().map(parse_age).transpose()?;
-    let options = Options { max_age, discard_unsent: request.discard_unsent, trust_offsets: false };
+    let options = Options {
+        max_age,
+        discard_unsent: request.discard_unsent,
+        trust_offsets: false,
+        trust_copies: request.trust_copies,
+    };
     let queue = caller.describe_queue(&name).await?;
     let topic = queue.dead_letter_topic;
     if topic.is_empty() {
@@ -315,10 +325,18 @@ pub(super) async fn redrive_queue(
             "the queue has no dead-letter topic: name one with cairn queue config",
         ));
     }
+    let targets: BTreeSet<String> = queue.partitions.iter().map(|read| read.topic.clone()).collect();
+    let comparison = v1::CompareWritersRequest {
+        topic: topic.clone(),
+        reads: Vec::new(),
+        writes: Vec::from_iter(targets),
+    };
+    let restricted = caller.call(COMPARE_WRITERS, comparison).await?.restricted;
     let mut sources = Vec::new();
     for read in queue.partitions {
         let has_failures = read.dead + read.unfinished > 0;
-        sources.push(Source { topic: read.topic, partition: read.partition, has_failures });
+        let is_restricted = restricted.contains(&read.topic);
+        sources.push(Source { topic: read.topic, partition: read.partition, has_failures, is_restricted });
     }
     let partitions =
         u32::try_from(caller.routing(&topic).await?.partitions.len()).map_err(Problem::internal)?;

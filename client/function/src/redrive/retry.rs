@@ -3,6 +3,7 @@
 use crate::{PoolError, letter::Letter, load_module, records::output_record};
 use cairn_client::{
     AdminError, Client, ConsumeError, ConsumedRecord, Record,
+    dead_letter::content_of,
     single_record::{ReadError, Stored, read_at},
 };
 use cairn_pool::Definition;
@@ -16,8 +17,8 @@ pub(super) enum Outcome {
     Done(Vec<Record>),
     /// Why the record has failed again.
     Failed(String),
-    /// The letter has no copy of the record, and the input topic no longer has it.
-    Missing,
+    /// Why the code has not run: the letter has no trusted copy, and the input topic lacks the record.
+    Missing(String),
 }
 
 /// A letter with its outcome.
@@ -35,7 +36,7 @@ impl Retry {
         match &self.outcome {
             Outcome::Done(outputs) => outputs.clone(),
             Outcome::Failed(reason) if !self.keeps_reason => vec![self.letter.failed_again(reason)],
-            Outcome::Failed(_) | Outcome::Missing => vec![self.letter.unchanged()],
+            Outcome::Failed(_) | Outcome::Missing(_) => vec![self.letter.unchanged()],
         }
     }
 
@@ -46,7 +47,7 @@ impl Retry {
                 self.outcome = Outcome::Failed(format!("an output topic rejected an output: {reason}"));
             }
             Outcome::Failed(_) if !self.keeps_reason => self.keeps_reason = true,
-            Outcome::Failed(_) | Outcome::Missing => return false,
+            Outcome::Failed(_) | Outcome::Missing(_) => return false,
         }
         true
     }
@@ -60,6 +61,7 @@ pub(super) struct Runner {
     outputs: Vec<Arc<str>>,
     spec: cairn_sandbox::Spec,
     sandbox: Sandbox,
+    verifies_copies: bool,
 }
 
 impl Runner {
@@ -68,24 +70,21 @@ impl Runner {
         pool: &str,
         name: &str,
         definition: Definition,
+        verifies_copies: bool,
     ) -> Result<Self, PoolError> {
         let module = Box::pin(load_module(client, pool, name, &definition)).await?;
         let spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
         let sandbox = start_sandbox(client, &spec).await?;
         let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
-        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox })
+        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox, verifies_copies })
     }
 
     /// Fails only for a cause that is not the record's fault, such as an outage.
     pub(super) async fn retry(&mut self, mut letter: Letter) -> Result<Retry, PoolError> {
-        let input = match letter.copy() {
-            Some(input) => input,
-            None => {
-                let Some(original) = Box::pin(self.original(&letter)).await? else {
-                    return Ok(Retry { letter, outcome: Outcome::Missing, keeps_reason: false });
-                };
-                letter.timestamp_ms = Some(original.timestamp_ms);
-                Input::from(&original)
+        let input = match Box::pin(self.input(&mut letter)).await? {
+            Ok(input) => input,
+            Err(reason) => {
+                return Ok(Retry { letter, outcome: Outcome::Missing(reason), keeps_reason: false });
             }
         };
         let timestamp_ms = input.timestamp_ms;
@@ -109,6 +108,30 @@ impl Runner {
             None => Outcome::Failed("the sandbox returned no outcome".to_owned()),
         };
         Ok(Retry { letter, outcome, keeps_reason: false })
+    }
+
+    /// Returns the record that failed, or why it is missing.
+    async fn input(&self, letter: &mut Letter) -> Result<Result<Input, String>, PoolError> {
+        let copy = match letter.copy() {
+            Some(copy) if !self.verifies_copies => return Ok(Ok(copy)),
+            copy => copy,
+        };
+        let original = Box::pin(self.original(letter)).await?;
+        if copy.is_some() {
+            let content = original.as_ref().map(content_of);
+            if let Err(reason) =
+                content_of(&letter.record).verify(&self.definition.spec.input, content.as_ref())
+            {
+                return Ok(Err(reason));
+            }
+        }
+        let Some(original) = original else {
+            return Ok(Err(
+                "the dead letter has no copy of the record, and the input topic no longer has it".into(),
+            ));
+        };
+        letter.timestamp_ms = Some(original.timestamp_ms);
+        Ok(Ok(Input::from(&original)))
     }
 
     /// Reads the record that failed from the input topic. Returns `None` if it is gone.

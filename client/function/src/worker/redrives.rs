@@ -7,7 +7,7 @@ use super::{
     definitions::Definitions,
     function::{Shared, now_ms},
 };
-use crate::{PoolError, Redrive, RedriveOptions, RedriveSummary, records::Rejection};
+use crate::{PoolError, Redrive, RedriveOptions, RedriveSummary, RedriveTrust, records::Rejection};
 use cairn_pool::{RedriveProgress, RedriveRequest};
 use cairn_values::text::printable;
 use std::{collections::BTreeMap, convert::Infallible, future::pending};
@@ -51,6 +51,8 @@ async fn run(shared: &Shared, name: &str, request: &RedriveRequest) {
         dry_run: false,
         all: false,
         mirrored_since_ms: None,
+        // The worker runs this definition anyway.
+        trust: RedriveTrust { definition: true, copies: false },
     };
     let (progress, result) = match Box::pin(Redrive::open(&shared.client, &options)).await {
         Ok(mut redrive) => {

@@ -1,8 +1,9 @@
-//! Reads the record that a dead letter without a copy stands for.
+//! Reads the record that a dead letter without a trusted copy stands for.
 //!
 //! The hosting broker's metadata may lag, and `Records.Read` hides open and aborted transactions. An absent record therefore proves
 //! little. It counts as gone only if it lies before the log start of the very topic that the letter names.
 
+use super::headers_of;
 use crate::{
     caller::{Caller, topic_id_text},
     methods::READ_UNCHECKED,
@@ -10,7 +11,7 @@ use crate::{
 };
 use cairn_proto::{
     dead_letter::{
-        Origin,
+        Content, Origin,
         redrive::{Original, is_topic_deleted},
     },
     v1::{self, ErrorCode, read_records_request::Start},
@@ -65,7 +66,11 @@ fn interpret(origin: &Origin, mut page: v1::ReadRecordsResponse) -> Result<Looku
         _ => {
             Problem::check(page.error, &page.message)?;
             match page.records.pop().filter(|record| record.offset == origin.offset) {
-                Some(record) => (Original::Found(record.timestamp_ms), Some(record)),
+                Some(record) => {
+                    let content =
+                        Content::new(record.key.clone(), record.value.clone(), &headers_of(&record));
+                    (Original::Found(record.timestamp_ms, content), Some(record))
+                }
                 None => not_found(),
             }
         }
@@ -90,7 +95,7 @@ mod tests {
             };
             interpret(&origin, page).map(|lookup| lookup.0)
         };
-        assert!(matches!(find(Some("a"), ErrorCode::None, 0, 5), Ok(Original::Found(_))));
+        assert!(matches!(find(Some("a"), ErrorCode::None, 0, 5), Ok(Original::Found(..))));
         assert!(matches!(find(Some("a"), ErrorCode::OffsetOutOfRange, 6, 0), Ok(Original::Gone)));
         assert!(matches!(find(None, ErrorCode::OffsetOutOfRange, 6, 0), Ok(Original::Unknown(_))));
         assert!(matches!(find(Some("a"), ErrorCode::OffsetOutOfRange, 0, 0), Ok(Original::Unknown(_))));

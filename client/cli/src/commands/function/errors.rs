@@ -34,6 +34,7 @@ impl From<PoolError> for Failure {
                 .advise("to keep failed records from now on, deploy the function with --on-error dead-letter"),
             PoolError::UnknownRedrivePosition(_) => Self::failed(message)
                 .advise("add --all to retry every dead letter in the topic; that can repeat outputs of earlier redrives"),
+            PoolError::RestrictedTopic(_) => Self::failed(message).advise("review it with cairn function describe; to run it anyway, add --trust-definition"),
             PoolError::MirroredLetters(_) => Self::failed(message).advise(
                 "add --mirrored-since with a time shortly before the last complete redrive in that cluster, such as 3d\n\
                  if that cluster ran none, add --mirrored-since 1970-01-01",

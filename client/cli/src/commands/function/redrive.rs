@@ -10,7 +10,7 @@ use crate::support::{
     values::now_ms,
 };
 use cairn_client::TransactionError;
-use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary};
+use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust};
 use cairn_pool::{definitions_topic, group, redrive_id};
 use cairn_proto::access::NOT_AUTHORIZED;
 use serde::Serialize;
@@ -30,6 +30,12 @@ pub(crate) struct RedriveArgs {
     /// Of the dead letters that a mirror copied, retry those since this time, such as 3d or "2026-12-25 10:00" (UTC), and give up the older ones
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
     mirrored_since: Option<i64>,
+    /// Use the copies in the dead letters even if the input no longer has the same records
+    #[arg(long)]
+    trust_copies: bool,
+    /// Run the function with your permissions, even on topics that its pool's workers and deployers may not use
+    #[arg(long)]
+    trust_definition: bool,
 }
 
 fn parse_time(text: &str) -> Result<i64, cairn_values::ValueError> {
@@ -54,6 +60,7 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         dry_run: args.dry_run,
         all: args.all,
         mirrored_since_ms: args.mirrored_since,
+        trust: RedriveTrust { definition: args.trust_definition, copies: args.trust_copies },
     };
     let opened = Box::pin(Redrive::open(&session.client, &options)).await;
     let mut redrive = opened.map_err(|error| explain(error, &options))?;
@@ -132,7 +139,7 @@ fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
     failure.advise(format!(
         "a redrive needs read on the topic {} and on the groups that start with {}+,\n\
          read and write on the dead-letter topic, write on the outputs and on the transactional id {},\n\
-         and read on the input for letters without a copy; grant them with: cairn acl allow",
+         and read on the input for letters without a trusted copy; grant them with: cairn acl allow",
         definitions_topic(&options.pool),
         group(&options.pool, &options.name),
         redrive_id(&options.pool, &options.name)

@@ -18,14 +18,14 @@ use advice::{no_topic, not_a_queue};
 use cairn_client::{
     AdminError, Client, ConsumedRecord, Delivery, OffsetAt, ProduceError, Producer, Record, RecordRun,
     StartAt,
-    dead_letter::{Origin, REDRIVE_GROUP_SUFFIX, copy_content, is_copied, remove_mirror_headers},
+    dead_letter::{Origin, REDRIVE_GROUP_SUFFIX, content_of, copy_content, is_copied, remove_mirror_headers},
     group_lock::GroupLock,
     single_record::{Stored, next_run, read_at},
 };
 use cairn_proto::dead_letter::redrive::{
     Choice, Letter, Options, Original, Pass, Position, Redrive, Report, Source, is_topic_deleted,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Arguments of `queue redrive`.
 #[derive(Debug, clap::Args)]
@@ -44,6 +44,9 @@ pub(crate) struct RedriveArgs {
     /// For a dead letter without a copy or a topic id, send the record at its offset even if the topic may have been recreated
     #[arg(long)]
     trust_offsets: bool,
+    /// Send the copies in the dead letters even if their topic no longer has the same records
+    #[arg(long)]
+    trust_copies: bool,
 }
 
 struct Sender<'a> {
@@ -71,6 +74,8 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     let position_group = format!("{}{REDRIVE_GROUP_SUFFIX}", args.name);
     let described = admin.describe_topic(&topic).await;
     let partitions = described.map_err(|error| no_topic(&args.name, error))?.summary.partitions;
+    let targets: BTreeSet<String> = queue.partitions.iter().map(|read| read.topic.clone()).collect();
+    let restricted = Box::pin(admin.compare_writers(&topic, &[], &Vec::from_iter(targets))).await?;
     let producer = client.producer().build().await?;
     let lock = if args.dry_run {
         None
@@ -81,9 +86,11 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         max_age: args.max_age.map(|age| age.0),
         discard_unsent: args.discard_unsent,
         trust_offsets: args.trust_offsets,
+        trust_copies: args.trust_copies,
     };
     let sources = queue.partitions.into_iter().map(|read| Source {
         has_failures: read.dead + read.unfinished > 0,
+        is_restricted: restricted.contains(&read.topic),
         topic: read.topic,
         partition: read.partition,
     });
@@ -203,7 +210,7 @@ impl Sender<'_> {
             let letter = Letter {
                 offset: record.offset,
                 timestamp_ms: record.timestamp_ms,
-                has_payload: record.key.is_some() || record.value.is_some(),
+                content: content_of(&record),
                 headers: record.headers.clone(),
             };
             let is_due = self.redrive.take(pass, &letter, now_ms()).map_err(|error| {
@@ -239,7 +246,7 @@ impl Sender<'_> {
         Ok(None)
     }
 
-    /// Reads the record of a letter that has no copy. Returns `None` if the redrive must not send it.
+    /// Reads the record of a letter that has no trusted copy. Returns `None` if the redrive must not send it.
     async fn copy_original(
         &mut self,
         pass: &mut Pass,
@@ -254,7 +261,7 @@ impl Sender<'_> {
             read_at(self.client, &origin.topic, origin.partition, origin.offset).await?
         };
         let found = match &stored {
-            Stored::Record(record) => Original::Found(record.timestamp_ms),
+            Stored::Record(record) => Original::Found(record.timestamp_ms, content_of(record)),
             Stored::Absent if is_current => Original::Gone,
             Stored::Absent => {
                 Original::Unknown("its original was not found, but no reachable broker has a quorum".into())
