@@ -8,9 +8,11 @@ mod role;
 mod table;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 pub use role::TopicRole;
 pub use table::STATES;
+pub use trust::Trust;
 
 use std::collections::BTreeSet;
 
@@ -31,6 +33,8 @@ pub struct State {
     pub mirror: Handling,
     /// What `cairn link promote` and `revert` do with it.
     pub link: Move,
+    /// Who can write it, and whose permissions then act on it.
+    pub trust: Trust,
     /// What defines it in the sources: `Struct.field`, a constant, or the file that creates its topic.
     pub code: &'static [&'static str],
 }

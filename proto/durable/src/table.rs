@@ -4,7 +4,7 @@ use crate::{
     Backup::{Automatic, Metadata, Never, OnRequest},
     Handling::{Carried, NotNeeded, Omitted},
     Move::{Moved, Named, PerCluster},
-    MoveStep, State,
+    MoveStep, State, trust,
 };
 
 /// Every kind of durable state.
@@ -17,6 +17,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Carried("except settings that depend on the cluster"),
         link: Moved(MoveStep::Topics, "except settings that depend on the cluster"),
+        trust: trust::TOPICS,
         code: &[
             "ClusterState.topics",
             "ClusterState.names",
@@ -44,6 +45,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: Carried("as settings of each copied topic"),
         link: Moved(MoveStep::Topics, "as settings of each copied topic"),
+        trust: trust::CLUSTER,
         code: &["ClusterState.topic_defaults", "Topic.defaults"],
     },
     State {
@@ -54,6 +56,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::TOPICS,
         code: &["Topic.link"],
     },
     GROUP_OFFSETS,
@@ -65,6 +68,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::GROUPS,
         code: &["GROUP_KEY", "NATIVE_KEY", "MEMBERSHIP_KEY"],
     },
     State {
@@ -75,6 +79,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: Omitted(""),
         link: Moved(MoveStep::Queues, "from the first unfinished record"),
+        trust: trust::GROUPS,
         code: &["STATE_KEY", "STARTED_KEY"],
     },
     State {
@@ -85,6 +90,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Omitted(""),
         link: Moved(MoveStep::GroupSettings, ""),
+        trust: trust::GROUP_SETTINGS,
         code: &["ClusterState.group_configs"],
     },
     DEAD_LETTERS,
@@ -97,6 +103,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::BROKERS,
         code: &["ClusterState.next_producer", "Topic.earlier_producers_below"],
     },
     SCHEMAS,
@@ -109,6 +116,7 @@ pub const STATES: &[State] = &[
         apply: Carried("from files"),
         mirror: Omitted(""),
         link: Moved(MoveStep::Pools, ""),
+        trust: trust::POOLS,
         code: &["MODULES_PARTITION"],
     },
     State {
@@ -119,6 +127,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: Omitted(""),
         link: Moved(MoveStep::Pools, ""),
+        trust: trust::GROUPS,
         code: &["REDRIVE_SUFFIX"],
     },
     State {
@@ -129,6 +138,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::POOLS,
         code: &["REDRIVE_REQUEST_PREFIX"],
     },
     State {
@@ -139,6 +149,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Omitted(""),
         link: Moved(MoveStep::Pools, ""),
+        trust: trust::POOLS,
         code: &["TABLE_PREFIX"],
     },
     State {
@@ -149,6 +160,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::FILES,
         code: &[],
     },
     FUNCTION_STATUS,
@@ -162,6 +174,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: Omitted(""),
         link: Named(MoveStep::Groups, "a sealer's group stops the move"),
+        trust: trust::FILES,
         code: &[],
     },
     CANARY,
@@ -173,6 +186,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Omitted(""),
         link: Named(MoveStep::Access, "a missing one stops `--all`"),
+        trust: trust::CLUSTER,
         code: &["SecurityState.users"],
     },
     State {
@@ -183,6 +197,7 @@ pub const STATES: &[State] = &[
         apply: Carried("from files or variables"),
         mirror: Omitted(""),
         link: Named(MoveStep::Access, "set them with the users"),
+        trust: trust::CLUSTER,
         code: &[],
     },
     State {
@@ -193,6 +208,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::BROKERS,
         code: &["SecurityState.secret"],
     },
     State {
@@ -203,6 +219,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: Omitted(""),
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &["SecurityState.super_users"],
     },
     State {
@@ -213,6 +230,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Omitted(""),
         link: Named(MoveStep::Access, "`run --acls` copies them; a missing one stops `--all`"),
+        trust: trust::CLUSTER,
         code: &["SecurityState.acls"],
     },
     State {
@@ -223,6 +241,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: Omitted(""),
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &["SecurityState.acl_mode"],
     },
     State {
@@ -233,6 +252,7 @@ pub const STATES: &[State] = &[
         apply: Carried(""),
         mirror: Omitted(""),
         link: Named(MoveStep::Access, "a missing one stops `--all`"),
+        trust: trust::CLUSTER,
         code: &["SecurityState.quotas"],
     },
     State {
@@ -243,6 +263,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &["ClusterState.throttles"],
     },
     State {
@@ -253,6 +274,7 @@ pub const STATES: &[State] = &[
         apply: Omitted(""),
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &["ClusterState.balancer"],
     },
     State {
@@ -263,6 +285,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &["TieringState.cleanups", "TieringState.borrowed", "TieringState.adopted"],
     },
     State {
@@ -273,6 +296,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &[
             "TieringState.store",
             "TieringState.is_recovered",
@@ -291,6 +315,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &[
             "ClusterState.brokers",
             "ClusterState.decommissioned",
@@ -307,6 +332,7 @@ pub const STATES: &[State] = &[
         apply: NotNeeded,
         mirror: NotNeeded,
         link: PerCluster,
+        trust: trust::CLUSTER,
         code: &[
             "ClusterState.cluster",
             "ClusterState.index",
@@ -328,6 +354,7 @@ pub(crate) const RECORDS: State = State {
     apply: Omitted(""),
     mirror: Carried(""),
     link: Moved(MoveStep::Topics, ""),
+    trust: trust::RECORDS,
     code: &["TieringState.pointers"],
 };
 
@@ -339,6 +366,7 @@ pub(crate) const GROUP_OFFSETS: State = State {
     apply: Omitted(""),
     mirror: Carried("with `--groups`, except those of functions and sealers"),
     link: Moved(MoveStep::Groups, "except those of sealers"),
+    trust: trust::GROUPS,
     code: &["OFFSETS_TOPIC", "OFFSET_KEY"],
 };
 
@@ -350,6 +378,7 @@ pub(crate) const DEAD_LETTERS: State = State {
     apply: Omitted("only their topic"),
     mirror: Carried("like other records"),
     link: Moved(MoveStep::Topics, "like other records"),
+    trust: trust::DEAD_LETTERS,
     code: &["client/cli/src/commands/queue/config.rs"],
 };
 
@@ -361,6 +390,7 @@ pub(crate) const TRANSACTIONS: State = State {
     apply: NotNeeded,
     mirror: NotNeeded,
     link: PerCluster,
+    trust: trust::TRANSACTIONS,
     code: &["TRANSACTION_TOPIC"],
 };
 
@@ -372,6 +402,7 @@ pub(crate) const SCHEMAS: State = State {
     apply: Carried("exported ones with their ids, declared ones with new ids"),
     mirror: Carried("if you name `_schemas`"),
     link: Moved(MoveStep::Schemas, "with `_schemas`"),
+    trust: trust::SCHEMAS,
     code: &["SCHEMAS_TOPIC", "ClusterState.schema_ids"],
 };
 
@@ -383,6 +414,7 @@ pub(crate) const FUNCTIONS: State = State {
     apply: Carried(""),
     mirror: Omitted(""),
     link: Moved(MoveStep::Pools, ""),
+    trust: trust::POOLS,
     code: &["DEFINITIONS_PREFIX", "client/function/src/topics.rs"],
 };
 
@@ -394,6 +426,7 @@ pub(crate) const FUNCTION_STATUS: State = State {
     apply: NotNeeded,
     mirror: NotNeeded,
     link: PerCluster,
+    trust: trust::STATUS,
     code: &["STATUS_PREFIX"],
 };
 
@@ -405,6 +438,7 @@ pub(crate) const MIRROR_PROGRESS: State = State {
     apply: Omitted(""),
     mirror: NotNeeded,
     link: Named(MoveStep::Topics, "stops `--all`"),
+    trust: trust::COPIERS,
     code: &["STATE_TOPIC_PREFIX", "client/mirror/src/store.rs"],
 };
 
@@ -416,6 +450,7 @@ pub(crate) const LINK_STATE: State = State {
     apply: Omitted(""),
     mirror: NotNeeded,
     link: PerCluster,
+    trust: trust::COPIERS,
     code: &["LINK_TOPIC_PREFIX", "client/link/src/store.rs"],
 };
 
@@ -427,5 +462,6 @@ pub(crate) const CANARY: State = State {
     apply: NotNeeded,
     mirror: NotNeeded,
     link: PerCluster,
+    trust: trust::RECORDS,
     code: &["CANARY_TOPIC", "client/cli/src/commands/canary/topic.rs"],
 };

@@ -170,6 +170,23 @@ fn cell(handling: Handling) -> String {
     }
 }
 
+/// Has one row for all kinds of state with the same writers and actors.
+fn trust_section() -> String {
+    let rows = STATES.iter().filter_map(|state| {
+        let names: Vec<_> =
+            STATES.iter().filter(|other| other.trust == state.trust).map(|other| other.name).collect();
+        let crate::Trust { writers, actors, limit } = state.trust;
+        (names[0] == state.name)
+            .then(|| format!("| {} | {writers} | {actors} | {limit} |\n", names.join("; ")))
+    });
+    format!(
+        "\n## Who can write it\n\n\
+         A restore also trusts everyone who can write the bucket, and `cairn apply` trusts its file.\n\n\
+         | state | writing needs | whose permissions act on it | limit |\n|---|---|---|---|\n{}",
+        rows.collect::<String>()
+    )
+}
+
 #[test]
 fn reference_page_is_current() {
     let rows = STATES.iter().map(|state| {
@@ -193,8 +210,9 @@ fn reference_page_is_current() {
          [`export` and `apply`](../operate/apply.md), the [mirror](../operate/mirror.md), and a link's [planned move](links.md#what-moves).\n\
          A restore and an export name what they omit.\n\n\
          This page is generated from `proto/durable/src/table.rs`: `WRITE_STATE_PAGE=1 cargo test -p cairn-durable --lib reference`.\n\n\
-         | state | backup | restore | export | apply | mirror | planned move |\n|---|---|---|---|---|---|---|\n{}",
-        rows.collect::<String>()
+         | state | backup | restore | export | apply | mirror | planned move |\n|---|---|---|---|---|---|---|\n{}{}",
+        rows.collect::<String>(),
+        trust_section()
     );
     if std::env::var_os("WRITE_STATE_PAGE").is_some() {
         fs::write(path_of(PAGE), &page).unwrap();
