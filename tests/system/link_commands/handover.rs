@@ -74,9 +74,11 @@ async fn function_and_queue_move_in_both_directions() -> Result<()> {
     expect_stop(&pair, "promote old orders", "function:bill")?;
     expect_stop(&pair, "promote old --all --dry-run", "topic:late")?;
     expect_stop(&pair, "promote old --all --skip topic:late", "user:shop")?;
+    run(&pair, &on_source(&pair, "queue config idle --dead-letter-topic late"))?;
+    expect_stop(&pair, "promote old --all --skip topic:late|user:.*", "its dead-letter topic late")?;
     assert_eq!(paused(&pair)?, [false, false]);
     assert_eq!(
-        pair.command("promote old --all --skip topic:late|user:.*", 0)?.json()?["moved"],
+        pair.command("promote old --all --skip topic:late|user:.*|idle", 0)?.json()?["moved"],
         json!(["function:bill"])
     );
     assert_eq!(paused(&pair)?, [true, false]);

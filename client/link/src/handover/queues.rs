@@ -15,6 +15,8 @@ use cairn_kafka_client::GroupKind;
 use cairn_mirror::Side;
 use std::collections::{BTreeMap, BTreeSet};
 
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 /// A queue that moves.
 pub(super) struct Transfer {
     pub(super) name: String,
@@ -118,6 +120,15 @@ impl Handover<'_> {
             let moves =
                 moving.contains(&group) || (self.scope.is_all && selects_group(pattern.as_ref(), &group));
             if moves && current != set && !self.scope.skips(&group) {
+                // The user who named the topic may write it in the old cluster. Its namesake in the new one may have another owner.
+                if let Some(topic) = set.get(DEAD_LETTER_TOPIC)
+                    && !topic.is_empty()
+                    && current.get(DEAD_LETTER_TOPIC) != Some(topic)
+                    && self.location(topic) == Location::Unlinked
+                {
+                    plan.left.insert(group, format!("the link does not copy its dead-letter topic {topic}"));
+                    continue;
+                }
                 let reset = current.into_keys().filter(|name| !set.contains_key(name)).collect();
                 plan.settings.push(SettingsChange { group, set, reset });
             }
