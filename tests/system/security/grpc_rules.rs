@@ -194,6 +194,7 @@ fn setting_rules() -> Vec<Rule> {
         // The service's tests check that the result is filtered.
         rule("PrivateTexts/DecryptTexts", (), []),
         rule("PrivateTexts/EncryptTexts", (), []),
+        rule("Writers/CompareWriters", (), []),
         rule(
             "Settings/ChangeSettings",
             m!(ChangeSettingsRequest { change: settings, dry_run: true }),

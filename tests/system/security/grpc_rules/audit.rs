@@ -5,7 +5,7 @@ use crate::security::audit::{Audited, SECRET};
 
 /// A method whose name starts with one of these verbs only reads.
 const READS: &str =
-    "Check Describe Fetch Find Get Inspect List Plan Read Report Status Validate Verify Watch";
+    "Check Compare Describe Fetch Find Get Inspect List Plan Read Report Status Validate Verify Watch";
 /// The steps of `security::audit` also cover the records and transactions that hold definitions.
 const DATA_TRAFFIC: &str = "Log/Produce Log/InitProducerId Records/Send Appends/Append Imports/Import Groups/Heartbeat Groups/Leave
     Queues/Heartbeat Queues/Receive Queues/Take Queues/Acknowledge Transactions/InitProducer Transactions/EndTransaction
