@@ -15,7 +15,8 @@ use tokio::task::block_in_place;
 
 const PASSWORD: &str = "the password of app";
 
-fn start_cluster(fixture: &Fixture) -> Result<(Cluster, Directory)> {
+/// Starts three secure brokers, each with an audit log.
+pub(crate) fn start_cluster(fixture: &Fixture) -> Result<(Cluster, Directory)> {
     let mut cluster = Cluster::stopped(fixture, &ClusterOptions::of(3).expecting_warnings())?;
     let hosts = cluster.addresses().join(",").replace(":9095", "");
     let path = fixture.path().join("security");
@@ -30,33 +31,6 @@ fn start_cluster(fixture: &Fixture) -> Result<(Cluster, Directory)> {
     }
     cluster.start_all()?;
     Ok((cluster, files))
-}
-
-/// A pool's topic stands for all topics that hold definitions, such as a `_schemas` that is not adopted.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn broker_that_forwards_a_definition_audits_it() -> Result<()> {
-    let fixture = crate::fixture()?;
-    let (cluster, files) = block_in_place(|| start_cluster(&fixture))?;
-    for id in cluster.ids() {
-        let http = Http::new(cluster.broker(id)?.http_address(), Some(files.raw_tls()?));
-        let http = http.with("Authorization", &basic("admin", &files.admin_password()?));
-        if id == 1 {
-            http.ok("POST topics", r#"{"name": "cairn-functions-a", "partitions": 1}"#).await?;
-        }
-        let plain = json!({"records": [{"key": "plain"}]});
-        let conditional =
-            json!({"records": [{"key": "conditional"}], "append_id": "a", "expected_offset": 2 * id - 1});
-        for (function, body) in [("plain", plain), ("conditional", conditional)] {
-            http.ok("POST topics/cairn-functions-a/records", &body.to_string()).await?;
-            let parts = ["User:admin", "function:a/", function, "succeeded"];
-            eventually(function, async || {
-                let text = files.read(format!("audit-{id}.jsonl"))?;
-                Ok(text.lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(()))
-            })
-            .await?;
-        }
-    }
-    Ok(())
 }
 
 /// A record with one field of the type `inner`, which is version 1 of `subject`.

@@ -1,6 +1,6 @@
 //! The schema registry on real brokers, and the fixture that its tests share.
 
-mod access;
+pub(crate) mod access;
 mod api;
 mod command_line;
 mod contexts;

@@ -1,6 +1,7 @@
 //! Sends every changing operation of every interface, and finds its user and its resources in the audit log. An operation that is
 //! neither sent nor listed as a read or as data traffic fails the test.
 
+mod cluster;
 mod http;
 
 use super::{PASSWORD, Secured, USER, cairn, grpc_rules, kafka_rules};
@@ -105,6 +106,7 @@ async fn every_change_names_its_user_and_its_resources() {
         Box::pin(grpc_rules::audit::problems()).await,
         Box::pin(kafka_rules::audit::problems()).await,
         Box::pin(http::problems()).await,
+        Box::pin(cluster::check()).await.map(|()| Vec::new()),
     ];
     let problems = results.map(|result| result.unwrap_or_else(|error| vec![format!("{error:?}")])).concat();
     assert!(problems.is_empty(), "{}", problems.join("\n"));

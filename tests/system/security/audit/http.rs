@@ -1,6 +1,6 @@
 //! The changes of the HTTP API, which the console's forms call, and of the schema registry's routes.
 
-use super::{Audited, SECRET};
+use super::{Audited, SECRET, cluster::BROKER_CHANGES};
 use crate::function_deploy::{Background, run};
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{http::Http, waiting::eventually};
@@ -113,5 +113,6 @@ pub(super) async fn problems() -> Result<Vec<String>> {
     }
     redrive_queue(&mut audited, &http).await?;
     redrive_function(&mut audited, &http).await?;
+    audited.covered.extend(BROKER_CHANGES.map(|(route, _)| route.replace(' ', " /api/v1/")));
     Ok(audited.finish(routes.into_iter().filter(|route| !DATA_TRAFFIC.contains(&route.as_str()))))
 }
