@@ -20,8 +20,8 @@ const DAY_MICROS: i128 = 86_400_000_000;
 const DAYS: Range<i128> = -719_162..2_932_897;
 /// A double holds every integer up to this magnitude.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
-/// A smaller number without a unit is more likely seconds, up to the year 5138, than milliseconds before March 1973.
-const EPOCH_MILLIS_MIN: u128 = 100_000_000_000;
+/// A smaller number without a unit is more likely seconds, up to the year 2286, than milliseconds within 116 days of 1970-01-01.
+const EPOCH_MILLIS_MIN: u128 = 10_000_000_000;
 
 /// Returns the column type for a field of a registered schema, or `None` if the field is a list, map or record.
 pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
@@ -311,6 +311,8 @@ mod tests {
             (r#""00:00:01.5""#, "time", 1_500_000),
             ("1900000000000", "timestamptz", 1_900_000_000_000_000),
             ("0", "timestamptz", 0),
+            ("31536000000", "timestamptz", 31_536_000_000_000),
+            ("-31536000000", "timestamp", -31_536_000_000_000),
             (r#""1970-01-01T01:00:00+01:00""#, "timestamptz", 0),
             (r#""1969-12-31T23:59:59.9999999Z""#, "timestamptz", -1),
             (r#""9999-12-31T23:59:59Z""#, "timestamptz", 253_402_300_799_000_000),
