@@ -155,6 +155,34 @@ impl Handover<'_> {
         Ok(plan)
     }
 
+    /// Fails if deleting the source's `topics` would invalidate a position there that the revert does not bring back.
+    pub(crate) async fn check_replacement(
+        &self,
+        topics: BTreeSet<String>,
+        report: &mut Report,
+    ) -> Result<(), LinkError> {
+        let Some(pair) = self.pair().filter(|_| !topics.is_empty()) else { return Ok(()) };
+        let mut plan = Plan { topics, ..Plan::default() };
+        Box::pin(self.name_replaced_workloads(pair, &mut plan)).await?;
+        Box::pin(self.name_replaced_groups(pair, &mut plan)).await?;
+        Box::pin(queues::name_replaced(pair, &mut plan)).await?;
+        let lost = plan.left.iter().filter(|(label, _)| !self.scope.skips(label));
+        let lost: Vec<String> = lost.map(|(label, reason)| format!("{label} ({reason})")).collect();
+        if !lost.is_empty() {
+            let reason = format!(
+                "after --replace, these would repeat or skip records on the source: {}",
+                lost.join(", ")
+            );
+            let advice = "give each a position on the target, which then moves back; or stop it, note its position, \
+                          add a --skip PATTERN that matches the name, and set the position after the revert";
+            return Err(LinkError::blocked(reason, advice));
+        }
+        report
+            .notes
+            .extend(plan.left.keys().map(|label| format!("{label} needs a new position on the source")));
+        Ok(())
+    }
+
     /// Does all that needs no final position, so that a missing permission fails the command before its fence.
     pub(crate) async fn prepare(&self, plan: &Plan) -> Result<(), LinkError> {
         let Some(pair) = self.pair() else { return Ok(()) };

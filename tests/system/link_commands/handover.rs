@@ -139,3 +139,28 @@ async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
     assert_eq!(eventually("the new schema", copied).await?, third);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacement_names_the_positions_that_only_the_source_has() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    let at = |offset: i64| [(TOPIC.to_owned(), 0, offset)];
+    create(&pair, &[TOPIC, "invoices"]).await?;
+    let link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
+    link.kill()?;
+    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    run(&pair, &on_source(&pair, deploy))?;
+    source.admin().reset_queue("packers", at(3)).await?;
+    source.admin().set_group_offsets("audit", at(3)).await?;
+    write(source, TOPIC, 10..11, 10).await?;
+    pair.command("promote old --all --force", 0)?;
+    for name in ["function:bill", "packers", "audit"] {
+        expect_stop(&pair, "revert old --all --replace", name)?;
+    }
+    run(&pair, deploy)?;
+    target.admin().reset_queue("packers", at(1)).await?;
+    pair.command("revert old --all --replace --skip audit", 0)?;
+    assert_eq!(queue_start(source).await?, 1);
+    Ok(())
+}

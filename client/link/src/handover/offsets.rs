@@ -2,13 +2,13 @@
 //!
 //! An application moves as a whole, and may read a shared topic beside its own. That topic has equal offsets in both clusters.
 
-use super::{Handover, Location, Plan, topic_label};
+use super::{Handover, Location, Pair, Plan, topic_label};
 use crate::{
     error::{LinkError, OnSide as _},
     groups::{self, Ends},
     options::selects_group,
     report::Report,
-    source::{Bound, CONCURRENT_REQUESTS, Cluster, Members, bounds, describe_one},
+    source::{Bound, CONCURRENT_REQUESTS, Cluster, Members, Source as _, bounds, describe_one},
 };
 use cairn_kafka_client::{CommittedOffset, TopicPartition};
 use cairn_link_state::Committed;
@@ -72,6 +72,35 @@ impl Handover<'_> {
                 plan.leave(name, "the group of a sealer, or of a function that this user cannot read");
             } else {
                 plan.leave(name, NOT_SELECTED);
+            }
+        }
+        Ok(())
+    }
+
+    /// Names the source's groups that have offsets in a replaced topic, and get none from the target.
+    pub(super) async fn name_replaced_groups(
+        &self,
+        pair: Pair<'_>,
+        plan: &mut Plan,
+    ) -> Result<(), LinkError> {
+        let pattern = self.context.group_pattern()?;
+        for group in pair.new.groups().await? {
+            if plan.workload_groups.contains(&group)
+                || cairn_pool::is_redrive_group(&group)
+                || self.scope.skips(&group)
+            {
+                continue;
+            }
+            let offsets = pair.new.group_offsets(&group, false).await?;
+            let mut lost: BTreeSet<String> =
+                offsets.into_iter().map(|at| at.topic).filter(|topic| plan.topics.contains(topic)).collect();
+            if !lost.is_empty() && selects_group(pattern.as_ref(), &group) {
+                for at in pair.old.group_offsets(&group, false).await? {
+                    lost.remove(&at.topic);
+                }
+            }
+            if let Some(topic) = lost.first() {
+                plan.leave(group, format!("the link has not copied its offsets in {topic}"));
             }
         }
         Ok(())

@@ -137,6 +137,24 @@ impl Handover<'_> {
     }
 }
 
+/// Names the source's queues that have a position in a replaced topic, and none on the target.
+pub(super) async fn name_replaced(pair: Pair<'_>, plan: &mut Plan) -> Result<(), LinkError> {
+    let Pair { old, new } = pair;
+    for listed in Box::pin(new.client.admin().list_queues()).await.on(new.side)? {
+        let Some(own) = describe(new, &listed.name).await? else { continue };
+        let other = describe(old, &listed.name).await?;
+        let returning = other.as_ref().map(topics_of).unwrap_or_default();
+        let lost = own
+            .partitions
+            .iter()
+            .find(|state| plan.topics.contains(&state.topic) && !returning.contains(&state.topic));
+        if let Some(state) = lost {
+            plan.leave(listed.name, format!("the queue has no position in {} on the target", state.topic));
+        }
+    }
+    Ok(())
+}
+
 async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -> Result<(), LinkError> {
     let name = queue.summary.name.clone();
     if describe(pair.new, &name).await?.is_some_and(|other| !other.members.is_empty()) {

@@ -174,6 +174,27 @@ impl Handover<'_> {
         Ok(())
     }
 
+    /// Names the source's workloads that use a replaced topic, and get no position from the target.
+    pub(super) async fn name_replaced_workloads(
+        &self,
+        pair: Pair<'_>,
+        plan: &mut Plan,
+    ) -> Result<(), LinkError> {
+        let moving: BTreeSet<String> = self.scope.topics.iter().cloned().collect();
+        let on_target = Pools::read(pair.old).await?;
+        let on_source = Pools::read(pair.new).await?;
+        for own in on_source.workloads() {
+            plan.workload_groups.insert(own.group());
+            let is_affected = plan.topics.contains(own.input())
+                || own.outputs().iter().any(|topic| plan.topics.contains(topic));
+            let returns = on_target.find(&own).is_some_and(|other| !stays(&other, Some(&own), &moving, true));
+            if is_affected && !returns && own.hold() != Some(Hold::Standby) {
+                plan.leave(label(&own), "the target has not taken it over");
+            }
+        }
+        Ok(())
+    }
+
     /// Returns why a workload cannot move.
     fn objection(&self, workload: &Workload, others: &Pools) -> Option<String> {
         if self.pair().is_none() {

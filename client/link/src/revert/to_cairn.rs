@@ -77,6 +77,9 @@ pub(super) async fn run(
         report.notes.extend(Box::pin(reversal.check_losses(&plan.topic, plan.start)).await?);
         plans.push(plan);
     }
+    let replaced = plans.iter().filter(|plan| plan.start == Start::Replace);
+    let replaced = replaced.map(|plan| plan.topic.binding.topic.clone()).collect();
+    Box::pin(handover.check_replacement(replaced, report)).await?;
     if !options.is_dry_run {
         return Box::pin(reversal.run(topics, report)).await;
     }
