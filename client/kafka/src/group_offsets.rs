@@ -43,6 +43,18 @@ impl Client {
         self.retrying(|| self.call_coordinator(group, &request, read_offsets)).await
     }
 
+    /// Checks that the user may commit a group's offsets in a topic. It stores nothing, because it names a partition that cannot
+    /// exist, and the coordinator checks the permissions first.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable, or the user lacks `Read` on the group or on the topic.
+    pub async fn check_commit(&self, group: &str, topic: &str) -> Result<(), Error> {
+        let partition = TopicPartition::new(topic, i32::MAX.cast_unsigned());
+        let probe = CommittedOffset { partition, offset: 0, leader_epoch: None, metadata: String::new() };
+        let request = commit_request(group, &[probe]);
+        self.retrying(|| self.call_coordinator(group, &request, read_denial)).await
+    }
+
     /// Commits offsets for a group without members. Needs `Read` on the group and on the topics.
     ///
     /// # Errors
@@ -107,6 +119,15 @@ fn commit_request(group: &str, offsets: &[CommittedOffset]) -> OffsetCommitReque
         partitions: partitions.into_values().collect(),
     });
     OffsetCommitRequest { group_id: group.to_owned(), topics: topics.collect(), ..Default::default() }
+}
+
+fn read_denial(group: &str, response: OffsetCommitResponse) -> Result<(), Error> {
+    let denials = [ErrorCode::GROUP_AUTHORIZATION_FAILED, ErrorCode::TOPIC_AUTHORIZATION_FAILED];
+    let entries = response.topics.into_iter().flat_map(|topic| topic.partitions);
+    for entry in entries.filter(|entry| denials.contains(&entry.error_code)) {
+        check(format!("commit the offsets of the group {}", quoted(group)), entry.error_code, None)?;
+    }
+    Ok(())
 }
 
 /// Returns the number of committed offsets.

@@ -166,10 +166,12 @@ pub(crate) async fn sync(context: &Context, source: &dyn Source, pattern: &Regex
     context.store.write(changes).await
 }
 
-/// Returns the wanted groups that have offsets in one of `topics`, or members that read one.
+/// Returns the wanted groups that have offsets in one of `topics`, or members that read one. With `is_final`, it fails while an
+/// open transaction has offsets of a group without such members.
 pub(crate) async fn usage(
     cluster: &dyn Source,
     topics: &BTreeSet<String>,
+    is_final: bool,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<String, Usage>, LinkError> {
     let groups = cluster.groups().await?.into_iter().filter(|group| is_wanted(group));
@@ -182,7 +184,7 @@ pub(crate) async fn usage(
         if members.has_unknown {
             read.extend(offsets.iter().map(|at| at.topic.clone()));
         }
-        if read.is_empty() && !offsets.is_empty() {
+        if is_final && read.is_empty() && !offsets.is_empty() {
             offsets = cluster.group_offsets(&group, true).await?;
             offsets.retain(|at| topics.contains(&at.topic));
         }

@@ -10,8 +10,8 @@ use cairn_link_state::{Committed, OffsetSteps, SeenOffset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
 
-/// Fails if one of the moving groups has members on `destination`, and needs a commit there. `seen` returns what the link has
-/// stored about an offset of a group.
+/// Fails if one of the moving groups needs a commit on `destination`, and has members there or the user may not commit. `seen`
+/// returns what the link has stored about an offset of a group.
 pub(crate) async fn check(
     destination: &dyn Source,
     usages: &BTreeMap<String, Usage>,
@@ -20,9 +20,6 @@ pub(crate) async fn check(
     let seen = &seen;
     let lookups = stream::iter(usages).map(|(group, usage)| async move {
         let members = destination.members(group).await?;
-        if members == Members::default() {
-            return Ok(None);
-        }
         let current = destination.group_offsets(group, false).await?;
         let current: BTreeMap<_, _> =
             current.iter().map(|at| ((at.topic.as_str(), at.partition), at)).collect();
@@ -31,8 +28,14 @@ pub(crate) async fn check(
             OffsetSteps::decide(at, own, seen(group, at), i64::MAX, now_ms()).commit.is_some()
         };
         // Members that have not moved yet commit once more when they leave.
-        let is_blocked = !usage.read.is_subset(&members.topics) || usage.offsets.iter().any(needs_commit);
-        Ok::<_, LinkError>(is_blocked.then_some(group.as_str()))
+        let commits = !usage.read.is_subset(&members.topics) || usage.offsets.iter().any(needs_commit);
+        if !commits {
+            return Ok(None);
+        }
+        if let Some(topic) = usage.offsets.first().map(|at| &at.topic).or_else(|| usage.read.first()) {
+            destination.check_commit(group, topic).await?;
+        }
+        Ok::<_, LinkError>((members != Members::default()).then_some(group.as_str()))
     });
     let found: Vec<Option<&str>> = lookups.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     reject(destination, &found.into_iter().flatten().collect::<Vec<_>>())

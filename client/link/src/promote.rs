@@ -208,12 +208,10 @@ impl Promotion<'_> {
                 seen.offsets.iter().find(|seen| seen.partition == at.partition).copied()
             })
         };
-        match self.usages().await {
-            Ok(usages) => Box::pin(occupied::check(&context.target, &usages, seen)).await.map(|()| plan),
-            // An open transaction hides a group's offsets, and may end only behind the fence.
-            Err(error) if error.is_transient() => Ok(plan),
-            Err(error) => Err(error),
-        }
+        // A transaction with a group's offsets may end only after the fence.
+        let usages = self.usages(false).await?;
+        Box::pin(occupied::check(&context.target, &usages, seen)).await?;
+        Ok(plan)
     }
 
     /// Completes the report of a dry run.
@@ -268,13 +266,14 @@ impl Promotion<'_> {
     }
 
     /// Returns the groups that move.
-    async fn usages(&self) -> Result<BTreeMap<String, groups::Usage>, LinkError> {
+    async fn usages(&self, is_final: bool) -> Result<BTreeMap<String, groups::Usage>, LinkError> {
         let Some(pattern) = self.context.group_pattern()? else { return Ok(BTreeMap::new()) };
-        groups::usage(self.source, &self.topics(), |group| selects_group(Some(&pattern), group)).await
+        groups::usage(self.source, &self.topics(), is_final, |group| selects_group(Some(&pattern), group))
+            .await
     }
 
     async fn observe(&self, routes: &[Route]) -> Result<Observation, LinkError> {
-        let groups = self.usages().await?;
+        let groups = self.usages(true).await?;
         Ok(Observation { topics: self.ends(routes).await?, groups })
     }
 

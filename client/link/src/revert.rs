@@ -129,7 +129,8 @@ async fn check(
     let is_writable = names.iter().any(|name| linked.get(name).is_some_and(|linked| linked.is_promoted));
     let plan = if is_writable { Box::pin(handover.check(&names, report)).await? } else { Plan::default() };
     let Some(pattern) = context.group_pattern()? else { return Ok(plan) };
-    let usages = groups::usage(&context.target, &names, |group| selects_group(Some(&pattern), group)).await?;
+    let usages =
+        groups::usage(&context.target, &names, false, |group| selects_group(Some(&pattern), group)).await?;
     if is_writable {
         Box::pin(occupied::check(origin.reader(), &usages, |_, _| None)).await?;
     }

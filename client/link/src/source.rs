@@ -176,6 +176,9 @@ pub(crate) trait Source {
     /// With `is_final`, the call fails while an open transaction may still change the offsets, if the cluster can tell.
     fn group_offsets<'a>(&'a self, group: &'a str, is_final: bool) -> Reply<'a, Vec<Committed>>;
 
+    /// Fails if the user may not commit the group's offsets in the topic. Changes nothing.
+    fn check_commit<'a>(&'a self, group: &'a str, topic: &'a str) -> Reply<'a, ()>;
+
     fn members<'a>(&'a self, group: &'a str) -> Reply<'a, Members>;
 
     /// Fails if the cluster has no authorizer.

@@ -2,7 +2,7 @@
 
 use super::{GROUP, Pair, TOPIC, commit, enforce_open_acls, group_offset, promote_fenced, records};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{Client, GroupConsumer, NewTopic, Record, TopicAlteration};
+use cairn_client::{Acl, Client, GroupConsumer, NewTopic, Operation, Pattern, Record, TopicAlteration};
 use cairn_tests::{mirror::write, waiting::eventually};
 
 async fn member(client: &Client, topic: &str) -> Result<GroupConsumer> {
@@ -146,4 +146,18 @@ async fn lag_counts_records_after_an_open_transaction_and_verify_passes_a_delete
     source.admin().delete_topic("scratch").await?;
     assert_eq!(pair.result("verify old")?, "verified");
     pair.command("verify old scratch", 1).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn denied_commit_fails_a_revert_before_it_stops_producers() -> Result<()> {
+    for uses_kafka in [false, true] {
+        let pair = Pair::start(uses_kafka).await?;
+        let Pair { source, target, .. } = &pair;
+        promote_fenced(&pair).await?;
+        commit(target, 7).await?;
+        source.admin().create_acls(&[Acl::deny("User:*", Operation::Read, Pattern::group(GROUP))]).await?;
+        expect_rejection(&pair, "revert old orders", GROUP)?;
+        write(target, TOPIC, 10..11, 10).await?;
+    }
+    Ok(())
 }

@@ -122,7 +122,7 @@ impl Reversal<'_> {
     async fn usages(&self) -> Result<Usages, LinkError> {
         let Some(pattern) = self.context.group_pattern()? else { return Ok(Usages::new()) };
         let names = self.topics.iter().map(|topic| topic.binding.topic.clone()).collect();
-        groups::usage(&self.context.target, &names, |group| selects_group(Some(&pattern), group)).await
+        groups::usage(&self.context.target, &names, true, |group| selects_group(Some(&pattern), group)).await
     }
 
     /// Returns the copies' final ends, once no transaction is open.

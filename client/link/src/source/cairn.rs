@@ -190,6 +190,17 @@ impl Source for CairnSource {
         })
     }
 
+    fn check_commit<'a>(&'a self, group: &'a str, topic: &'a str) -> Reply<'a, ()> {
+        Box::pin(async move {
+            // The broker checks the permissions before it rejects this partition.
+            let probe = [(topic.to_owned(), i32::MAX.cast_unsigned(), 0, String::new())];
+            match Box::pin(self.client.admin().set_group_offsets_with_metadata(group, probe)).await {
+                Err(GroupError::Refused { code, .. }) if code != "NOT_AUTHORIZED" => Ok(()),
+                checked => checked.on(self.side),
+            }
+        })
+    }
+
     fn members<'a>(&'a self, group: &'a str) -> Reply<'a, Members> {
         Box::pin(async move {
             let mut members = Members::default();

@@ -214,6 +214,10 @@ impl Source for KafkaSource {
         })
     }
 
+    fn check_commit<'a>(&'a self, group: &'a str, topic: &'a str) -> Reply<'a, ()> {
+        Box::pin(async move { self.client.check_commit(group, topic).await.on(SIDE) })
+    }
+
     fn members<'a>(&'a self, group: &'a str) -> Reply<'a, Members> {
         Box::pin(async move {
             let mut members = Members::default();
