@@ -2,7 +2,9 @@
 
 use super::{GROUP, Pair, TOPIC, commit, enforce_open_acls, group_offset, promote_fenced, records};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{Acl, Client, GroupConsumer, NewTopic, Operation, Pattern, Record, TopicAlteration};
+use cairn_client::{
+    Acl, Client, GroupConsumer, NewTopic, OffsetAt, Operation, Pattern, Record, TopicAlteration,
+};
 use cairn_tests::{mirror::write, waiting::eventually};
 
 async fn member(client: &Client, topic: &str) -> Result<GroupConsumer> {
@@ -159,5 +161,24 @@ async fn denied_commit_fails_a_revert_before_it_stops_producers() -> Result<()> 
         expect_rejection(&pair, "revert old orders", GROUP)?;
         write(target, TOPIC, 10..11, 10).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_among_the_records_of_an_earlier_revert_repeats_none() -> Result<()> {
+    let pair = Pair::start(true).await?;
+    let Pair { source, target, .. } = &pair;
+    promote_fenced(&pair).await?;
+    super::write_transactions(target).await?;
+    write(target, TOPIC, 10..20, 10).await?;
+    pair.command("revert old orders", 0)?;
+    pair.command("promote old orders --force", 0)?;
+    let end = async |client: &Client| {
+        let ends = client.admin().list_offsets(TOPIC, &[0], OffsetAt::Latest).await?;
+        ends[0].offset.context("no end")
+    };
+    commit(target, end(target).await? - 3).await?;
+    pair.command("revert old orders", 0)?;
+    assert_eq!(group_offset(source).await?, Some(end(source).await? - 3));
     Ok(())
 }

@@ -84,7 +84,6 @@ pub(super) async fn run(
         report.notes.extend(Box::pin(reversal.check_kafka(topic, route, &jobs)).await?);
         for job in &jobs {
             Box::pin(job.check_records()).await?;
-            report.notes.extend(job.describe_repetition());
         }
     }
     // This needs the permission to write, which a fence hides.
@@ -311,7 +310,9 @@ impl Job<'_> {
         let source_end = at.source_end;
         at.in_flight = None;
         batches::pass(&mut at, &self.stops, self.end, source_end);
-        self.store(&mut stored, &at).await.map(|()| at)
+        self.store(&mut stored, &at).await?;
+        Box::pin(self.translate_earlier_stops(&mut at)).await?;
+        Ok(at)
     }
 
     /// Reads the records of the next batch. A request that is sent again ends where it did before.

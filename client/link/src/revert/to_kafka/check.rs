@@ -134,17 +134,4 @@ impl Job<'_> {
         }
         Ok(())
     }
-
-    /// Names a committed offset among the records that an earlier revert has returned, if its offset on Kafka is unknown.
-    pub(super) fn describe_repetition(&self) -> Option<String> {
-        let at = self.stored()?;
-        let is_known = |offset: i64| {
-            batches::is_unchanged(&at, offset) || at.translations.iter().any(|[stop, _]| *stop == offset)
-        };
-        let offset = self.stops.range(..at.next).find(|offset| !is_known(**offset))?;
-        Some(format!(
-            "a group at offset {offset} of {} repeats records that an earlier revert has returned",
-            self.name()
-        ))
-    }
 }

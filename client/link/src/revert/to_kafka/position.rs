@@ -68,6 +68,28 @@ impl Job<'_> {
         Ok(Position { at, has_other_records })
     }
 
+    /// Translates the stops among the records that an abandoned revert has returned, by counting the records since the previous
+    /// translation. Records that the copy has since removed lower the result, so a group never skips one.
+    pub(super) async fn translate_earlier_stops(&self, at: &mut Returned) -> Result<(), LinkError> {
+        let target = &self.reversal.context.target;
+        for stop in self.stops.iter().copied() {
+            let index = at.translations.partition_point(|[known, _]| *known <= stop);
+            let previous = index.checked_sub(1).and_then(|index| at.translations.get(index)).copied();
+            let Some([from, mut translated]) = previous else { continue };
+            if from == stop || batches::is_unchanged(at, stop) {
+                continue;
+            }
+            let start = bound_of(target, self.route.name(), self.partition, Bound::Start).await?;
+            let mut copy = Reader::new(target, &self.route.copy, self.partition, from.max(start)..self.end);
+            while copy.peek().await?.is_some_and(|offset| offset < stop) {
+                copy.window.take();
+                translated += 1;
+            }
+            at.translations.insert(index, [stop, translated]);
+        }
+        Ok(())
+    }
+
     /// Acknowledges the request in flight if Kafka has it. Returns whether Kafka has other records before it.
     async fn find_request(&self, at: &mut Returned, later: &mut Reader<'_>) -> Result<bool, LinkError> {
         let mut has_other_records = false;
