@@ -60,6 +60,7 @@ pub(crate) fn add_fence(state: &State, binding: &Binding, fence: &[Acl]) -> Resu
     let mut cutover = promoted.cloned().ok_or_else(|| overtaken(binding))?;
     cutover.fence.retain(|acl| !fence.contains(acl));
     cutover.fence.extend_from_slice(fence);
+    cutover.may_be_unfenced = false;
     Ok(set(binding, cutover))
 }
 

@@ -40,6 +40,7 @@ pub(crate) async fn abandon_revert(
     let next = Cutover {
         phase: Phase::Promoted,
         is_forced: true,
+        may_be_unfenced: true,
         returned_ends: Some(returned_ends),
         ..cutover.clone()
     };

@@ -42,6 +42,9 @@ pub struct Cutover {
     pub phase: Phase,
     /// The ACLs that `promote --fence` adds to the source. The link does not copy them, and `revert` removes them.
     pub fence: Vec<Acl>,
+    /// Whether an abandoned revert may have lifted the fence since the last `promote --fence`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_unfenced: bool,
     /// Whether the promotion skipped its checks.
     pub is_forced: bool,
     /// The end of each partition's imported records. Empty in the phase `promoting`.

@@ -229,7 +229,7 @@ impl State {
         let has_lag = is_running && !is_unchecked && stop.is_none() && self.follows_source(id);
         let is_fenced = |cutover: &Cutover| {
             !cutover.fence.is_empty()
-                && !cutover.has_unfinished_revert()
+                && !cutover.may_be_unfenced
                 && matches!(cutover.phase, Phase::Promoting | Phase::Promoted)
         };
         TopicView {

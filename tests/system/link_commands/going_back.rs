@@ -89,7 +89,9 @@ async fn forced_promotion_abandons_a_revert_and_the_next_one_repeats_nothing() -
         // The second round reopens a completed revert.
         for first in [20, 30] {
             assert_eq!(pair.result("promote old orders --force")?, "promoted");
+            assert_eq!(pair.wait_for_state("promoted").await?["fenced"], false);
             assert_eq!(pair.result("promote old orders --fence")?, "already promoted");
+            assert_eq!(pair.wait_for_state("promoted").await?["fenced"], true);
             ensure!(write(source, TOPIC, 0..1, 10).await.is_err(), "the source is not fenced");
             write(target, TOPIC, first..first + 10, 10).await?;
             let offset = i64::try_from(first)? - 3;
