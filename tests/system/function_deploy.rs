@@ -12,8 +12,7 @@ use std::{
     process::{Child, Stdio},
 };
 
-const MANUAL: &str =
-    concat!(include_str!("../../docs/build/functions.md"), include_str!("../../docs/reference/functions.md"));
+const MANUAL: &str = include_str!("../../docs/build/functions.md");
 
 /// Returns the shell blocks of the manual that contain `text`, as a script that stops at the first failure.
 pub(crate) fn manual_script(text: &str) -> String {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::{fs, process::Command, time::Duration};
 
 const MANUAL: &str = include_str!("../../docs/reference/links.md");
-const FUNCTIONS_MANUAL: &str = include_str!("../../docs/reference/functions.md");
+const FUNCTIONS_MANUAL: &str = include_str!("../../docs/build/functions.md");
 const SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": []}"#;
 
 /// The profiles `source` and `target` belong to administrators, and `source-link` and `target-link` to the user `link`.
