@@ -1,5 +1,5 @@
 //! Runs unmodified Kafka clients against the real broker (see `interop/README.md`). This test holds all expectations
-//! and generates `docs/reference/kafka-clients.md`.
+//! and generates `tests/interop/RESULTS.md`.
 
 mod adapter;
 mod admin;
@@ -107,7 +107,7 @@ fn run_independent(mut scenario: Scenario<'_>, started: Instant) -> Result<(Scen
 }
 
 fn check_page(page: &str) -> Result<()> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/kafka-clients.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/RESULTS.md");
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     let (committed, security) = text.split_at(text.find(SECURITY_SECTION).unwrap_or(text.len()));
     if std::env::var_os(WRITE_PAGE).is_some() {
@@ -115,7 +115,7 @@ fn check_page(page: &str) -> Result<()> {
     }
     ensure!(
         committed == page,
-        "docs/reference/kafka-clients.md is not what came out; {WRITE_PAGE}=1 with the same command writes it anew"
+        "tests/interop/RESULTS.md is not what came out; {WRITE_PAGE}=1 with the same command writes it anew"
     );
     Ok(())
 }

@@ -7,7 +7,7 @@
 //!          └──► Side (Cairn)        ─► replies, normalised ─┴► differences ── wanted.txt ─► none may be left
 //! ```
 //!
-//! `docs/reference/kafka-differences.md` describes the differences that a user can meet: update it together with `wanted.txt`.
+//! `docs/reference/kafka.md` describes the differences that a user can meet: update it together with `wanted.txt`.
 //!
 //! Error messages, addresses, times and broker-generated ids are not compared, except that the same id must recur in
 //! the same places.

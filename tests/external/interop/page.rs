@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Kafka clients
 
-A [test](../internals/testing.md) runs each client against a real broker, compares the records byte for byte, and generates this page.
+A [test](README.md) runs each client against a real broker, compares the records byte for byte, and generates this page.
 A dash marks a feature that the client lacks; its number refers to the reason below.
 ";
 
@@ -31,7 +31,7 @@ const NOTES: &str = "\
 const SHARE_GROUPS: &str = "
 ## Share groups
 
-These clients have a share consumer. Each reads a [queue](../build/queues.md) alone, and then all read one together. Every member performs each
+These clients have a share consumer. Each reads a [queue](../../docs/build/queues.md) alone, and then all read one together. Every member performs each
 action that its whole group supports. The test checks the count of every delivery, the delivery limit, the dead letters and the final start offsets.
 
 ";

@@ -1,4 +1,4 @@
-"""Runs every client against a secured broker, and compares the results with docs/reference/kafka-clients.md.
+"""Runs every client against a secured broker, and compares the results with tests/interop/RESULTS.md.
 
 INTEROP_CLIENTS=kcat,sarama tests only those clients and skips the comparison. INTEROP_WRITE_PAGE=1 regenerates the page's
 section instead of comparing it.

@@ -1,4 +1,4 @@
-"""Renders and compares the last section of docs/reference/kafka-clients.md."""
+"""Renders and compares the last section of tests/interop/RESULTS.md."""
 
 import difflib
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from clients import CheckError, Client
 from logins import REJECTION_SECONDS
 from sessions import OUTLIVED_SECONDS, SESSION_SECONDS, STREAM_SECONDS
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/reference/kafka-clients.md"
+PAGE = Path(__file__).resolve().parents[3] / "tests/interop/RESULTS.md"
 # tests/external/interop.rs generates the text before this heading.
 HEADING = "\n## TLS and authentication\n"
 INTRODUCTION = """
@@ -70,5 +70,5 @@ def compare(section: str) -> None:
     if committed != section:
         difference = difflib.unified_diff(committed.splitlines(True), section.splitlines(True), "page", "results")
         raise CheckError(
-            f"docs/reference/kafka-clients.md differs from the results; INTEROP_WRITE_PAGE=1 regenerates it\n{''.join(difference)}"
+            f"tests/interop/RESULTS.md differs from the results; INTEROP_WRITE_PAGE=1 regenerates it\n{''.join(difference)}"
         )
