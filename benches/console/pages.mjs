@@ -1,5 +1,5 @@
 // Measures the console: an idle broker's startup and memory, every page's load time in a large cluster, and the effect of
-// stalled stream readers on another client. docs/reference/performance.md has the method and the results.
+// stalled stream readers on another client. benches/RESULTS.md has the method and the results.
 //
 //     CAIRN_BIN=target/release node benches/console/pages.mjs [TOPICS [GROUPS]]
 

@@ -1,4 +1,4 @@
-"""Measures `cairn link` from one broker of Apache Kafka to one of Cairn (docs/reference/performance.md).
+"""Measures `cairn link` from one broker of Apache Kafka to one of Cairn (benches/RESULTS.md).
 
 `throughput` compares it with MirrorMaker 2 by the method of mirror.py. `memory` copies and verifies a backlog, and one of ten times
 the size. `promotion` times the promotion of 100 verified partitions. Needs Java, Maven and the Python package confluent-kafka.

@@ -73,7 +73,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--no-build", action="store_true", help="build and install nothing, not even the load generators")
     parser.add_argument("--also", action="append", default=[], metavar="NAME=COMMAND", help="another Cairn broker to compare with")
     parser.add_argument("--systems", default=",".join(SYSTEMS), help="some of %(default)s")
-    parser.add_argument("--write", action="store_true", help="replace the tables in docs/reference/performance.md, its chart and the README's table")
+    parser.add_argument("--write", action="store_true", help="replace the tables in benches/RESULTS.md, the performance page and the README, and the chart")
     options = parser.parse_args()
     if unknown := [pattern for pattern in options.workloads if not fnmatch.filter(names, pattern)]:
         parser.error(f"unknown workload {unknown[0]}: choose from {', '.join(names)}")

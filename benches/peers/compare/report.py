@@ -1,4 +1,4 @@
-"""Renders the measurements as Markdown tables, and derives the chart and the README's table from the performance page."""
+"""Renders the measurements as Markdown tables, and derives the chart and the README's table from the written tables."""
 
 import itertools
 import math
@@ -19,6 +19,8 @@ Medians = dict[str, Figures]
 Table = tuple[str, Medians]
 
 PAGE, README = ROOT / "docs/reference/performance.md", ROOT / "README.md"
+# Has the table of every workload without a marker on the page.
+RESULTS = ROOT / "benches/RESULTS.md"
 CAIRN = "Cairn"
 # These workloads share one table on the page, in the block with this name.
 VOLUME = "volume"
@@ -93,8 +95,9 @@ def parse_table(block: str) -> Table:
 
 
 def read_tables() -> dict[str, Table]:
-    """The workloads that have a table of their own on the page."""
-    return {name: parse_table(block) for name, block in re.findall(r"<!-- ([\w-]+-\d) -->\n\n((?:\|.*\n)+)", PAGE.read_text())}
+    """The workloads that have a table of their own."""
+    written = PAGE.read_text() + RESULTS.read_text()
+    return {name: parse_table(block) for name, block in re.findall(r"<!-- ([\w-]+-\d) -->\n\n((?:\|.*\n)+)", written)}
 
 
 def read_volume_rows() -> dict[str, Table]:
@@ -172,13 +175,13 @@ def replace_block(file: Path, name: str, block: str) -> None:
 
 
 def write(name: str, block: str) -> None:
-    """Replaces one workload's figures on the page, and updates what derives from the page."""
+    """Replaces one workload's figures, and updates what derives from them."""
     if name in VOLUME_ROWS:
         rows = read_volume_rows() | {name: parse_table(block)}
         labels = {each: tuple(rows[each][1][CAIRN]) for each in VOLUME_ROWS if each in rows}
         replace_block(PAGE, VOLUME, summary(rows, labels, (CAIRN, ASYNC_CAIRN, KAFKA)))
     else:
-        replace_block(PAGE, name, block)
+        replace_block(PAGE if f"<!-- {name} -->" in PAGE.read_text() else RESULTS, name, block)
     tables = read_tables()
     PAGE.with_suffix(".svg").write_text(chart(list(tables.values())))
     replace_block(README, "headlines", summary(tables | read_volume_rows(), HEADLINES, (CAIRN, SYNCED_NATS, ASYNC_CAIRN, KAFKA, NATS)))
