@@ -10,7 +10,7 @@ mod records;
 pub(crate) mod text;
 mod writes;
 
-pub(crate) use commits::{CommitAudit, CommitSeries};
+pub(crate) use commits::{CommitAudit, CommitSeries, OutsideCommit};
 pub use writes::WriteAudit;
 
 use crate::{
@@ -225,10 +225,11 @@ impl Audit {
             // No valid setting is a secret, but a client may send its own configuration by mistake.
             settings.values_mut().flatten().for_each(|value| *value = "[hidden]".into());
         }
+        let has_items = !self.items.is_empty();
         let items: Vec<String> = self.items.drain(..).flatten().collect();
         let mut details: Vec<_> =
             items.chunks(self.items_per_line).map(|line| Some(line.join("; "))).collect();
-        if details.is_empty() {
+        if !has_items {
             details.push(self.detail.clone());
         }
         let other = self.other_topic.as_ref().map(|topic| format!("topic:{topic}"));

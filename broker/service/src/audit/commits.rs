@@ -1,19 +1,20 @@
-//! Separates resets of offsets from the commits of consumers that are no members of their group.
+//! Separates resets of offsets from the commits of links, mirrors and consumers that are no members of their group.
 //!
-//! In Kafka's protocol both send the same request, so only their frequency differs: a tool sends a few, and a consumer never stops.
-//! The audit log therefore has the first commits of each *series*, which is one connection's commits to one group and topic with
+//! All send the same request, so only their frequency differs: a tool sends a few, and a consumer never stops.
+//! The audit log therefore has the first commits of each *series*, which is one connection's commits to one group and partition with
 //! one outcome. Rewinds form their own, longer series. They need a limit too, because consumers that share a group id rewind each
 //! other's offsets.
 
-use super::{IN_TRANSACTION, ITEMS_LISTED_MAX, text};
+use super::{Audit, IN_TRANSACTION, ITEMS_LISTED_MAX, text};
 use crate::{
     Base, Context,
-    security::{AuditEntry, AuditLog},
+    security::{AuditEntry, AuditLog, ListenerKind},
 };
-use cairn_coordinator::{CommittedOffsets, Coordinator, CoordinatorError};
+use cairn_coordinator::{CommittedOffsets, Coordinator, CoordinatorError, groups::PartitionKey};
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, HashMap},
+    cmp::Ordering,
+    collections::HashMap,
     hash::{BuildHasher as _, Hash, RandomState},
     time::Duration,
 };
@@ -23,7 +24,7 @@ const REWINDS_RECORDED: u32 = 100;
 /// A series ends after one or two such periods without a commit.
 const PERIOD: Duration = Duration::from_secs(600);
 /// Further series end the period early, which can only add lines.
-const SERIES_PER_PERIOD_MAX: usize = 100_000;
+const SERIES_PER_PERIOD_MAX: usize = 400_000;
 
 /// The length of each recent series, by the hash of its key.
 #[derive(Default)]
@@ -52,25 +53,24 @@ impl CommitSeries {
     }
 }
 
-/// The changed offsets of one topic.
-#[derive(Default)]
-struct TopicChange {
-    offsets: Vec<(i32, i64)>,
-    is_rewind: bool,
+struct NewOffset {
+    partition: PartitionKey,
+    offset: i64,
+    /// How it compares with the stored offset. A partition's first offset is an advance.
+    direction: Ordering,
 }
 
-/// A commit from outside its group, in flight. Dropping it records the commit.
-pub(crate) struct CommitAudit<'a> {
+/// A commit from outside its group.
+pub(crate) struct OutsideCommit<'a> {
     log: &'a AuditLog,
     series: &'a Mutex<CommitSeries>,
     now: Duration,
     context: &'a Context,
     group: &'a str,
-    topics: BTreeMap<String, TopicChange>,
-    outcome: &'static str,
+    offsets: Vec<NewOffset>,
 }
 
-impl<'a> CommitAudit<'a> {
+impl<'a> OutsideCommit<'a> {
     /// Returns `None` if the broker has no audit log.
     pub(crate) fn begin(
         base: &'a Base,
@@ -83,19 +83,49 @@ impl<'a> CommitAudit<'a> {
         let log = base.security().audit_log().if_enabled()?;
         let partitions: Vec<_> = offsets.keys().cloned().collect();
         let stored = coordinator.offsets(group, Some(&partitions)).unwrap_or_default();
-        let mut topics: BTreeMap<String, TopicChange> = BTreeMap::new();
-        for (key, new) in partitions.into_iter().zip(offsets.values()) {
-            let old = stored.get(&key).filter(|old| old.topic == new.topic).map(|old| old.offset);
-            if old != Some(new.offset) {
-                let (topic, index) = key;
-                let change = topics.entry(topic).or_default();
-                change.offsets.push((index, new.offset));
-                change.is_rewind |= old > Some(new.offset);
-            }
-        }
-        Some(Self { log, series, now: base.clock.now().0, context, group, topics, outcome: "unknown" })
+        let compared = partitions.into_iter().zip(offsets.values()).map(|(partition, new)| {
+            let old = stored.get(&partition).filter(|old| old.topic == new.topic);
+            let direction = old.map_or(Ordering::Greater, |old| new.offset.cmp(&old.offset));
+            NewOffset { partition, offset: new.offset, direction }
+        });
+        let offsets = compared.collect();
+        Some(Self { log, series, now: base.clock.now().0, context, group, offsets })
     }
 
+    /// Adds an offset to its series, and returns whether the audit log lists it.
+    fn extend_series(&self, new: &NewOffset, outcome: &str) -> bool {
+        let principal = &self.context.principal;
+        let key = (principal.name(), principal.address(), self.group, &new.partition, outcome, new.direction);
+        let limit = if new.direction.is_lt() { REWINDS_RECORDED } else { ADVANCES_RECORDED };
+        self.series.lock().extend(key, self.now) <= limit
+    }
+
+    /// Audits a commit that gets no event.
+    pub(crate) fn into_audit(self) -> CommitAudit<'a> {
+        CommitAudit { commit: self, outcome: "unknown" }
+    }
+
+    /// Removes the advances of a link or mirror from the lines of `audit`, which has an item for each offset.
+    pub(crate) fn omit_repeated_advances(self, audit: &mut Audit, is_success: bool) {
+        if self.context.listener == ListenerKind::Http {
+            return;
+        }
+        let outcome = if is_success { "succeeded" } else { "error" };
+        for (item, new) in audit.items.iter_mut().zip(&self.offsets) {
+            if new.direction.is_gt() && !self.extend_series(new, outcome) {
+                *item = None;
+            }
+        }
+    }
+}
+
+/// A commit in flight. Dropping it records the commit.
+pub(crate) struct CommitAudit<'a> {
+    commit: OutsideCommit<'a>,
+    outcome: &'static str,
+}
+
+impl CommitAudit<'_> {
     pub(crate) fn finish(mut self, result: &Result<(), CoordinatorError>, is_transactional: bool) {
         self.outcome = match result {
             Ok(()) if is_transactional => IN_TRANSACTION,
@@ -108,21 +138,23 @@ impl<'a> CommitAudit<'a> {
 
 impl Drop for CommitAudit<'_> {
     fn drop(&mut self) {
-        let principal = &self.context.principal;
-        for (topic, change) in &self.topics {
-            let key =
-                (principal.name(), principal.address(), self.group, topic, self.outcome, change.is_rewind);
-            let limit = if change.is_rewind { REWINDS_RECORDED } else { ADVANCES_RECORDED };
-            if self.series.lock().extend(key, self.now) > limit {
-                continue;
+        let commit = &self.commit;
+        let mut items = Vec::new();
+        for new in &commit.offsets {
+            if new.direction.is_ne() && commit.extend_series(new, self.outcome) {
+                let (topic, index) = &new.partition;
+                items.push(format!("{topic}/{index} to {}", new.offset));
             }
-            let resource = format!("group:{}", text::shortened(self.group, super::VALUE_CHARACTERS_MAX));
-            let entry = AuditEntry::of_principal(principal, "set_group_offsets", resource, self.outcome);
-            for offsets in change.offsets.chunks(ITEMS_LISTED_MAX) {
-                let items: Vec<_> =
-                    offsets.iter().map(|(index, offset)| format!("{topic}/{index} to {offset}")).collect();
-                self.log.record_change(AuditEntry { detail: Some(items.join("; ")), ..entry.clone() });
-            }
+        }
+        for line in items.chunks(ITEMS_LISTED_MAX) {
+            let resource = format!("group:{}", text::shortened(commit.group, super::VALUE_CHARACTERS_MAX));
+            let entry = AuditEntry::of_principal(
+                &commit.context.principal,
+                "set_group_offsets",
+                resource,
+                self.outcome,
+            );
+            commit.log.record_change(AuditEntry { detail: Some(line.join("; ")), ..entry });
         }
     }
 }

@@ -9,7 +9,7 @@ mod stable_offsets;
 
 use crate::{
     Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics,
-    audit::{Audit, CommitAudit, CommitSeries, WriteAudit, text},
+    audit::{Audit, CommitAudit, CommitSeries, OutsideCommit, WriteAudit, text},
     part::part,
     topic_patterns::TopicPatterns,
 };
@@ -200,7 +200,8 @@ impl Groups {
         if member.generation >= 0 {
             return None;
         }
-        CommitAudit::begin(&self.base, &self.coordinator, &self.commit_series, context, group, offsets)
+        OutsideCommit::begin(&self.base, &self.coordinator, &self.commit_series, context, group, offsets)
+            .map(OutsideCommit::into_audit)
     }
 
     /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
@@ -269,13 +270,24 @@ impl Groups {
         let items = offsets
             .iter()
             .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
-        let audit = Audit::begin("set_group_offsets").group(group).items(items);
+        let mut audit = Audit::begin("set_group_offsets").group(group).items(items);
+        let commit = OutsideCommit::begin(
+            &self.base,
+            &self.coordinator,
+            &self.commit_series,
+            context,
+            group,
+            &offsets,
+        );
         let client = context.client();
-        let set = self
-            .base
-            .with_timeout(timeout, audit.run(self.coordinator.set_offsets(&client, group, offsets)))
-            .await;
-        Ok(set.unwrap_or_else(|| Err(timeout_error()))?)
+        let set =
+            self.base.with_timeout(timeout, self.coordinator.set_offsets(&client, group, offsets)).await;
+        let set = set.ok_or_else(timeout_error)?;
+        if let Some(commit) = commit {
+            commit.omit_repeated_advances(&mut audit, set.is_ok());
+        }
+        audit.finish(&set);
+        Ok(set?)
     }
 
     /// Returns a group's committed offsets for the `partitions` partitions, or for all partitions if that is `None`.

@@ -103,6 +103,24 @@ fn group_steps() -> Vec<Step> {
     ]
 }
 
+/// A link advances a group's offsets again and again.
+fn repeated_commit_steps() -> Vec<Step> {
+    let commit = |partition: u32, offset: i64, expected| {
+        let offsets = [m!(OffsetToCommit { topic: "busy", partition: partition, offset: offset })];
+        step("Groups/CommitOffsets", m!(CommitOffsetsRequest { group: "copied", offsets: offsets }), expected)
+    };
+    let topic = m!(CreateTopicRequest { name: "busy", partitions: 2, replication_factor: 1 });
+    vec![
+        step("Admin/CreateTopic", topic, "create_topic topic:busy succeeded"),
+        commit(0, 1, "succeeded busy/0 to 1"),
+        commit(0, 2, "succeeded busy/0 to 2"),
+        commit(0, 3, "succeeded busy/0 to 3"),
+        commit(0, 4, ""),
+        commit(1, 4, "succeeded busy/1 to 4"),
+        commit(0, 0, "succeeded busy/0 to 0"),
+    ]
+}
+
 /// One broker must reject most of these.
 fn cluster_steps(cluster_id: &str) -> Vec<Step> {
     let broker = m!(RemoveBrokerRequest { broker_id: 9_u32 });
@@ -255,6 +273,7 @@ pub(in crate::security) async fn problems() -> Result<Vec<String>> {
     let steps = [
         topic_steps(secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?),
         group_steps(),
+        repeated_commit_steps(),
         cluster_steps(&secured.admin.tier_status().await?.cluster_id),
         security_steps(),
         schema_steps("v1"),
