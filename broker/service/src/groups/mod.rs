@@ -398,11 +398,19 @@ impl Groups {
         self.coordinator.prove(group).await?;
         let items = partitions.iter().map(|(topic, index)| format!("{}/{index}", text::name(topic)));
         let audit = Audit::begin("delete_group_offsets").group(group).items(items);
-        let deleted = self
-            .base
-            .with_timeout(timeout, audit.run(self.coordinator.delete_offsets(group, partitions)))
-            .await;
-        Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
+        let deleted =
+            self.base.with_timeout(timeout, self.coordinator.delete_offsets(group, partitions.clone())).await;
+        let deleted = deleted.ok_or_else(timeout_error)?;
+        if let Ok(DeletedOffsets { in_use, .. }) = &deleted {
+            let in_use = BTreeSet::from_iter(in_use);
+            let results = Vec::from_iter(partitions.iter().map(|partition| {
+                if in_use.contains(partition) { Err("members subscribe to the topic") } else { Ok(()) }
+            }));
+            audit.finish_items(&results);
+        } else {
+            audit.finish(&deleted);
+        }
+        Ok(deleted?)
     }
 
     /// Waits a limited time for the coordinator to load a group, and proves that this broker still coordinates it. Call it

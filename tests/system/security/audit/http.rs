@@ -89,6 +89,17 @@ async fn redrive_function(audited: &mut Audited, http: &Http) -> Result<()> {
     audited.check(route, response, "redrive_function function:default/copy succeeded").await
 }
 
+async fn delete_offsets_in_use(audited: &mut Audited, http: &Http) -> Result<()> {
+    let _member =
+        Background::start(&audited.command_line(), "consume present --group active --from beginning")?;
+    let rejected = async || {
+        let response = http.send("DELETE groups/active/offsets?topic=present", "").await?.json().await;
+        Ok(Some(format!("{response:?}")).filter(|response| response.contains("members subscribe")))
+    };
+    let response = eventually("the member has committed", rejected).await?;
+    audited.check("offsets in use", response, "delete_group_offsets group:active error present/").await
+}
+
 pub(super) async fn problems() -> Result<Vec<String>> {
     let mut audited = Audited::start(&[]).await?;
     audited.secured.admin.reset_queue("idle", [("present".to_owned(), 0, 0)]).await?;
@@ -112,6 +123,7 @@ pub(super) async fn problems() -> Result<Vec<String>> {
         audited.check(route, response, expected.trim()).await?;
     }
     redrive_queue(&mut audited, &http).await?;
+    delete_offsets_in_use(&mut audited, &http).await?;
     redrive_function(&mut audited, &http).await?;
     audited.covered.extend(BROKER_CHANGES.map(|(route, _)| route.replace(' ', " /api/v1/")));
     Ok(audited.finish(routes.into_iter().filter(|route| !DATA_TRAFFIC.contains(&route.as_str()))))
