@@ -22,6 +22,7 @@ use cairn_metadata::{ClusterState, Command};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
+    sync::Arc,
 };
 
 /// The number of items of a request that its event, or one line of the audit log, lists.
@@ -66,6 +67,8 @@ pub struct Audit {
     items: Vec<Option<String>>,
     items_per_line: usize,
     settings: BTreeMap<String, Option<String>>,
+    /// The command that has the settings, and the state before it.
+    proposal: Option<Box<(Command, Arc<ClusterState>)>>,
     /// A further topic for which the audit log repeats the lines.
     other_topic: Option<String>,
     outcome: &'static str,
@@ -87,6 +90,7 @@ impl Audit {
             items: Vec::new(),
             items_per_line: ITEMS_LISTED_MAX,
             settings: BTreeMap::new(),
+            proposal: None,
             other_topic: None,
             outcome,
             error: None,
@@ -95,9 +99,9 @@ impl Audit {
 
     /// Begins to audit a command that changes topics or settings. Returns `None` for other commands, and for an
     /// internal topic, which the broker creates by itself.
-    pub(crate) fn of_command(command: &Command, image: &ClusterState) -> Option<Self> {
+    pub(crate) fn of_command(command: &Command, image: &Arc<ClusterState>) -> Option<Self> {
         let name = |id| image.topic(id).map_or_else(|| id.to_string(), |topic| topic.name.clone());
-        Some(match command {
+        let mut audit = match command {
             Command::CreateTopic { internal: true, .. } => return None,
             Command::CreateTopic { name, partitions, configs, .. } => Self::begin("create_topic")
                 .topic(name)
@@ -126,7 +130,10 @@ impl Audit {
                 Self::begin("alter_topic_defaults").settings(set, reset)
             }
             _ => return None,
-        })
+        };
+        let log = audit.caller.as_ref().and_then(|caller| caller.audit_log.if_enabled());
+        audit.proposal = log.map(|_| Box::new((command.clone(), Arc::clone(image))));
+        Some(audit)
     }
 
     /// Names the topic that the request changes.
@@ -221,7 +228,9 @@ impl Audit {
             _ => "cluster".into(),
         };
         let mut settings = std::mem::take(&mut self.settings);
-        if self.outcome != "succeeded" {
+        if self.outcome != "succeeded"
+            && self.proposal.as_deref().is_some_and(|(command, image)| image.check(command).is_err())
+        {
             // No valid setting is a secret, but a client may send its own configuration by mistake.
             settings.values_mut().flatten().for_each(|value| *value = "[hidden]".into());
         }
