@@ -27,6 +27,7 @@ async fn declared_routes(http: &Http) -> Result<Vec<String>> {
         routes.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
     }
     for source in [
+        include_str!("../../../../broker/console/src/api/mod.rs"),
         include_str!("../../../../broker/console/src/registry/mod.rs"),
         include_str!("../../../../broker/console/src/pages/mod.rs"),
         include_str!("../../../../broker/src/http/mod.rs"),

@@ -259,7 +259,11 @@ async fn call_to_end(channel: &Channel, method: &str, message: Bytes) -> Result<
 }
 
 fn is_changing(method: &str) -> bool {
-    !READS.split(' ').any(|verb| method.contains(&format!("/{verb}")))
+    // `Checkpoint` does not start with the verb `Check`.
+    let has_verb = |verb: &str| {
+        method.split_once(&format!("/{verb}")).is_some_and(|(_, rest)| !rest.starts_with(char::is_lowercase))
+    };
+    !READS.split(' ').any(has_verb)
         && !DATA_TRAFFIC.split_whitespace().any(|listed| method.ends_with(&format!(".{listed}")))
 }
 
