@@ -219,6 +219,12 @@ impl Audit {
         self
     }
 
+    /// No valid setting is a secret, but a client may send its own configuration by mistake.
+    fn hides_values(&self) -> bool {
+        self.outcome != "succeeded"
+            && self.proposal.as_deref().is_some_and(|(command, image)| image.check(command).is_err())
+    }
+
     fn write_to_audit_log(&mut self) {
         let Some(Caller { context, audit_log }) = &self.caller else { return };
         let resource = match (&self.topic, &self.group, self.broker) {
@@ -228,10 +234,7 @@ impl Audit {
             _ => "cluster".into(),
         };
         let mut settings = std::mem::take(&mut self.settings);
-        if self.outcome != "succeeded"
-            && self.proposal.as_deref().is_some_and(|(command, image)| image.check(command).is_err())
-        {
-            // No valid setting is a secret, but a client may send its own configuration by mistake.
+        if self.hides_values() {
             settings.values_mut().flatten().for_each(|value| *value = "[hidden]".into());
         }
         let has_items = !self.items.is_empty();
@@ -325,5 +328,26 @@ impl Drop for Audit {
             protocol = context.map(|context| context.listener.name()),
             "{message}"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_base::ids::ClusterId;
+
+    #[test]
+    fn unfinished_change_hides_only_invalid_values() {
+        let mut image = ClusterState::new();
+        image.cluster = Some(ClusterId(uuid::Uuid::from_u128(1)));
+        image.feature_level = cairn_base::levels::FeatureLevel::LATEST;
+        let image = Arc::new(image);
+        for (name, is_hidden) in [("retention.ms", false), ("sasl.jaas.config", true)] {
+            let set = BTreeMap::from([(name.to_owned(), "7000000".to_owned())]);
+            let command = Command::AlterTopicDefaults { set, reset: Vec::new() };
+            let mut audit = Audit::of_command(&command, &image).unwrap();
+            audit.proposal = Some(Box::new((command, Arc::clone(&image))));
+            assert_eq!(audit.hides_values(), is_hidden);
+        }
     }
 }
