@@ -204,7 +204,7 @@ impl Handover<'_> {
             if plan.obstacles.is_empty() {
                 self.context.status.step("copying positions");
                 Box::pin(workloads::carry(pair, &plan.workloads)).await?;
-                Box::pin(queues::carry(pair.new, &plan.queues, report)).await?;
+                Box::pin(queues::carry(pair.new, &plan.queues)).await?;
             }
         }
         if plan.obstacles.is_empty() {

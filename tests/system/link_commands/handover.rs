@@ -160,7 +160,24 @@ async fn replacement_names_the_positions_that_only_the_source_has() -> Result<()
     }
     run(&pair, deploy)?;
     target.admin().reset_queue("packers", at(1)).await?;
-    pair.command("revert old --all --replace --skip audit", 0)?;
+    pair.command("revert old --all --replace --skip audit|acks:packers", 0)?;
     assert_eq!(queue_start(source).await?, 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outdated_queue_does_not_rewind_the_other_cluster_without_consent() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let at = |offset: i64| [(TOPIC.to_owned(), 0, offset)];
+    create(&pair, &[TOPIC]).await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    pair.wait_for_equal_records().await?;
+    pair.source.admin().reset_queue("packers", at(7)).await?;
+    pair.target.admin().reset_queue("packers", at(3)).await?;
+    run(&pair, "link promote old orders --force")?;
+
+    expect_stop(&pair, "revert old orders", "acks:packers")?;
+    pair.command("revert old orders --skip acks:packers", 0)?;
+    assert_eq!(queue_start(&pair.source).await?, 3);
     Ok(())
 }

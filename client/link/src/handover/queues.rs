@@ -1,16 +1,16 @@
 //! Moves queues, and the settings of queues and groups.
 //!
-//! A queue continues at its first unfinished record in each partition. No call exposes the acknowledgements after that record or
-//! the delivery counts, so the new cluster delivers those records again.
+//! A queue continues at its first unfinished record in each partition. No call sets the acknowledgements after that record or
+//! the delivery counts. A move that would deliver finished records again therefore names them as left behind.
 
 use super::{Handover, Location, Pair, Plan, offsets::NOT_SELECTED};
 use crate::{
     error::{LinkError, OnSide as _},
     options::selects_group,
-    report::Report,
+    report::distance,
     source::{Bound, Cluster, Source as _, bounds, cairn::CairnSource, describe_one},
 };
-use cairn_client::{GroupError, QueueDescription};
+use cairn_client::{GroupError, QueueDescription, QueuePartition};
 use cairn_kafka_client::GroupKind;
 use cairn_mirror::Side;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,6 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub(super) struct Transfer {
     pub(super) name: String,
     starts: Vec<(String, u32, i64)>,
-    has_unfinished: bool,
 }
 
 /// Gives a group in the new cluster the settings that it has in the old one.
@@ -34,6 +33,10 @@ pub(super) struct SettingsChange {
 fn topics_of(queue: &QueueDescription) -> BTreeSet<&String> {
     let subscribed = queue.members.iter().flat_map(|member| &member.topics);
     queue.partitions.iter().map(|state| &state.topic).chain(subscribed).collect()
+}
+
+fn states_of(queue: &QueueDescription) -> BTreeMap<(&String, u32), &QueuePartition> {
+    queue.partitions.iter().map(|state| ((&state.topic, state.partition), state)).collect()
 }
 
 async fn describe(cluster: &CairnSource, queue: &str) -> Result<Option<QueueDescription>, LinkError> {
@@ -157,29 +160,52 @@ pub(super) async fn name_replaced(pair: Pair<'_>, plan: &mut Plan) -> Result<(),
 
 async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -> Result<(), LinkError> {
     let name = queue.summary.name.clone();
-    if describe(pair.new, &name).await?.is_some_and(|other| !other.members.is_empty()) {
+    let other = describe(pair.new, &name).await?;
+    if other.as_ref().is_some_and(|other| !other.members.is_empty()) {
         plan.leave(name, format!("stop the queue's workers on the {}", pair.new.side));
         return Ok(());
     }
     if !queue.members.is_empty() {
         plan.obstacles.push(format!("queue {name} has workers on the {}", pair.old.side));
     }
-    let known: BTreeMap<(&String, u32), i64> =
-        queue.partitions.iter().map(|state| ((&state.topic, state.partition), state.start_offset)).collect();
+    let known = states_of(queue);
+    let replaced = other.as_ref().map(states_of).unwrap_or_default();
+    let mut finished = 0_u64;
+    let mut rewound = 0_u64;
     let mut starts = Vec::new();
     for topic in topics_of(queue).into_iter().filter(|topic| plan.topics.contains(*topic)) {
         let Some(described) = describe_one(pair.old, topic).await? else { continue };
         // A partition that was added after the last worker left has no state, and starts at its beginning.
         for (partition, log_start) in (0..).zip(bounds(pair.old, &described, Bound::Start).await?) {
-            starts.push((
-                topic.clone(),
-                partition,
-                known.get(&(topic, partition)).copied().unwrap_or(log_start),
-            ));
+            let state = known.get(&(topic, partition));
+            let start = state.map_or(log_start, |state| state.start_offset);
+            starts.push((topic.clone(), partition, start));
+            let first = start.max(log_start);
+            if let Some(state) = state {
+                let Some((end, waiting)) = state.end_offset.zip(state.waiting) else {
+                    let reason =
+                        format!("the leader of {topic}/{partition} has not reported on queue {name}");
+                    return Err(LinkError::unavailable(pair.old.side, reason));
+                };
+                finished += distance(first, end).saturating_sub(waiting).saturating_sub(state.unfinished);
+            }
+            rewound +=
+                replaced.get(&(topic, partition)).map_or(0, |state| distance(first, state.start_offset));
         }
     }
-    let has_unfinished = queue.partitions.iter().any(|state| state.unfinished > 0);
-    plan.queues.push(Transfer { name, starts, has_unfinished });
+    let label = format!("acks:{name}");
+    if rewound > 0 {
+        let side = pair.new.side;
+        let reason = format!(
+            "the queue would repeat {rewound} offsets that it has finished on the {side}: `--skip {name}` keeps its \
+             position there, unless --replace deletes the topic"
+        );
+        plan.leave(label, reason);
+    } else if finished > 0 && queue.members.is_empty() {
+        // Running workers finish records out of order all the time, so only the state that they leave counts.
+        plan.leave(label, format!("the queue would repeat up to {finished} finished records: let its workers finish the earlier ones"));
+    }
+    plan.queues.push(Transfer { name, starts });
     Ok(())
 }
 
@@ -192,18 +218,9 @@ pub(super) async fn apply_settings(new: &CairnSource, changes: &[SettingsChange]
     Ok(())
 }
 
-pub(super) async fn carry(
-    new: &CairnSource,
-    queues: &[Transfer],
-    report: &mut Report,
-) -> Result<(), LinkError> {
-    for Transfer { name, starts, has_unfinished } in queues {
+pub(super) async fn carry(new: &CairnSource, queues: &[Transfer]) -> Result<(), LinkError> {
+    for Transfer { name, starts } in queues {
         Box::pin(new.client.admin().reset_queue(name, starts.clone())).await.on(new.side)?;
-        if *has_unfinished {
-            report.notes.insert(format!(
-                "queue {name} continues at its first unfinished record, and may repeat later ones"
-            ));
-        }
     }
     Ok(())
 }
