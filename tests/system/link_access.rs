@@ -162,7 +162,19 @@ async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
     clusters.admin("source", "queue config packers --set share.record.lock.duration.ms=41234")?;
     let link = clusters.run_link("big-orders").await?;
     link.wait_for("copying", 2).await?;
-    clusters.link("promote old orders big-orders")?;
+    clusters.run("--profile source produce big-dead-letters", "a\n")?.expect_code(0)?;
+    clusters.allow("source", "describe --topic cairn-functions-b")?;
+    clusters.admin("source", "queue config b.jobs --set share.delivery.count.limit=3")?;
+    for (topics, name) in [
+        ("orders big-orders", "topic:big-dead-letters"),
+        ("orders big-orders", "pool:b"),
+        ("--all", "group-settings"),
+    ] {
+        let line = format!("--profile target-link link promote old {topics} --source-profile source-link");
+        let output = format!("{:?}", clusters.run(&line, "")?.expect_code(1)?);
+        ensure!(output.contains(name), "{output}");
+    }
+    clusters.link("promote old orders big-orders --skip topic:big-dead-letters|pool:b")?;
     clusters.admin("target", "function describe big --pool shop")?;
     clusters.admin("target", "queue describe packers")?;
     ensure!(clusters.admin("target", "queue config packers --output json")?.contains("41234"));

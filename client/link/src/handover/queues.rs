@@ -16,6 +16,8 @@ use cairn_mirror::Side;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The name under which settings that the command cannot read stay behind.
+const SETTINGS_LABEL: &str = "group-settings";
 
 /// A queue that moves.
 pub(super) struct Transfer {
@@ -103,18 +105,21 @@ impl Handover<'_> {
             .map(|group| &group.name)
             .chain(plan.queues.iter().map(|queue| &queue.name))
             .collect();
+        if moving.is_empty() && !self.scope.is_all {
+            return Ok(());
+        }
         let wanted = match Box::pin(old.client.admin().list_group_settings()).await.on(old.side) {
             // The source may predate the call.
             Err(error) if !error.is_transient() => {
-                plan.notes.push(format!("the settings of queues and groups stay behind: {error}"));
+                plan.leave(SETTINGS_LABEL, error.to_string());
                 return Ok(());
             }
             listed => listed?,
         };
-        if wanted.has_hidden_groups {
-            plan.notes.push(
-                "the settings of groups on which this user lacks describe-configs stay behind".to_owned(),
-            );
+        if wanted.has_hidden_groups && (self.scope.is_all || hides_settings(old, &moving).await?) {
+            let reason =
+                format!("allow describe-configs for the moving groups and queues on the {}", old.side);
+            plan.left.insert(SETTINGS_LABEL.to_owned(), reason);
         }
         let mut present = Box::pin(new.client.admin().list_group_settings()).await.on(new.side)?.groups;
         for (group, set) in wanted.groups {
@@ -156,6 +161,16 @@ pub(super) async fn name_replaced(pair: Pair<'_>, plan: &mut Plan) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Whether the cluster denies reading the settings of one of the groups.
+async fn hides_settings(cluster: &CairnSource, groups: &BTreeSet<&String>) -> Result<bool, LinkError> {
+    for group in groups {
+        if let Err(error) = Box::pin(cluster.client.admin().queue_settings(group)).await.on(cluster.side) {
+            return if error.is_transient() { Err(error) } else { Ok(true) };
+        }
+    }
+    Ok(false)
 }
 
 async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -> Result<(), LinkError> {

@@ -11,12 +11,12 @@
 //!
 //! Abandoning a move is `finish` in the opposite direction.
 
-use super::{Handover, Location, Pair, Plan, Scope};
+use super::{Handover, Location, Pair, Plan, Scope, topic_label};
 use crate::{
     context::Context,
     error::{LinkError, OnSide as _},
     report::Report,
-    source::{Members, Source as _, cairn::CairnSource},
+    source::{Bound, Members, Source as _, bounds, cairn::CairnSource, describe_one},
     status::{Status, now_ms},
     waiting::Wait,
 };
@@ -65,12 +65,17 @@ fn time_ms() -> i64 {
     i64::try_from(now_ms()).unwrap_or(i64::MAX)
 }
 
+async fn has_records(cluster: &CairnSource, topic: &str) -> Result<bool, LinkError> {
+    let Some(topic) = describe_one(cluster, topic).await? else { return Ok(false) };
+    Ok(bounds(cluster, &topic, Bound::Start).await? != bounds(cluster, &topic, Bound::End).await?)
+}
+
 /// The pools of one cluster.
 #[derive(Default)]
 struct Pools {
     readable: BTreeMap<String, Pool>,
-    /// Another team's pool must not stop a move. A function there that reads a moving topic still does, through its group.
-    denied: Vec<String>,
+    /// Why each other pool is unreadable, by the name that `--skip` matches.
+    denied: Vec<(String, String)>,
 }
 
 impl Pools {
@@ -80,9 +85,10 @@ impl Pools {
             match Box::pin(read_definitions(&cluster.client, pool)).await.on(cluster.side) {
                 Ok(state) => drop(pools.readable.insert(pool.to_owned(), state)),
                 Err(error) if error.is_transient() => return Err(error),
-                Err(error) => pools
-                    .denied
-                    .push(format!("the functions and tables of pool {pool} were not checked: {error}")),
+                Err(error) => pools.denied.push((
+                    format!("pool:{pool}"),
+                    format!("its functions and tables may use these topics: {error}"),
+                )),
             }
         }
         Ok(pools)
@@ -156,9 +162,16 @@ impl Handover<'_> {
             let mut redrives = None;
             match workload.dead_letters() {
                 Some(topic) if self.location(topic) == Location::Unlinked => {
-                    plan.notes.push(format!(
-                        "the link does not copy {topic}, so any dead letters in it stay behind"
-                    ));
+                    let name = topic_label(topic);
+                    if self.scope.skips(&name) || has_records(old, topic).await? {
+                        plan.leave(
+                            name,
+                            format!(
+                                "it has dead letters of {}, and the link does not copy it",
+                                label(&workload)
+                            ),
+                        );
+                    }
                 }
                 Some(_) => redrives = Some(redrive_group(&workload.pool, &workload.name, workload.input())),
                 None => {}
@@ -170,7 +183,7 @@ impl Handover<'_> {
             let is_held = is_moving(&workload) && other.is_some_and(|other| other.is_paused());
             plan.workloads.push(Transfer { workload, is_held, redrives });
         }
-        plan.notes.extend(pools.denied);
+        plan.left.extend(pools.denied);
         Ok(())
     }
 
