@@ -174,7 +174,8 @@ async fn outdated_queue_does_not_rewind_the_other_cluster_without_consent() -> R
     pair.wait_for_equal_records().await?;
     pair.source.admin().reset_queue("packers", at(7)).await?;
     pair.target.admin().reset_queue("packers", at(3)).await?;
-    run(&pair, "link promote old orders --force")?;
+    let notes = run(&pair, "link promote old orders --force")?["notes"].to_string();
+    ensure!(notes.contains("moves no queue"), "{notes}");
 
     expect_stop(&pair, "revert old orders", "acks:packers")?;
     pair.command("revert old orders --skip acks:packers", 0)?;

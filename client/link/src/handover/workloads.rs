@@ -21,6 +21,7 @@ use crate::{
     waiting::Wait,
 };
 use cairn_function::{Workload, WorkloadKind, read_definitions};
+use cairn_link_state::SourceKind;
 use cairn_pool::{DEFAULT_POOL, Hold, Pool, pool_of_topic, redrive_group};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -251,6 +252,11 @@ impl Handover<'_> {
 /// now, so a failure is only a note.
 pub(crate) async fn after_forced_promotion(context: &Context, scope: &Scope, report: &mut Report) {
     let target = &context.target;
+    if context.definition().is_ok_and(|definition| definition.source_kind == SourceKind::Cairn) {
+        let note = "a forced promotion moves no queue, function or table: set their positions here before they run, \
+                    or they repeat or skip records";
+        report.notes.insert(note.to_owned());
+    }
     let resume = async {
         for workload in Pools::read(target).await?.in_scope(scope) {
             if workload.hold() == Some(Hold::Standby) {
