@@ -137,6 +137,11 @@ async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
     let third = register(&pair.source, "Third").await?;
     let copied = async || Ok(Some(pair.target.schemas().version("Third", None).await?.id));
     assert_eq!(eventually("the new schema", copied).await?, third);
+
+    pair.command("promote old --all", 0)?;
+    register(&pair.source, "Late").await?;
+    expect_stop(&pair, "revert old --all --replace", "registry has")?;
+    pair.source.schemas().version("Late", None).await?;
     Ok(())
 }
 

@@ -261,7 +261,7 @@ pub(crate) struct RevertArgs {
     /// For a Kafka source: append the records although Kafka has gained or lost others since the promotion
     #[arg(long)]
     pub(super) force: bool,
-    /// For a Kafka source: revert although the copy has deleted unprocessed records, or its tombstones may have expired
+    /// Revert although records, tombstones or schemas are lost; without this, the command names them and stops
     #[arg(long)]
     pub(super) accept_data_loss: bool,
     /// Leave behind the state whose whole name matches, such as a group outside --groups, a queue or function:NAME

@@ -18,6 +18,7 @@ use crate::{
 };
 use cairn_client::{OffsetAt, SettingsChange, TopicDescription};
 use cairn_mirror::Side::Target;
+use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 
 impl Reversal<'_> {
     /// Returns notes for the report. Fails if records would be deleted without consent.
@@ -44,6 +45,12 @@ impl Reversal<'_> {
             notes.push(format!(
                 "--replace deletes the source's {name}, with {additional} offsets that were never copied"
             ));
+            // No fence stops the registry, and topics that never moved may use its new schemas.
+            if name == SCHEMAS_TOPIC && additional > 0 {
+                losses.push(format!(
+                    "--replace deletes {additional} changes that only the source's registry has, and their schema ids may then name other schemas"
+                ));
+            }
             let older = unexpired(source, &old, &old_starts, &older_ends).await?;
             if older > 0 && !is_foreign {
                 losses.push(format!(
