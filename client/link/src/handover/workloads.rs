@@ -326,6 +326,15 @@ async fn replace_offsets(pair: Pair<'_>, group: &str, topic: &str) -> Result<(),
     let Pair { old, new } = pair;
     let mut offsets = old.group_offsets(group, true).await?;
     offsets.retain(|at| at.topic == topic);
+    // A redrive ignores a position whose metadata is not the topic's id, and each cluster has its own id.
+    if cairn_pool::is_redrive_group(group)
+        && let Some(from) = describe_one(old, topic).await?
+        && let Some(to) = describe_one(new, topic).await?
+    {
+        for at in offsets.iter_mut().filter(|at| at.metadata == from.id) {
+            at.metadata.clone_from(&to.id);
+        }
+    }
     let partitions: BTreeSet<u32> = offsets.iter().map(|at| at.partition).collect();
     if new
         .group_offsets(group, false)
