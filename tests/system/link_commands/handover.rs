@@ -187,3 +187,15 @@ async fn outdated_queue_does_not_rewind_the_other_cluster_without_consent() -> R
     assert_eq!(queue_start(&pair.source).await?, 3);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    create(&pair, &[TOPIC, "dead"]).await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "dead"]).await?;
+    let admin = pair.source.admin();
+    admin.reset_queue("packers", [(TOPIC.to_owned(), 0, 3)]).await?;
+    admin.alter_queue_settings("packers", &[("errors.deadletterqueue.topic.name", "dead")], &[]).await?;
+    expect_stop(&pair, "promote old --all", "dead-letters:packers")
+}

@@ -3,7 +3,7 @@
 //! A queue continues at its first unfinished record in each partition. No call sets the acknowledgements after that record or
 //! the delivery counts. A move that would deliver finished records again therefore names them as left behind.
 
-use super::{Handover, Location, Pair, Plan, offsets::NOT_SELECTED};
+use super::{Handover, Location, Pair, Plan, offsets::NOT_SELECTED, workloads::has_records};
 use crate::{
     error::{LinkError, OnSide as _},
     options::selects_group,
@@ -16,6 +16,7 @@ use cairn_mirror::Side;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 /// The name under which settings that the command cannot read stay behind.
 const SETTINGS_LABEL: &str = "group-settings";
 
@@ -124,6 +125,19 @@ impl Handover<'_> {
         let mut present = Box::pin(new.client.admin().list_group_settings()).await.on(new.side)?.groups;
         for (group, set) in wanted.groups {
             let current = present.remove(&group).unwrap_or_default();
+            // A dead letter without a copy names its record by a topic id, which the new cluster takes for a deleted topic.
+            if plan.queues.iter().any(|queue| queue.name == group)
+                && set.get(DEAD_LETTER_COPY).is_none_or(|value| !value.eq_ignore_ascii_case("true"))
+                && let Some(topic) = set.get(DEAD_LETTER_TOPIC)
+                && !topic.is_empty()
+                && has_records(old, topic).await?
+            {
+                let reason = format!(
+                    "only the {} can redrive letters without a copy: do that first, then skip them",
+                    old.side
+                );
+                plan.left.insert(format!("dead-letters:{group}"), reason);
+            }
             // A queue has settings before its first worker joins.
             let moves =
                 moving.contains(&group) || (self.scope.is_all && selects_group(pattern.as_ref(), &group));

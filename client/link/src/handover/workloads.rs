@@ -66,7 +66,7 @@ fn time_ms() -> i64 {
     i64::try_from(now_ms()).unwrap_or(i64::MAX)
 }
 
-async fn has_records(cluster: &CairnSource, topic: &str) -> Result<bool, LinkError> {
+pub(super) async fn has_records(cluster: &CairnSource, topic: &str) -> Result<bool, LinkError> {
     let Some(topic) = describe_one(cluster, topic).await? else { return Ok(false) };
     Ok(bounds(cluster, &topic, Bound::Start).await? != bounds(cluster, &topic, Bound::End).await?)
 }
