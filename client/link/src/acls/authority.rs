@@ -2,6 +2,7 @@
 //!
 //! After a promotion, a team cleans up its old cluster or locks itself out of it, while the link runs on for other teams.
 //! Nothing ties a group or a transactional id to a topic, so their ACLs move with the principal that uses a promoted topic.
+//! A moved application may also read copies, so it keeps those allowances once the source has revoked its promoted topics.
 
 use cairn_client::{Acl, Operation, Pattern, PatternType, Permission, ResourceType};
 use cairn_link_state::{Phase, State, is_fence_acl, is_one_user};
@@ -18,6 +19,8 @@ pub(super) struct Authority<'a> {
     moved: BTreeSet<&'a str>,
     /// Whether one of them is everyone or a group, so that any user may have moved.
     has_unknown_users: bool,
+    /// The users that the source once allowed something on a promoted topic, and no longer does.
+    departed: BTreeSet<&'a str>,
     /// Whether the link has topics, and all of them are promoted.
     is_finished: bool,
 }
@@ -29,11 +32,18 @@ fn covers_any(pattern: &Pattern, topics: &BTreeSet<&str>) -> bool {
         && topics.range(first..).next().is_some_and(|topic| pattern.covers(topic))
 }
 
+/// Returns the principals that `acls` allow something on one of `topics`.
+fn allowed_principals<'a>(acls: impl Iterator<Item = &'a Acl>, topics: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+    let uses = acls.filter(|acl| acl.permission == Permission::Allow && covers_any(&acl.pattern, topics));
+    uses.map(|acl| acl.principal.as_str()).collect()
+}
+
 impl<'a> Authority<'a> {
     /// `linked` has the topics of all links, and whether each is promoted.
     pub(super) fn new(
         state: &'a State,
         linked: &'a BTreeMap<String, bool>,
+        source: &BTreeSet<Acl>,
         target: &'a BTreeSet<Acl>,
     ) -> Self {
         let mut promoted: BTreeSet<&str> =
@@ -48,13 +58,13 @@ impl<'a> Authority<'a> {
                 copied.insert(topic);
             }
         }
-        let uses = target
-            .iter()
-            .filter(|acl| acl.permission == Permission::Allow && covers_any(&acl.pattern, &promoted));
-        let moved: BTreeSet<&str> = uses.map(|acl| acl.principal.as_str()).collect();
+        let moved = allowed_principals(target.iter(), &promoted);
+        let remaining = allowed_principals(source.iter(), &promoted);
+        let mut departed = allowed_principals(state.acls(), &promoted);
+        departed.retain(|user| is_one_user(user) && moved.contains(*user) && !remaining.contains(*user));
         let has_unknown_users = !moved.iter().copied().all(is_one_user);
         let is_finished = copied.is_empty() && state.bindings().next().is_some();
-        Self { state, linked, promoted, copied, moved, has_unknown_users, is_finished }
+        Self { state, linked, promoted, copied, moved, has_unknown_users, departed, is_finished }
     }
 
     /// Whether an ACL of the source belongs to a fence. The link cannot read another link's state, so it recognizes the fence
@@ -78,7 +88,10 @@ impl<'a> Authority<'a> {
     }
 
     pub(super) fn may_remove(&self, acl: &Acl) -> bool {
-        !self.is_promoted(acl)
+        let is_cleanup =
+            acl.permission == Permission::Allow && self.departed.contains(acl.principal.as_str());
+        !is_cleanup
+            && !self.is_promoted(acl)
             && (covers_any(&acl.pattern, &self.copied) || !self.may_have_moved(&acl.principal))
     }
 

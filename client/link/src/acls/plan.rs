@@ -65,7 +65,7 @@ impl Planner {
         self.seen.extend(source.iter().cloned());
         self.unconfirmed.retain(|acl| target.contains(acl) && !source.contains(acl));
 
-        let authority = Authority::new(state, linked, target);
+        let authority = Authority::new(state, linked, source, target);
         let mut plan = Plan::default();
         plan_additions(state, clusters, &authority, &mut plan);
         self.plan_removals(state, clusters, &authority, &mut plan);

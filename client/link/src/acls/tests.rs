@@ -100,10 +100,11 @@ fn moved_application_keeps_its_access_until_a_revert() {
     let kept = [
         allow("shop", Pattern::topic("a.").prefixed()),
         allow("shop", Pattern::group("billing")),
+        reader("shop"),
         allow("audit", Pattern::topic("*")),
         allow("*", Pattern::group("public")),
     ];
-    let followed = [allow("other", Pattern::group("reports")), reader("shop")];
+    let followed = [allow("other", Pattern::group("reports")), reader("unmoved")];
     let mut link = Link::new(&[kept.as_slice(), &followed].concat(), &[]);
     link.refresh();
     link.set_phase("a.orders", Phase::Promoted);
@@ -116,6 +117,15 @@ fn moved_application_keeps_its_access_until_a_revert() {
     link.set_phase("a.orders", Phase::Resumed);
     link.refresh();
     assert_eq!(link.clusters.target, link.clusters.source);
+}
+
+#[test]
+fn revocation_of_only_a_copied_topic_reaches_a_moved_user() {
+    let mut link = Link::new(&[allow("shop", Pattern::topic("a.orders")), reader("shop")], &[]);
+    link.refresh();
+    link.set_phase("a.orders", Phase::Promoted);
+    link.clusters.source.remove(&reader("shop"));
+    assert_eq!(link.refresh().remove, [reader("shop")]);
 }
 
 #[test]
