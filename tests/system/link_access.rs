@@ -214,6 +214,9 @@ async fn made_up_entries_delete_no_acl_and_the_doctor_names_the_wide_grant() -> 
     clusters.write_entry(&format!("/acl/{denial}"), &json!({"acl": denial}))?;
     link.wait_for("acl_differs", 1).await?;
     link.wait_for("problem", 1).await?;
+    let is_listed =
+        async || Ok(clusters.admin("target", "link status old")?.contains("ACL difference").then_some(()));
+    eventually("the difference in the status", is_listed).await?;
     link.kill()?;
 
     clusters.admin("source", deny)?;

@@ -210,7 +210,9 @@ async fn heartbeat(context: &Context, interval_ms: u64, has_exited: bool) -> Res
         bytes <= PROBLEMS_BYTES_MAX
     });
     let omitted_problems = count - problems.len();
-    let heartbeat = Heartbeat { time_ms: now_ms(), interval_ms, has_exited, problems, omitted_problems };
+    let acl_differences = context.acls.lock().describe_differences();
+    let heartbeat =
+        Heartbeat { time_ms: now_ms(), interval_ms, has_exited, problems, omitted_problems, acl_differences };
     context.store.write(vec![Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat))]).await
 }
 

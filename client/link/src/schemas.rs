@@ -103,8 +103,14 @@ mod tests {
             groups: None,
             settings: BTreeMap::new(),
         };
-        let heartbeat =
-            Heartbeat { time_ms: 0, interval_ms: 5000, has_exited: false, problems, omitted_problems: 0 };
+        let heartbeat = Heartbeat {
+            time_ms: 0,
+            interval_ms: 5000,
+            has_exited: false,
+            problems,
+            omitted_problems: 0,
+            acl_differences: Vec::new(),
+        };
         let mut state = State::default();
         state.apply(Change::set(LINK_SCOPE, Entry::Link(definition)));
         state.apply(Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat)));

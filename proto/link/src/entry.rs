@@ -140,6 +140,9 @@ pub struct Heartbeat {
     pub problems: Vec<Problem>,
     /// How many further failures there are.
     pub omitted_problems: usize,
+    /// Describes the ACLs that the link leaves on only one cluster. The last line of a long list counts the rest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acl_differences: Vec<String>,
 }
 
 /// Ties a source topic to its copy, which has the same name.

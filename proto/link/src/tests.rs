@@ -33,8 +33,14 @@ fn state() -> State {
 
 fn with_problem(mut state: State, activity: Activity, name: &str) -> State {
     let problems = vec![Problem { activity, name: name.into(), reason: "down".into(), since_ms: 0 }];
-    let heartbeat =
-        Heartbeat { time_ms: 0, interval_ms: 5000, has_exited: false, problems, omitted_problems: 0 };
+    let heartbeat = Heartbeat {
+        time_ms: 0,
+        interval_ms: 5000,
+        has_exited: false,
+        problems,
+        omitted_problems: 0,
+        acl_differences: Vec::new(),
+    };
     state.apply(Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat)));
     state
 }

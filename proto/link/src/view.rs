@@ -99,6 +99,8 @@ pub struct LinkView {
     pub problems: Vec<Problem>,
     /// How many failures did not fit into the heartbeat.
     pub omitted_problems: usize,
+    /// Describes the ACLs that the link left on only one cluster at the last heartbeat.
+    pub acl_differences: Vec<String>,
 }
 
 /// A topic's status.
@@ -183,6 +185,7 @@ impl State {
             topics,
             problems: problems.iter().filter(|problem| !is_of_topic(problem)).cloned().collect(),
             omitted_problems,
+            acl_differences: heartbeat.map(|last| last.acl_differences.clone()).unwrap_or_default(),
         })
     }
 

@@ -123,6 +123,7 @@ fn summary(view: &LinkView, now_ms: u64) -> Markup {
         @if view.state == LinkHealth::Stale { p { "The link has stopped, or cannot write to this cluster." } }
         @for problem in view.problems.iter().take(NOTES_SHOWN) { p { "Problem with " (problem.to_string()) } }
         @if further > 0 { p { "The link's output shows " (counted(further as u64, "more problem")) "." } }
+        @for difference in &view.acl_differences { p { "ACL difference: " (difference) } }
     }
 }
 

@@ -13,6 +13,9 @@ use cairn_client::{Acl, Permission};
 use cairn_link_state::{Change, Entry, LINK_SCOPE, SHARED_SCOPE, State, unprivileged_writers};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Every heartbeat repeats the differences, so it names only this many.
+const DIFFERENCES_NAMED: usize = 20;
+
 const REVOKED: &str = "it was deleted on the target";
 const NOT_ADDED: &str = "only the source has it, and it would affect promoted topics or their users";
 const NOT_REMOVED: &str = "the source has deleted it, but it affects promoted topics or their users";
@@ -77,6 +80,17 @@ impl Planner {
         let reported = std::mem::replace(&mut self.differences, plan.differences.iter().cloned().collect());
         plan.differences.retain(|(acl, reason)| reported.get(acl) != Some(reason));
         plan
+    }
+
+    /// Describes the differences of the last refresh, for the link's status.
+    pub(crate) fn describe_differences(&self) -> Vec<String> {
+        let named = self.differences.iter().take(DIFFERENCES_NAMED);
+        let mut lines: Vec<String> = named.map(|(acl, reason)| format!("{acl}: {reason}")).collect();
+        let omitted = self.differences.len() - lines.len();
+        if omitted > 0 {
+            lines.push(format!("{omitted} more, which the link's output names"));
+        }
+        lines
     }
 
     fn plan_removals(

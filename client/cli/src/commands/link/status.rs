@@ -92,6 +92,7 @@ fn render(view: &LinkView, now_ms: u64) -> String {
         notes.extend(topic.mismatches.iter().map(|mismatch| format!("mismatch: {mismatch}")));
         notes.extend(topic.problems.iter().map(problem));
     }
+    notes.extend(view.acl_differences.iter().map(|difference| format!("ACL difference: {difference}")));
     if view.omitted_problems > 0 {
         notes
             .push(format!("further problems, which only the link's output shows: {}", view.omitted_problems));

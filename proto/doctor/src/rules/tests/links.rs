@@ -26,6 +26,7 @@ fn heartbeat(age_ms: u64, failing: Option<Activity>) -> Entry {
         has_exited: false,
         problems: failing.into_iter().map(problem).collect(),
         omitted_problems: 0,
+        acl_differences: Vec::new(),
     })
 }
 
