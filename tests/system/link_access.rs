@@ -142,6 +142,16 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listed_acls_suffice_to_move_all() -> Result<()> {
+    let clusters = Clusters::start()?;
+    let _link = clusters.run_link("").await?;
+    clusters.grant("`--all`")?;
+    clusters.link("promote old --all --skip topic:b.clicks|b.reports")?;
+    clusters.grant("`revert`")?;
+    clusters.link("revert old --all --skip topic:b.clicks|b.reports")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
     let clusters = Clusters::start()?;
     let (deploying, _) =

@@ -6,8 +6,9 @@ use crate::{
     report::offset_of,
     source::{Bound, Source, bound_of, cairn::CairnSource, describe_one},
 };
+use cairn_client::{Acl, Operation, Pattern, Permission};
 use cairn_durable::TopicRole;
-use cairn_link_state::{Phase, State};
+use cairn_link_state::{Phase, State, is_one_user, state_topic};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use std::collections::BTreeSet;
 
@@ -101,8 +102,23 @@ impl Handover<'_> {
                 let cutovers = state.bindings().filter_map(|binding| state.cutover(&binding.copy_id));
                 present.acls.extend(cutovers.flat_map(|cutover| cutover.fence.clone()));
             });
-            for acl in old.acls().await?.acls.difference(&present.acls) {
-                plan.leave(format!("acl:{}", acl.principal), format!("the other cluster lacks: {acl}"));
+            let wanted = old.acls().await?.acls;
+            // The link's own user needs different permissions in each cluster.
+            let state = Pattern::topic(state_topic(&self.context.name));
+            let mut own = BTreeSet::new();
+            for acl in wanted.union(&present.acls) {
+                if acl.pattern == state && lets_one_user_write(acl) {
+                    own.insert(acl.principal.as_str());
+                }
+            }
+            for user in &own {
+                plan.notes
+                    .push(format!("the command has not compared the ACLs of {user}, which runs the link"));
+            }
+            for acl in wanted.difference(&present.acls) {
+                if !own.contains(acl.principal.as_str()) {
+                    plan.leave(format!("acl:{}", acl.principal), format!("the other cluster lacks: {acl}"));
+                }
             }
         }
         for label in users_and_quotas(old).await?.difference(&users_and_quotas(new).await?) {
@@ -110,6 +126,12 @@ impl Handover<'_> {
         }
         Ok(())
     }
+}
+
+fn lets_one_user_write(acl: &Acl) -> bool {
+    acl.permission == Permission::Allow
+        && matches!(acl.operation, Operation::Write | Operation::All)
+        && is_one_user(&acl.principal)
 }
 
 async fn can_link_registry(cluster: &CairnSource) -> Result<bool, LinkError> {
