@@ -256,7 +256,7 @@ impl Redrive {
         };
         Some(if !letter.has_copy() {
             Choice::Original(origin)
-        } else if source.is_restricted && !self.options.trust_copies {
+        } else if (source.is_restricted || pass.progress.has_unverified) && !self.options.trust_copies {
             // Equal content is proof enough, and a link's copy of the topic has another id.
             Choice::Original(Origin { topic_id: None, ..origin })
         } else {
@@ -275,6 +275,7 @@ impl Redrive {
         if letter.has_copy() {
             let original = if let Original::Found(_, content) = &found { Some(content) } else { None };
             let Err(reason) = letter.content.verify(&origin.topic, original) else { return true };
+            pass.progress.has_unverified = true;
             self.skip(pass, letter.offset, reason);
             return false;
         }
@@ -419,7 +420,12 @@ mod tests {
             assert_eq!(redrive.accepts_original(&mut pass, &letter, &origin(None), found), offset == 0);
         }
         pass.advance(3);
-        assert_eq!(pass.position(), position(3, "unsent:1,2"));
+        assert_eq!(pass.position(), position(3, "unsent:1,2,unverified"));
+
+        redrive.sources[0].is_restricted = false;
+        let mut next = redrive.begin(0, 0..3, &[pass.position()]);
+        let kept = Letter { content: content("job"), ..letter(1, "q", "jobs") };
+        assert_eq!(redrive.choose(&mut next, &kept), Some(Choice::Original(origin(None))));
     }
 
     #[test]
