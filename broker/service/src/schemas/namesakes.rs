@@ -70,7 +70,9 @@ mod tests {
         });
         let acls = Arc::new(acls.to_vec().into());
         let state = SecurityState { acl_mode: AclMode::Enforce, acls, ..SecurityState::default() };
-        let [foreign, plain, own] = [":.a:b.t-value", ":.plain:b.t-value", ":.team:b.t-value"];
+        let foreign = ":.a:b.t-value";
+        let plain = ":.plain:b.t-value";
+        let own = ":.team:b.t-value";
         let of = |principal| {
             trusted(&state, Subject { principal, groups: &[], host: None }, vec![foreign, plain, own])
         };
