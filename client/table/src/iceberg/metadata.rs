@@ -203,7 +203,7 @@ impl Metadata {
         let mut schema: Schema = serde_json::from_str(text)
             .map_err(|error| Error::table(format!("cannot use the table's schema: {error}")))?;
         schema.lineage =
-            serde_json::from_str(self.property(Lineage::PROPERTY).unwrap_or("{}")).map_err(|_| {
+            serde_json::from_str(self.property(Lineage::PROPERTY).unwrap_or("{}")).map_err(|_syntax| {
                 Error::table(format!(
                     "the table's property {} is invalid: restore or remove it",
                     Lineage::PROPERTY
