@@ -22,9 +22,11 @@ pub(super) fn trusted<'a>(
         match (has_foreign_writer(state, subject), own.is_empty()) {
             (false, false) => Some(0),
             (true, false) if own.into_iter().any(is_write) => Some(1),
-            (false, true) => Some(2),
+            (false, true) if grants(state, subject).any(is_write) => Some(2),
+            // A team whose ACLs were removed may have left this subject.
+            (false, true) => Some(3),
             // Reading another team's context must not let that team override the topic's writers.
-            (true, false) => Some(3),
+            (true, false) => Some(4),
             (true, true) => None,
         }
     };
@@ -77,7 +79,7 @@ mod tests {
             trusted(&state, Subject { principal, groups: &[], host: None }, vec![foreign, plain, own])
         };
         assert_eq!(of("User:b"), [own, plain]);
-        assert_eq!(of("User:reader"), [plain, own]);
-        assert_eq!(of("User:a"), [foreign, plain, own]);
+        assert_eq!(of("User:reader"), [own, plain]);
+        assert_eq!(of("User:a"), [foreign, own, plain]);
     }
 }
