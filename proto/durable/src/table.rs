@@ -32,6 +32,7 @@ pub const STATES: &[State] = &[
             "client/cli/src/commands/apply/plan.rs",
             "client/cli/src/commands/topic.rs",
             "client/cli/src/commands/produce.rs",
+            "client/link/src/revert/to_cairn.rs",
             "client/link/src/route.rs",
             "client/mirror/src/target.rs",
         ],
