@@ -5,18 +5,19 @@
 //! then the group holds its data, under the group's own limit.
 
 mod consumers;
+mod offset_changes;
 mod stable_offsets;
 
 use crate::{
     Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics,
-    audit::{Audit, CommitAudit, CommitSeries, OutsideCommit, WriteAudit, text},
+    audit::{Audit, CommitAudit, CommitSeries, OutsideCommit, WriteAudit},
     part::part,
     topic_patterns::TopicPatterns,
 };
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
-    CommittedOffsets, Coordinator, CoordinatorError, DeletedOffsets, OFFSETS_TOPIC,
+    CommittedOffsets, Coordinator, CoordinatorError, OFFSETS_TOPIC,
     blocking::{run_long, run_sized},
     group::{Description, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
     groups::{MemberRef, NativeCommit, PartitionKey},
@@ -255,41 +256,6 @@ impl Groups {
         Ok(committed?)
     }
 
-    /// Sets the offsets of an empty group. They are durable when this returns.
-    ///
-    /// # Errors
-    /// See [`GroupCallError`].
-    pub async fn set_offsets(
-        &self,
-        context: &Context,
-        group: &str,
-        offsets: CommittedOffsets,
-    ) -> Result<(), GroupCallError> {
-        let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        self.coordinator.prove(group).await?;
-        let items = offsets
-            .iter()
-            .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
-        let mut audit = Audit::begin("set_group_offsets").group(group).items(items);
-        let commit = OutsideCommit::begin(
-            &self.base,
-            &self.coordinator,
-            &self.commit_series,
-            context,
-            group,
-            &offsets,
-        );
-        let client = context.client();
-        let set =
-            self.base.with_timeout(timeout, self.coordinator.set_offsets(&client, group, offsets)).await;
-        let set = set.ok_or_else(timeout_error)?;
-        if let Some(commit) = commit {
-            commit.omit_repeated_advances(&mut audit, set.is_ok());
-        }
-        audit.finish(&set);
-        Ok(set?)
-    }
-
     /// Returns a group's committed offsets for the `partitions` partitions, or for all partitions if that is `None`.
     ///
     /// # Errors
@@ -377,40 +343,6 @@ impl Groups {
         let audit = Audit::begin("delete_group").group(group);
         let deleted = self.base.with_timeout(timeout, audit.run(self.coordinator.delete(group))).await;
         Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
-    }
-
-    /// Deletes a group's committed offsets for some partitions, except those of topics that its members subscribe to.
-    ///
-    /// # Errors
-    /// See [`GroupCallError`].
-    pub async fn delete_offsets(
-        &self,
-        context: &Context,
-        group: &str,
-        partitions: Vec<PartitionKey>,
-    ) -> Result<DeletedOffsets, GroupCallError> {
-        let timeout = self.base.admission.admit(context, Access::group(Operation::Delete, group))?;
-        self.base.admission.admit_topics(
-            context,
-            Operation::Read,
-            partitions.iter().map(|(topic, _)| topic),
-        )?;
-        self.coordinator.prove(group).await?;
-        let items = partitions.iter().map(|(topic, index)| format!("{}/{index}", text::name(topic)));
-        let audit = Audit::begin("delete_group_offsets").group(group).items(items);
-        let deleted =
-            self.base.with_timeout(timeout, self.coordinator.delete_offsets(group, partitions.clone())).await;
-        let deleted = deleted.ok_or_else(timeout_error)?;
-        if let Ok(DeletedOffsets { in_use, .. }) = &deleted {
-            let in_use = BTreeSet::from_iter(in_use);
-            let results = Vec::from_iter(partitions.iter().map(|partition| {
-                if in_use.contains(partition) { Err("members subscribe to the topic") } else { Ok(()) }
-            }));
-            audit.finish_items(&results);
-        } else {
-            audit.finish(&deleted);
-        }
-        Ok(deleted?)
     }
 
     /// Waits a limited time for the coordinator to load a group, and proves that this broker still coordinates it. Call it

@@ -1,0 +1,81 @@
+//! Sets and deletes a group's offsets from outside the group, and audits each change.
+
+use super::{GroupCallError, Groups, timeout_error};
+use crate::{
+    Access, Context,
+    audit::{Audit, OutsideCommit, text},
+};
+use cairn_access::Operation;
+use cairn_coordinator::{CommittedOffsets, DeletedOffsets, groups::PartitionKey};
+use std::collections::BTreeSet;
+
+impl Groups {
+    /// Sets the offsets of an empty group. They are durable when this returns.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub async fn set_offsets(
+        &self,
+        context: &Context,
+        group: &str,
+        offsets: CommittedOffsets,
+    ) -> Result<(), GroupCallError> {
+        let timeout = self.prepare_group(context, group, Operation::Read).await?;
+        self.coordinator.prove(group).await?;
+        let items = offsets
+            .iter()
+            .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
+        let mut audit = Audit::begin("set_group_offsets").group(group).items(items);
+        let commit = OutsideCommit::begin(
+            &self.base,
+            &self.coordinator,
+            &self.commit_series,
+            context,
+            group,
+            &offsets,
+        );
+        let client = context.client();
+        let set =
+            self.base.with_timeout(timeout, self.coordinator.set_offsets(&client, group, offsets)).await;
+        let set = set.ok_or_else(timeout_error)?;
+        if let Some(commit) = commit {
+            commit.omit_repeated_advances(&mut audit, set.is_ok());
+        }
+        audit.finish(&set);
+        Ok(set?)
+    }
+
+    /// Deletes a group's committed offsets for some partitions, except those of topics that its members subscribe to.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub async fn delete_offsets(
+        &self,
+        context: &Context,
+        group: &str,
+        partitions: Vec<PartitionKey>,
+    ) -> Result<DeletedOffsets, GroupCallError> {
+        let timeout = self.base.admission.admit(context, Access::group(Operation::Delete, group))?;
+        self.base.admission.admit_topics(
+            context,
+            Operation::Read,
+            partitions.iter().map(|(topic, _)| topic),
+        )?;
+        self.coordinator.prove(group).await?;
+        let items = partitions.iter().map(|(topic, index)| format!("{}/{index}", text::name(topic)));
+        let audit = Audit::begin("delete_group_offsets").group(group).items(items);
+        let deleted =
+            self.base.with_timeout(timeout, self.coordinator.delete_offsets(group, partitions.clone())).await;
+        let deleted = deleted.ok_or_else(timeout_error)?;
+        if let Ok(DeletedOffsets { in_use, .. }) = &deleted {
+            let in_use = BTreeSet::from_iter(in_use);
+            let results = Vec::from_iter(partitions.iter().map(|partition| {
+                if in_use.contains(partition) { Err("members subscribe to the topic") } else { Ok(()) }
+            }));
+            audit.finish_items(&results);
+        } else {
+            audit.finish(&deleted);
+        }
+        Ok(deleted?)
+    }
+}
