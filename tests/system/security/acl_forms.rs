@@ -82,3 +82,22 @@ async fn programs_store_unmatchable_acls_and_the_doctors_advice_deletes_only_tho
     assert!(left["principal"] == "User:app" && left["name"] == "shop/money.proto", "{left}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grant_for_one_links_state_resolves_the_doctors_finding() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let run = |line: &str| {
+        let arguments = Vec::from_iter(line.split(' '));
+        as_admin(&secured.files, secured.broker.grpc_address(), &arguments)?.expect_code(0)
+    };
+    run("acl allow app --operation write --topic cairn-link- --prefixed")?;
+    let as_superuser = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_PROFILES_FILE", secured.files.0.join("clients/profiles.toml"))
+        .with_variable("CAIRN_PROFILE", "admin");
+    let narrow = async {
+        run("acl allow app --operation write --topic cairn-link-old")?;
+        run("acl delete app --topic cairn-link- --prefixed").map(drop)
+    };
+    Doctor::new(as_superuser).resolve("acl-too-wide", narrow).await?;
+    Ok(())
+}
