@@ -125,7 +125,7 @@ async fn stop_at_a_replaced_topic(own_records: u32) -> Result<()> {
 
     target.run("cairn link promote old in --force")?;
     target.write("in", objects(10..10 + own_records)).await?;
-    target.run(&format!("cairn {} --replace", link_command(&source, "revert")))?;
+    target.run(&format!("cairn {} --replace --skip table:t", link_command(&source, "revert")))?;
     worker.terminate()?;
     source.run("cairn table resume t --start positions")?;
     let worker = lake.worker(&source)?;
