@@ -196,6 +196,9 @@ async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
     wait_for_copies(&pair, &[TOPIC, "dead"]).await?;
     let admin = pair.source.admin();
     admin.reset_queue("packers", [(TOPIC.to_owned(), 0, 3)]).await?;
-    admin.alter_queue_settings("packers", &[("errors.deadletterqueue.topic.name", "dead")], &[]).await?;
+    run(&pair, &on_source(&pair, "queue config packers --dead-letter-topic dead"))?;
+    admin
+        .alter_queue_settings("packers", &[("errors.deadletterqueue.copy.record.enable", "false")], &[])
+        .await?;
     expect_stop(&pair, "promote old --all", "dead-letters:packers")
 }
