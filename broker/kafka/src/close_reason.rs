@@ -45,6 +45,8 @@ pub(super) enum CloseReason {
     CutOff,
     #[error("it is idle, and its client should refresh its metadata because another broker has frozen")]
     RefreshNeeded,
+    #[error("the client has sent nothing, and a new connection needs its slot")]
+    Evicted,
     #[error("the client disconnected")]
     Disconnected,
     #[error("the client did not log in in time (handshake-timeout-ms)")]

@@ -16,7 +16,9 @@ use bytes::{BufMut as _, BytesMut};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use cairn_proto::kafka::{ExtendedRequest, Frame};
 use cairn_service::{
-    AdmissionError, Context, Principal, admin_threads,
+    AdmissionError, Context, Principal,
+    accept::ConnectionSlot,
+    admin_threads,
     response_memory::SendProgress,
     security::Client,
     socket::{Socket, accept_client},
@@ -95,7 +97,7 @@ impl Connection {
         };
         let [idle_timer, produce_timer] =
             std::array::from_fn(|_| LazyTimer::new(Arc::clone(shared.broker.clock())));
-        let frames = FrameReader::new(limits, options.connections.handshake_timeout, idle_timer);
+        let frames = FrameReader::new(limits, idle_timer);
         // A token of its own, because every wait takes its token's lock.
         let draining = shared.broker.admission().draining().child_token();
         Self {
@@ -117,10 +119,15 @@ impl Connection {
     }
 
     /// Serves the client until the connection ends.
-    pub(super) async fn run(shared: Arc<Shared>, stream: TcpStream, client: Arc<Client>) {
+    pub(super) async fn run(
+        shared: Arc<Shared>,
+        stream: TcpStream,
+        client: Arc<Client>,
+        slot: &mut ConnectionSlot,
+    ) {
         let peer = client.address;
         // Boxed to keep an idle connection's future small.
-        let opened = Box::pin(Self::open(&shared, stream, client)).await;
+        let opened = Box::pin(Self::open(&shared, stream, client, slot)).await;
         match async { opened?.serve().await }.await {
             // The client receives no error and retries indefinitely, so warn the operator.
             Err(reason) if reason.needs_warning() && shared.should_warn(&reason) => {
@@ -131,15 +138,26 @@ impl Connection {
         }
     }
 
-    /// Runs the TLS handshake and the login.
+    /// Runs the TLS handshake, waits for the client's first bytes, and runs the login.
     async fn open(
         shared: &Arc<Shared>,
         stream: TcpStream,
         client: Arc<Client>,
+        slot: &mut ConnectionSlot,
     ) -> Result<Box<Self>, CloseReason> {
-        let open = async {
+        let first_bytes = async {
             let stream = accept_client(stream, &client, shared.broker.security()).await?;
             let mut connection = Box::new(Self::new(Arc::clone(shared), stream, Arc::clone(&client)));
+            connection.frames.await_bytes(&mut connection.stream).await?;
+            Ok::<_, CloseReason>(connection)
+        };
+        let open = async {
+            let mut connection = tokio::select! {
+                biased;
+                connection = first_bytes => connection?,
+                () = slot.evicted() => return Err(CloseReason::Evicted),
+            };
+            slot.mark_active();
             while client.session().is_none() {
                 let request = connection.next_login_request().await?;
                 let handled = match connection.start(request)? {

@@ -1,6 +1,6 @@
 //! Reads request frames from a socket. Before admission a connection holds only a small buffer. A larger frame gets one
-//! allocation of exactly its length, after it passes the size limit and admission. Timeouts apply before the first
-//! frame, within a frame and between frames.
+//! allocation of exactly its length, after it passes the size limit and admission. One timeout applies within a
+//! frame, and the idle timeout before each.
 
 use super::timer::LazyTimer;
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -109,7 +109,7 @@ pub(super) struct FrameReader {
     buffer: BytesMut,
     /// The permit for the frame at the front.
     memory: Option<MemoryPermit>,
-    /// The deadline for the frame at the front, or for the connection's first frame.
+    /// The deadline for the frame at the front.
     deadline: Option<Pin<Box<Sleep>>>,
     idle_timer: LazyTimer,
     /// The next stall check of an admitted frame.
@@ -121,19 +121,22 @@ pub(super) struct FrameReader {
 }
 
 impl FrameReader {
-    /// Creates a reader. The first frame must arrive within `handshake_timeout`.
-    pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration, idle_timer: LazyTimer) -> Self {
-        let deadline = Some(Box::pin(sleep(handshake_timeout)));
+    pub(super) fn new(limits: ReadLimits, idle_timer: LazyTimer) -> Self {
         Self {
             limits,
             buffer: BytesMut::new(),
             memory: None,
-            deadline,
+            deadline: None,
             idle_timer,
             next_check: None,
             silent_checks: 0,
             socket_buffer_bytes: None,
         }
+    }
+
+    /// Waits until a new connection's client sends something or disconnects, at most for the idle timeout.
+    pub(super) async fn await_bytes(&mut self, stream: &mut Socket<TcpStream>) -> Result<(), FrameError> {
+        self.receive(stream, None, None, false).await.map(drop)
     }
 
     /// Reads the next frame, or `None` if the client closed the connection between frames. The idle timeout applies

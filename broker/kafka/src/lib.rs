@@ -141,10 +141,11 @@ async fn run_server(
             Some(_ended) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = accepted.next() => accepted,
         };
-        if let Some((stream, slot, client)) = accepted {
+        if let Some((stream, mut slot, client)) = accepted {
+            slot.mark_silent(&shared.options.connections);
             let shared = Arc::clone(&shared);
             connections.spawn(async move {
-                Connection::run(shared, stream, client).await;
+                Connection::run(shared, stream, client, &mut slot).await;
                 drop(slot);
             });
         }

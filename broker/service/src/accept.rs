@@ -1,7 +1,12 @@
 //! Accepts connections up to the configured limits, and leaves enough file descriptors for storage: a data directory
 //! that cannot open its files fails permanently. An excess connection is closed immediately, so its client does not
 //! wait for a timeout. A failed `accept` is retried after a pause. When the memory budget is used up, each listener still
-//! accepts a few connections from the broker's own host, so that an operator can act.
+//! accepts a few connections from the broker's own host, so that an operator can act. Before a listener rejects
+//! a connection, it closes a silent one to make room.
+
+mod silent;
+
+pub use silent::SilentConnections;
 
 use crate::{
     connection_memory::{ConnectionMemory, Reservation},
@@ -12,10 +17,12 @@ use cairn_proto::phrases::{CONNECTION_LIMIT, CONNECTION_MEMORY_KEY, NO_MEMORY};
 use cairn_telemetry::metrics::Metrics;
 use futures_util::{StreamExt as _, stream::select_all};
 use prometheus_client::metrics::gauge::Gauge;
+use silent::SilentConnection;
 use std::{
+    future::pending,
     io,
     net::{IpAddr, SocketAddr},
-    os::fd::AsRawFd as _,
+    os::fd::{AsFd as _, AsRawFd as _},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -27,6 +34,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 use tokio_stream::Stream;
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -42,6 +50,8 @@ pub struct ConnectionLimits {
     pub pool: Arc<Semaphore>,
     /// Each connection also reserves its memory here. `None` for other brokers, whom clients must not lock out.
     pub memory: Option<Arc<ConnectionMemory>>,
+    /// The connections that give way to new ones. Listeners that share `pool` share these too.
+    pub silent: SilentConnections,
     /// No connection is accepted while the process has this many files open.
     pub open_files_max: usize,
     /// How long a client has to complete the protocol handshake.
@@ -63,6 +73,15 @@ pub struct Acceptor {
     has_warned_of_memory: bool,
     metrics: Metrics,
     pause: Option<Pin<Box<Sleep>>>,
+    successor: Option<Successor>,
+}
+
+/// An accepted connection that waits for an evicted one to close. The listener accepts no other meanwhile, so that a burst
+/// cannot use up the file descriptors.
+struct Successor {
+    stream: TcpStream,
+    peer: SocketAddr,
+    vacated: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Acceptor {
@@ -86,20 +105,46 @@ impl Acceptor {
             has_warned_of_memory: false,
             metrics,
             pause: None,
+            successor: None,
         }
     }
 
-    /// Polls each socket for a new connection.
-    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+    /// Polls the connection that waits for room, or else each socket for a new one.
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        if let Some(successor) = &mut self.successor {
+            ready!(successor.vacated.as_mut().poll(context));
+        }
+        if let Some(Successor { stream, peer, .. }) = self.successor.take() {
+            let stream =
+                if self.leaves_files(&stream) { Ok(stream) } else { with_lowest_descriptor(&stream) };
+            return Poll::Ready(stream.map(|stream| (stream, peer)));
+        }
         let mut polled = self.listeners.iter().map(|listener| listener.poll_accept(context));
         polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
     }
 
     /// Whether enough file descriptors remain with this connection open. The kernel assigns the lowest free descriptor,
     /// so at least that many files are open.
+    fn leaves_files(&self, stream: &TcpStream) -> bool {
+        usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.limits.open_files_max)
+    }
+
+    /// Evicts a silent connection if `stream` exceeds a limit. The result completes when the caller should check again.
+    fn make_room(&self, stream: &TcpStream) -> Option<WaitForCancellationFutureOwned> {
+        let is_listener_full = self.permits.available_permits() == 0;
+        let is_short = is_listener_full
+            || self.limits.pool.available_permits() == 0
+            || !self.leaves_files(stream)
+            || self.limits.memory.as_ref().is_some_and(|memory| memory.admit_connection().is_none());
+        if !is_short {
+            return None;
+        }
+        Some(self.limits.silent.evict(is_listener_full.then_some(&self.permits))?.cancelled_owned())
+    }
+
+    /// Like [`Self::leaves_files`], and warns of the first shortage.
     fn has_spare_files(&mut self, stream: &TcpStream) -> bool {
-        let is_enough =
-            usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.limits.open_files_max);
+        let is_enough = self.leaves_files(stream);
         if !is_enough && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 "rejecting connections: {} files are open, and the remaining file descriptors are reserved for data files; raise the limit (ulimit -n)",
@@ -135,6 +180,11 @@ impl Acceptor {
     }
 }
 
+/// Duplicates a socket to the lowest free file descriptor, such as that of an evicted connection.
+fn with_lowest_descriptor(stream: &TcpStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(stream.as_fd().try_clone_to_owned()?.into())
+}
+
 /// A local client that follows the advertised address does not use loopback. The kernel gives it that address as its source.
 fn is_same_host(peer: IpAddr, own: IpAddr) -> bool {
     peer.to_canonical().is_loopback() || peer == own
@@ -167,8 +217,10 @@ pub fn accept_clients(
 pub struct ConnectionSlot {
     open: Gauge,
     /// From the listener and from the pool.
-    _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
+    permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
     memory: SlotMemory,
+    /// This is the last field, so that the permits and the memory are free when its drop wakes the listener.
+    silent: Option<SilentConnection>,
 }
 
 /// A connection's part of the memory budget or of the local reserve. Empty on a listener without a budget.
@@ -182,6 +234,24 @@ impl ConnectionSlot {
     /// Whether the connection was accepted beyond the memory budget, because it comes from the broker's own host.
     pub fn is_local_reserve(&self) -> bool {
         self.memory.is_local_reserve
+    }
+
+    /// Lets a new connection take this slot. The caller must wait for [`Self::evicted`] until it calls [`Self::mark_active`].
+    pub fn mark_silent(&mut self, limits: &ConnectionLimits) {
+        self.silent = Some(limits.silent.add(self.permits.0.semaphore()));
+    }
+
+    /// Keeps the slot for its connection, even if an eviction has begun.
+    pub fn mark_active(&mut self) {
+        self.silent = None;
+    }
+
+    /// Completes when the caller must close its silent connection, and then drop the slot.
+    pub async fn evicted(&self) {
+        match &self.silent {
+            Some(silent) => silent.evicted.cancelled().await,
+            None => pending().await,
+        }
     }
 }
 
@@ -208,6 +278,10 @@ impl Stream for Acceptor {
                     continue;
                 }
             };
+            if let Some(vacated) = self.make_room(&stream) {
+                self.successor = Some(Successor { stream, peer, vacated: Box::pin(vacated) });
+                continue;
+            }
             let leaves_files = self.has_spare_files(&stream);
             let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
@@ -230,7 +304,7 @@ impl Stream for Acceptor {
             }
             let open = self.metrics.connections.clone();
             open.inc();
-            return Poll::Ready(Some(Ok((stream, ConnectionSlot { open, _permits: permits, memory }))));
+            return Poll::Ready(Some(Ok((stream, ConnectionSlot { open, permits, memory, silent: None }))));
         }
     }
 }
@@ -248,6 +322,7 @@ mod tests {
             connections_max: 10,
             pool: Arc::new(Semaphore::new(10)),
             memory: None,
+            silent: SilentConnections::default(),
             open_files_max: 0,
             handshake_timeout: ACCEPT_PAUSE,
         };
@@ -273,6 +348,7 @@ mod tests {
             connections_max: 100,
             pool: Arc::new(Semaphore::new(100)),
             memory: Some(Arc::new(ConnectionMemory::new(0))),
+            silent: SilentConnections::default(),
             open_files_max: usize::MAX,
             handshake_timeout: ACCEPT_PAUSE,
         };
@@ -292,6 +368,37 @@ mod tests {
         open.pop();
         let _client = TcpStream::connect(address).await.expect("connected");
         assert!(accept.next().await.expect("it has no end").is_ok());
+    }
+
+    #[tokio::test]
+    async fn new_connection_waits_until_an_evicted_one_has_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let address = listener.local_addr().expect("bound");
+        let limits = ConnectionLimits {
+            connections_max: 10,
+            pool: Arc::new(Semaphore::new(10)),
+            memory: None,
+            silent: SilentConnections::default(),
+            open_files_max: usize::MAX,
+            handshake_timeout: ACCEPT_PAUSE,
+        };
+        let mut accept = Acceptor::new(vec![listener], limits.clone(), Vec::new(), Metrics::new());
+        let _silent = TcpStream::connect(address).await.expect("connected");
+        let (_stream, mut slot) = accept.next().await.expect("it has no end").expect("taken");
+        slot.mark_silent(&limits);
+        accept.limits.open_files_max = 0;
+        let client = TcpStream::connect(address).await.expect("connected");
+        tokio::select! {
+            accepted = accept.next() => panic!("{accepted:?}"),
+            () = slot.evicted() => {}
+        }
+        accept.limits.open_files_max = usize::MAX;
+        assert!(futures_util::FutureExt::now_or_never(accept.next()).is_none());
+        drop(slot);
+        let (stream, _) = accept.next().await.expect("it has no end").expect("taken");
+        let moved = with_lowest_descriptor(&stream).expect("duplicated");
+        drop(stream);
+        assert_eq!(moved.peer_addr().expect("open"), client.local_addr().expect("open"));
     }
 
     #[test]

@@ -164,7 +164,7 @@ settings! {
     request_timeout_ms: u64 = "request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "Timeout for a request that has no deadline of its own";
     keepalive_interval_ms: u64 = "keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "Interval between keepalive probes on an idle connection";
     keepalive_timeout_ms: u64 = "keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that makes no progress for this long after a keepalive probe is closed";
-    handshake_timeout_ms: u64 = "handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection that has not begun its protocol and logged in within this time is closed";
+    handshake_timeout_ms: u64 = "handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection is closed unless it completes TLS, any login and the start of gRPC within this time";
     shutdown_timeout_ms: u64 = "shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "How long a controlled shutdown waits for requests in flight";
     safe_stop_timeout_ms: u64 = "safe-stop-timeout-ms", Kind::Number(0, 604_800_000), "0", "After SIGTERM, the broker keeps serving until /safe-to-stop?allow-downtime=true would succeed, for at most this long; 0: it stops without that check";
 

@@ -213,6 +213,7 @@ pub(super) fn listener_options(config: &Config, budget: FileBudget) -> (GrpcOpti
         memory: Some(Arc::clone(&memory)),
         connections_max: budget.connections_per_listener,
         pool: Arc::new(Semaphore::new(budget.client_connections)),
+        silent: Default::default(),
         open_files_max: budget.open_files_max,
         handshake_timeout: Duration::from_millis(config.handshake_timeout_ms),
     };

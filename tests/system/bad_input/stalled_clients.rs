@@ -47,7 +47,6 @@ async fn stalled_kafka_request_loses_its_memory_only_when_another_waits() -> Res
         "--request-memory-bytes-max=1MiB",
         "--kafka-request-bytes-max=1MiB",
         "--request-timeout-ms=5m",
-        "--handshake-timeout-ms=2m",
     ])
     .await?;
     server.broker.expect_warning(WARNING);

@@ -4,6 +4,7 @@
 use super::{TestServer, batch};
 use anyhow::{Result, ensure};
 use bytes::Buf as _;
+use cairn_client::Client;
 use cairn_proto::kafka::{
     ApiKey, EarlierApi, EarlierRequest, ErrorCode, ExtendedApi, ExtendedRequest, RequestBody,
     metadata::MetadataRequest,
@@ -159,12 +160,38 @@ async fn connection_limit_is_enforced_and_closed_slots_are_reused() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_request_may_follow_the_handshake_timeout() -> Result<()> {
+    let mut server = TestServer::start_with(&["--handshake-timeout-ms=2s"]).await?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    server.kafka.call(12, &MetadataRequest::default()).await?;
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn silent_connections_give_way_to_clients_at_each_limit() -> Result<()> {
+    // The memory budget admits 528 connections.
+    for (limit, count) in [("--connections-max=8", 20), ("--connection-memory-bytes-max=16MiB", 560)] {
+        let mut server = TestServer::start_with(&[limit]).await?;
+        server.kafka.call(12, &MetadataRequest::default()).await?;
+        let mut silent = Vec::new();
+        for _ in 0..count {
+            silent.push(server.connect().await?);
+        }
+        server.connect().await?.call(12, &MetadataRequest::default()).await?;
+        Client::connect(server.broker.grpc_address()).await?.admin().list_topics().await?;
+        silent[0].wait_for_close(TIMEOUT).await?;
+        // The newest silent connection and the oldest active one are still open.
+        silent[count - 1].call(12, &MetadataRequest::default()).await?;
+        server.kafka.call(12, &MetadataRequest::default()).await?;
+        drop(silent);
+        server.stop().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_connections_time_out() -> Result<()> {
-    let arguments = [
-        ["--handshake-timeout-ms", "5000"],
-        ["--request-timeout-ms", "5000"],
-        ["--kafka-idle-timeout-ms", "5000"],
-    ];
+    let arguments = [["--request-timeout-ms", "5000"], ["--kafka-idle-timeout-ms", "5000"]];
     let server = TestServer::start_with(&arguments.concat()).await?;
     let address = server.broker.kafka_address().to_owned();
     let mut silent = KafkaConnection::open(&address).await?;

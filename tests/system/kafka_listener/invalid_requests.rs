@@ -530,7 +530,7 @@ async fn invalid_request_of_any_api_is_rejected_promptly() -> Result<()> {
 /// A request may arrive byte by byte, but it must finish within the request timeout even if bytes keep arriving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fragmented_requests_succeed_and_slow_requests_time_out() -> Result<()> {
-    let arguments = ["--request-timeout-ms", "1500", "--handshake-timeout-ms", "1500"];
+    let arguments = ["--request-timeout-ms", "1500"];
     let tester = Tester::start_with(&arguments).await?;
     let address = tester.server.broker.kafka_address().to_owned();
     for (api, version) in &tester.apis {

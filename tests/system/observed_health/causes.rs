@@ -3,7 +3,10 @@
 use super::{cairn, init_security, options, secure, start};
 use crate::fixture;
 use anyhow::{Result, ensure};
-use cairn_proto::{kafka::ErrorCode, record::BatchOptions};
+use cairn_proto::{
+    kafka::{ErrorCode, api_versions::ApiVersionsRequest},
+    record::BatchOptions,
+};
 use cairn_tests::{
     cluster::Cluster, command_line::CommandLine, doctor::Doctor, kafka::KafkaConnection, waiting::eventually,
     wire,
@@ -139,17 +142,18 @@ async fn secure_cluster_names_missing_voters_and_wrong_certificates() -> Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_connection_memory_is_named() -> Result<()> {
     let fixture = fixture()?;
-    let options = options(1)
-        .argument("--connection-memory-bytes-max", "16MiB")
-        .argument("--handshake-timeout-ms", "5m");
+    let options = options(1).argument("--connection-memory-bytes-max", "16MiB");
     let (mut cluster, doctor) = start(&fixture, &options).await?;
     // The budget admits 528 connections. The test adds more until the finding appears, because earlier ones may still be closing.
     let connections = parking_lot::Mutex::new(Vec::new());
     let finding = cairn_tests::waiting::eventually("the finding", async || {
         let count = if connections.lock().is_empty() { 540 } else { 5 };
         for _ in 0..count {
-            let connection = TcpStream::connect(&cluster.kafka_addresses()[0]).await?;
-            connections.lock().push(connection);
+            let mut connection = KafkaConnection::open(&cluster.kafka_addresses()[0]).await?;
+            // A silent connection would give way to the next one.
+            if connection.call(0, &ApiVersionsRequest::default()).await.is_ok() {
+                connections.lock().push(connection);
+            }
         }
         Ok(doctor.findings()?.into_iter().find(|finding| finding["id"] == "connections-exhausted"))
     })

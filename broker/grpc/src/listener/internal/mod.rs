@@ -115,6 +115,7 @@ async fn run_server(
         connections_max,
         pool,
         memory: None,
+        silent: Default::default(),
         open_files_max,
         handshake_timeout: HANDSHAKE_TIMEOUT,
     };
