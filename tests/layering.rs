@@ -70,6 +70,7 @@ const CRATES: &[Layers] = &[
                 "frame_reader",
                 "frozen_brokers",
                 "handlers",
+                "known_codes",
                 "leader_hint",
                 "metadata_refresh",
                 "mutation_quota",

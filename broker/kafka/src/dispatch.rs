@@ -10,6 +10,7 @@ use super::{
         self,
         produce::{self, PendingProduce},
     },
+    known_codes,
     metadata_refresh::{AssignmentMode, RequestKind},
     mutation_quota,
 };
@@ -243,6 +244,7 @@ impl Call {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));
         }
         delay = delay.max(mutation_quota::delay(self, &response));
+        known_codes::replace_all(self.api, self.version, &mut response);
         handlers::set_throttle_time(&mut response, throttle_time_ms(delay));
         let frame =
             response.frame(ReplyHeader { correlation_id: self.correlation_id, version: self.version })?;

@@ -1,5 +1,5 @@
 //! Maps the broker's errors to Kafka error codes. Where Kafka has no exact code, the mapping uses the closest one that
-//! makes clients retry if and only if a retry can help.
+//! makes clients retry if and only if a retry can help. `known_codes` then adapts it to the version of the request.
 
 use cairn_access::ResourceType;
 use cairn_coordinator::{
@@ -207,13 +207,12 @@ impl ToErrorCode for DeleteRecordsError {
             Self::NotLeader | Self::ShuttingDown => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::NewLeader | Self::Tiered { .. } => ErrorCode::LEADER_NOT_AVAILABLE,
             Self::OutOfRange { .. } | Self::OpenTransaction { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-            Self::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
+            // The deletion did not happen, and clients retry.
+            Self::NotEnoughReplicas { .. } | Self::Overloaded { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::CompactOnly => ErrorCode::POLICY_VIOLATION,
             Self::StorageFailed(_) | Self::StorageFull(_) | Self::Offline(_) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }
-            // The deletion did not happen, and clients retry.
-            Self::Overloaded { .. } => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
         }
     }
 }
@@ -327,10 +326,10 @@ impl ToErrorCode for ProposeError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Rejected(rejection) => rejection.code(),
-            Self::Busy { .. } => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             Self::TooLarge { .. } => ErrorCode::INVALID_REQUEST,
             Self::NoSpace(_) | Self::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
-            Self::Closed | Self::NoLeader | Self::Deposed => ErrorCode::NOT_CONTROLLER,
+            // Admin clients of every version retry on this code.
+            Self::Busy { .. } | Self::Closed | Self::NoLeader | Self::Deposed => ErrorCode::NOT_CONTROLLER,
             Self::OutcomeUnknown(_) | Self::Unanswered => ErrorCode::REQUEST_TIMED_OUT,
         }
     }

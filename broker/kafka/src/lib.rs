@@ -23,6 +23,7 @@ mod fetch_sessions;
 mod frame_reader;
 mod frozen_brokers;
 mod handlers;
+mod known_codes;
 mod leader_hint;
 mod login;
 mod metadata_refresh;

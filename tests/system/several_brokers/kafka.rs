@@ -244,11 +244,13 @@ async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offs
 
     // A follower may merely be lagging. The Java client retries as soon as it gets this response.
     let mut follower = connect(&cluster, usize::try_from(nearby)?).await?;
-    let started = Instant::now();
-    let response = follower.call(11, &from(4)).await?;
-    let entry = &response.responses[0].partitions[0];
-    ensure!(entry.error_code == ErrorCode::OFFSET_NOT_AVAILABLE, "{entry:?}");
-    ensure!(started.elapsed() >= Duration::from_millis(100), "told after {:?}", started.elapsed());
+    for (version, code) in [(12, ErrorCode::OFFSET_NOT_AVAILABLE), (11, ErrorCode::NOT_LEADER_OR_FOLLOWER)] {
+        let started = Instant::now();
+        let response = follower.call(version, &from(4)).await?;
+        let entry = &response.responses[0].partitions[0];
+        ensure!(entry.error_code == code, "version {version}: {entry:?}");
+        ensure!(started.elapsed() >= Duration::from_millis(100), "told after {:?}", started.elapsed());
+    }
     client.close().await;
     Ok(())
 }

@@ -33,8 +33,6 @@ const BY_ID_SINCE: i16 = 13;
 const DIVERGING_SINCE: i16 = 12;
 /// The first version in which a client sends its rack and can be redirected to a nearby replica (KIP-392).
 const RACKS_SINCE: i16 = 11;
-/// The first version in which clients understand `KAFKA_STORAGE_ERROR`.
-const STORAGE_ERROR_SINCE: i16 = 6;
 /// If a response leaves this much of the client's limit unused, one of the broker's own limits has ended it.
 const UNUSED_BYTES_MIN: usize = 1 << 20;
 
@@ -340,9 +338,6 @@ fn partition_data(partition_index: i32, outcome: Result<Read, FetchError>, versi
             diverging_epoch: EpochEndOffset { epoch: epoch.get(), end_offset: end.get() },
             ..failed(partition_index, ErrorCode::NONE)
         },
-        Err(FetchError::Remote(_)) if version < STORAGE_ERROR_SINCE => {
-            failed(partition_index, ErrorCode::NOT_LEADER_OR_FOLLOWER)
-        }
         Err(error) => failed(partition_index, error.code()),
     }
 }

@@ -2,10 +2,7 @@
 //! a new id. One with a transactional id gets its identity from that id's coordinator. Until the feature level allows
 //! transactions, it gets an ordinary id or the next epoch of its current one, as from the first release.
 
-use super::{
-    Call,
-    transactions::{code_of, identity as identity_of},
-};
+use super::{Call, transactions::identity as identity_of};
 use crate::error_code::ToErrorCode as _;
 use cairn_access::Operation;
 use cairn_base::levels::Feature;
@@ -17,8 +14,6 @@ use cairn_proto::kafka::{
 use cairn_service::{Access, AdmissionError};
 use std::time::Duration;
 
-/// The first version that knows `PRODUCER_FENCED`.
-const FENCED_SINCE: i16 = 4;
 /// The protocol's values for "no producer id" and "no epoch".
 const NONE: (i64, i16) = (-1, -1);
 /// The longest timeout that the first release accepted.
@@ -54,7 +49,7 @@ pub(super) async fn handle(
                         producer_epoch: new.epoch,
                         ..Default::default()
                     },
-                    Err(error) => reject(code_of(&error, call.version >= FENCED_SINCE)),
+                    Err(error) => reject(error.code()),
                 },
             );
         }

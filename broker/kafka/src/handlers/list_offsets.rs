@@ -16,9 +16,6 @@ use cairn_proto::kafka::{
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery};
 use cairn_service::{AdmissionError, ClusterView, OffsetRequest};
 
-/// The first version in which clients understand `OFFSET_NOT_AVAILABLE`.
-const NOT_AVAILABLE_SINCE: i16 = 5;
-
 type LookupResult = Result<OffsetLookup, FetchError>;
 
 pub(super) async fn handle(
@@ -52,7 +49,7 @@ pub(super) async fn handle(
     };
     let mut encode = |(partition_index, outcome): (i32, Result<(), ErrorCode>)| match outcome {
         Ok(()) => match results.next() {
-            Some(result) => partition_response(partition_index, result, call.version),
+            Some(result) => partition_response(partition_index, result),
             None => failed(partition_index, fallback_code),
         },
         Err(error_code) => failed(partition_index, error_code),
@@ -104,11 +101,7 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
     }
 }
 
-fn partition_response(
-    partition_index: i32,
-    result: LookupResult,
-    version: i16,
-) -> ListOffsetsPartitionResponse {
+fn partition_response(partition_index: i32, result: LookupResult) -> ListOffsetsPartitionResponse {
     match result {
         Ok(result) => ListOffsetsPartitionResponse {
             partition_index,
@@ -117,15 +110,7 @@ fn partition_response(
             offset: result.offset.map_or(-1, |offset| offset.get()),
             leader_epoch: result.leader_epoch.map_or(NONE, |epoch| epoch.get()),
         },
-        Err(FetchError::Remote(_)) if version < NOT_AVAILABLE_SINCE => {
-            failed(partition_index, ErrorCode::NOT_LEADER_OR_FOLLOWER)
-        }
-        Err(error) => match error.code() {
-            ErrorCode::OFFSET_NOT_AVAILABLE if version < NOT_AVAILABLE_SINCE => {
-                failed(partition_index, ErrorCode::LEADER_NOT_AVAILABLE)
-            }
-            code => failed(partition_index, code),
-        },
+        Err(error) => failed(partition_index, error.code()),
     }
 }
 
@@ -136,13 +121,6 @@ fn failed(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionRe
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn offset_not_available_maps_to_a_code_that_the_version_knows() {
-        let code_for = |version| partition_response(0, Err(FetchError::NotAvailable), version).error_code;
-        assert_eq!(code_for(4), ErrorCode::LEADER_NOT_AVAILABLE);
-        assert_eq!(code_for(5), ErrorCode::OFFSET_NOT_AVAILABLE);
-    }
 
     #[test]
     fn negative_timestamps_map_to_queries_by_version() {

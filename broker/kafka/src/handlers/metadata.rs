@@ -40,8 +40,6 @@ const TOPIC_OPERATIONS: &[Operation] = &[
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-/// The first version in which clients understand `LISTENER_NOT_FOUND`.
-const LISTENER_ERROR_SINCE: i16 = 6;
 /// The first version in which a topic can be requested by id and returned without a name.
 const BY_ID_SINCE: i16 = 12;
 /// The timeout for creating all topics of a request. Clients wait 30 s and then try another broker.
@@ -60,7 +58,7 @@ pub(super) async fn handle(
         Some(requested) if call.version > 0 || !requested.is_empty() => {
             requested_topics(call, requested, may_create).await?
         }
-        _ => all_topics(&call.view()?, call.version),
+        _ => all_topics(&call.view()?),
     };
     let view = call.view()?;
     if request.include_topic_authorized_operations {
@@ -111,8 +109,8 @@ pub(super) fn topic_operations(view: &ClusterView<'_>, name: &str) -> i32 {
     view.permissions.operation_bits(TOPIC_OPERATIONS, ResourceType::Topic, name)
 }
 
-fn all_topics(view: &ClusterView<'_>, version: i16) -> Vec<MetadataResponseTopic> {
-    view.visible_topics(Bound::Unbounded).map(|topic| describe_topic(view, topic, version)).collect()
+fn all_topics(view: &ClusterView<'_>) -> Vec<MetadataResponseTopic> {
+    view.visible_topics(Bound::Unbounded).map(|topic| describe_topic(view, topic)).collect()
 }
 
 async fn requested_topics(
@@ -134,7 +132,7 @@ async fn requested_topics(
     }
     let view = call.view()?;
     let encode = |(entry, found): (&MetadataRequestTopic, Result<Arc<Topic>, ErrorCode>)| match found {
-        Ok(topic) => describe_topic(&view, &topic, call.version),
+        Ok(topic) => describe_topic(&view, &topic),
         Err(error_code) => {
             let nameless = (call.version < BY_ID_SINCE).then(String::new);
             let name = entry.name.clone().filter(|_| !is_by_id(call, entry)).or(nameless);
@@ -197,15 +195,11 @@ pub(super) fn offline(view: &ClusterView<'_>, record: &PartitionRecord) -> Vec<i
     broker_ids(&record.replicas.filter(|id| !view.broker(id).is_some_and(BrokerRecord::is_live)))
 }
 
-fn describe_topic(view: &ClusterView<'_>, topic: &Topic, version: i16) -> MetadataResponseTopic {
+fn describe_topic(view: &ClusterView<'_>, topic: &Topic) -> MetadataResponseTopic {
     let partition = |(index, record): (cairn_base::ids::PartitionIndex, &PartitionRecord)| {
         let leader = reachable_leader(view, record.leader);
         MetadataResponsePartition {
-            error_code: match leader {
-                Ok(_) => ErrorCode::NONE,
-                Err(code) if version >= LISTENER_ERROR_SINCE => code,
-                Err(_) => ErrorCode::LEADER_NOT_AVAILABLE,
-            },
+            error_code: leader.err().unwrap_or(ErrorCode::NONE),
             partition_index: i32::try_from(index.get()).unwrap_or(NONE),
             leader_id: leader.unwrap_or(NONE),
             leader_epoch: record.leader_epoch.get(),

@@ -20,9 +20,6 @@ use cairn_proto::{
 };
 use cairn_service::{AdmissionError, ClusterView};
 
-/// The first version whose clients know member epochs (KIP-848).
-const MEMBER_EPOCH_SINCE: i16 = 9;
-
 pub(super) async fn handle(
     call: &Call,
     request: OffsetCommitRequest,
@@ -59,13 +56,7 @@ pub(super) async fn handle_by_id(
 
 async fn commit(call: &Call, group: &str, member: &MemberRef, offsets: CommittedOffsets) -> ErrorCode {
     let committed = call.shared.broker.groups().commit_offsets(&call.context, group, member, offsets).await;
-    match committed.map_err(|error| error.code()) {
-        Ok(()) => ErrorCode::NONE,
-        Err(ErrorCode::STALE_MEMBER_EPOCH) if call.version < MEMBER_EPOCH_SINCE => {
-            ErrorCode::ILLEGAL_GENERATION
-        }
-        Err(code) => code,
-    }
+    committed.map_or_else(|error| error.code(), |()| ErrorCode::NONE)
 }
 
 /// The partitions of a commit in request order, each with its own error, if it has one.

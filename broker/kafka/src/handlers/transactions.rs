@@ -31,23 +31,11 @@ use cairn_replication::TransactionRejection;
 use cairn_service::{Access, AdmissionError, GroupCallError, TransactionCallError, TransactionRef};
 use std::collections::BTreeSet;
 
-/// The first version of these APIs that knows `PRODUCER_FENCED`.
-const FENCED_SINCE: i16 = 2;
-/// The first version of `TxnOffsetCommit` that knows `TRANSACTION_ABORTABLE`.
-const ABORTABLE_SINCE: i16 = 4;
 /// The first version of `EndTxn` and `TxnOffsetCommit` in protocol version 2 (KIP-890).
 const PROTOCOL_2_SINCE: i16 = 5;
 
 pub(super) fn identity(producer_id: i64, epoch: i16) -> Identity {
     Identity { producer_id: ProducerId(producer_id), epoch }
-}
-
-/// Returns an error's code for a client that may not know `PRODUCER_FENCED`.
-pub(super) fn code_of(error: &TransactionCallError, knows_fenced: bool) -> ErrorCode {
-    match error.code() {
-        ErrorCode::PRODUCER_FENCED if !knows_fenced => ErrorCode::INVALID_PRODUCER_EPOCH,
-        code => code,
-    }
 }
 
 async fn register(
@@ -58,7 +46,7 @@ async fn register(
 ) -> ErrorCode {
     let request = Request::Register { producer, partitions, connection: call.connection };
     let registered = call.shared.broker.transactions().transaction_request(&call.context, id, request).await;
-    registered.map_or_else(|error| code_of(&error, call.version >= FENCED_SINCE), |_| ErrorCode::NONE)
+    registered.map_or_else(|error| error.code(), |_| ErrorCode::NONE)
 }
 
 /// Adds all partitions or none.
@@ -179,13 +167,9 @@ async fn commit(
         .await
     {
         Ok(()) => ErrorCode::NONE,
-        Err(GroupCallError::Coordinator(CoordinatorError::Transaction(rejection))) => match rejection {
-            TransactionRejection::NotRegistered if call.version >= ABORTABLE_SINCE => {
-                ErrorCode::TRANSACTION_ABORTABLE
-            }
-            TransactionRejection::NoTransactionalId => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
-            _ => rejection.code(),
-        },
+        Err(GroupCallError::Coordinator(CoordinatorError::Transaction(
+            TransactionRejection::NoTransactionalId,
+        ))) => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
         Err(error) => error.code(),
     }
 }
@@ -210,7 +194,7 @@ pub(super) async fn end(call: &Call, request: EndTxnRequest) -> EndTxnResponse {
             if matches!(error, TransactionCallError::Coordinator(TransactionError::StaleConnection)) {
                 call.close_connection();
             }
-            EndTxnResponse { error_code: code_of(&error, call.version >= FENCED_SINCE), ..Default::default() }
+            EndTxnResponse { error_code: error.code(), ..Default::default() }
         }
     }
 }
@@ -246,7 +230,8 @@ impl ToErrorCode for TransactionCallError {
 impl ToErrorCode for TransactionRejection {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NoTransactionalId | Self::PlainBatch | Self::NotRegistered => ErrorCode::INVALID_TXN_STATE,
+            Self::NoTransactionalId | Self::PlainBatch => ErrorCode::INVALID_TXN_STATE,
+            Self::NotRegistered => ErrorCode::TRANSACTION_ABORTABLE,
             Self::Fenced => ErrorCode::INVALID_PRODUCER_EPOCH,
             // Every client retries this code after a backoff.
             Self::Unavailable => ErrorCode::NOT_ENOUGH_REPLICAS,

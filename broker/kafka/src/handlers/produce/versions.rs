@@ -1,9 +1,9 @@
 //! Converts the two forms of `Produce`: topics have names up to version 12, and ids from version 13 on.
 
-use crate::{call::ReplyHeader, names::RequestedTopic};
+use crate::{call::ReplyHeader, known_codes, names::RequestedTopic};
 use cairn_proto::{
     kafka::{
-        EncodeError, ExtendedResponse, Frame, by_topic_id,
+        ApiKey, EncodeError, ExtendedResponse, Frame, by_topic_id,
         leader::NodeEndpoint,
         produce::{
             PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
@@ -44,10 +44,13 @@ impl From<by_topic_id::ProduceRequest> for Request {
 
 pub(super) fn encode_response(
     ReplyHeader { correlation_id, version }: ReplyHeader,
-    topics: Vec<(RequestedTopic, Vec<PartitionProduceResponse>)>,
+    mut topics: Vec<(RequestedTopic, Vec<PartitionProduceResponse>)>,
     node_endpoints: Vec<NodeEndpoint>,
     throttle_time_ms: i32,
 ) -> Result<Frame, EncodeError> {
+    for partition in topics.iter_mut().flat_map(|(_, partitions)| partitions) {
+        known_codes::replace(ApiKey::Produce.number(), version, &mut partition.error_code);
+    }
     if version < TOPIC_IDS_SINCE {
         let responses = topics.into_iter().map(|(topic, partition_responses)| TopicProduceResponse {
             name: topic.into_name(),
