@@ -143,6 +143,16 @@ async fn first_response_after_a_kill_has_the_new_leader() -> Result<bool> {
     ensure!(entry.leader_id > 0, "{leader} was killed: {entry:?}");
     // librdkafka would drop the partition if its broker were no longer listed.
     ensure!(metadata.brokers.iter().any(|broker| broker.node_id == leader), "{metadata:?}");
+    if entry.leader_id != leader {
+        // An admin client sends this request before it lists the groups of every broker.
+        let brokers_only = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let brokers = connection.call(12, &brokers_only).await?.brokers;
+        ensure!(brokers.iter().all(|broker| broker.node_id != leader), "{brokers:?}");
+        let failed_over = Instant::now();
+        while connection.call(12, &metadata_request("t")).await?.brokers.len() > 2 {
+            ensure!(failed_over.elapsed() < Duration::from_secs(15), "broker {leader} is still listed");
+        }
+    }
     client.close().await;
     Ok(entry.leader_id != leader)
 }

@@ -5,6 +5,10 @@
 //! broker in a cluster therefore delays the response briefly, and longer while a leader that it has just lost has no
 //! successor.
 //!
+//! If a response names the new leader but omits the old one, librdkafka switches only at its next refresh, a second later. A
+//! leader that has just died therefore stays listed, but only in responses with one of its replicas. Admin clients request no
+//! topics before they call every broker, and wait for a dead one until they time out.
+//!
 //! After a controlled shutdown a broker stays listed only briefly, because sarama keeps returning to a listed follower.
 
 use super::{Call, describe_cluster::cluster_operations};
@@ -72,7 +76,7 @@ pub(super) async fn handle(
     }
     let mut lost = broker.partitions().recently_lost_leaders();
     // librdkafka and franz-go give up their requests to a broker once it is not listed.
-    lost.retain(|id| !call.shared.frozen_brokers.contains(*id));
+    lost.retain(|id| !call.shared.frozen_brokers.contains(*id) && has_replica(&topics, broker_number(*id)));
     let mut listed: Vec<_> = kafka_brokers_with(&view, &lost).collect();
     if listed.is_empty() {
         // After an empty list, librdkafka can drop all its brokers and never reconnect.
@@ -107,6 +111,13 @@ pub(super) async fn handle_later(
 /// The operations that the client may perform on a topic, as a bit field.
 pub(super) fn topic_operations(view: &ClusterView<'_>, name: &str) -> i32 {
     view.permissions.operation_bits(TOPIC_OPERATIONS, ResourceType::Topic, name)
+}
+
+fn has_replica(topics: &[MetadataResponseTopic], broker: i32) -> bool {
+    topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|partition| partition.replica_nodes.contains(&broker))
 }
 
 fn all_topics(view: &ClusterView<'_>) -> Vec<MetadataResponseTopic> {

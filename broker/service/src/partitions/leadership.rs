@@ -13,10 +13,8 @@ use std::time::Duration;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much earlier than this broker a client may notice the loss of a leader.
 const LOSS_DETECTION_DELAY: Duration = Duration::from_millis(10);
-/// How long a lost broker stays in metadata responses. If a response names the new leader but omits the old one,
-/// librdkafka switches only at its next refresh, a second later. This does not apply after a controlled shutdown, or to
-/// a frozen broker.
-const LOST_LEADER_LISTED_FOR: Duration = Duration::from_secs(30);
+/// How long after its loss a leader may stay in metadata responses: for the failover, and for the refreshes that follow it.
+const LOST_LEADER_LISTED_FOR: Duration = Duration::from_secs(5);
 
 /// A partition's leader according to the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
