@@ -75,6 +75,7 @@ const CRATES: &[Layers] = &[
                 "metadata_refresh",
                 "mutation_quota",
                 "names",
+                "pending_commits",
                 "timer",
             ],
         ],

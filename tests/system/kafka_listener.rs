@@ -13,6 +13,7 @@ mod invalid_requests;
 mod limits;
 mod log_dirs;
 mod partitions;
+mod pipelined_commits;
 mod producing;
 mod sequences;
 mod share_groups;

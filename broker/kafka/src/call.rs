@@ -15,6 +15,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::oneshot;
 
 /// Why a request gets no response. The connection must close.
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +91,8 @@ pub(super) struct Call {
     pub(super) request_bytes: usize,
     /// The request's memory permit, unless a handler has taken it.
     pub(super) memory: Mutex<Option<MemoryPermit>>,
+    /// Set for a commit that the connection's next commit waits for.
+    pub(super) on_submitted: Mutex<Option<oneshot::Sender<()>>>,
     pub(super) is_stale: AtomicBool,
     /// The response may hold memory of the remote cache until it is sent.
     pub(super) reads_remote: AtomicBool,
@@ -127,6 +130,13 @@ impl Call {
     /// Takes the request's memory permit, for a handler that passes it on with the request.
     pub(super) fn take_memory(&self) -> Option<MemoryPermit> {
         self.memory.lock().take()
+    }
+
+    /// Lets the connection start its next commit, because this one has its position in the log.
+    pub(super) fn report_submitted(&self) {
+        if let Some(sender) = self.on_submitted.lock().take() {
+            let _ = sender.send(());
+        }
     }
 
     /// Closes the connection instead of responding. A client that still uses it repeats the request on a new one.

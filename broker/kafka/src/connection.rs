@@ -1,5 +1,5 @@
-//! One client connection. Produce batches are queued immediately, so many can be in flight. As in Kafka, any other
-//! request completes before the next is processed. Responses are sent in request order.
+//! One client connection. Consecutive produce requests can be in flight together, and so can consecutive offset commits. As in
+//! Kafka, any other request completes before the next is processed. Responses are sent in request order.
 
 use super::{
     Shared,
@@ -10,6 +10,7 @@ use super::{
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
     metadata_refresh::{RefreshTracker, RequestKind},
+    pending_commits::{COMMIT_BYTES_MAX, PendingCommits},
     timer::LazyTimer,
 };
 use bytes::{BufMut as _, BytesMut};
@@ -56,6 +57,8 @@ pub(super) struct Connection {
     /// While this is set, no request is read.
     throttle: Option<Box<Throttle>>,
     pending: VecDeque<PendingProduce>,
+    /// Empty while `pending` is not.
+    commits: PendingCommits,
     /// Times out the oldest pending request.
     produce_timer: LazyTimer,
     /// The principal and the latest client id.
@@ -109,6 +112,7 @@ impl Connection {
             frames,
             throttle: None,
             pending: VecDeque::new(),
+            commits: PendingCommits::default(),
             produce_timer,
             context: context(Principal::Anonymous),
             draining,
@@ -245,15 +249,25 @@ impl Connection {
 
     /// Waits until the oldest request completes, a new one arrives, a pause ends, or the connection may have to close.
     async fn next_event(&mut self, closing: impl Future) -> Result<Event, CloseReason> {
-        let Self { shared, stream, frames, pending: in_flight, produce_timer, throttle, refresh, .. } = self;
-        let may_read = in_flight.len() < PENDING_MAX && throttle.is_none();
-        let busy = !in_flight.is_empty();
+        let Self {
+            shared,
+            stream,
+            frames,
+            pending: in_flight,
+            commits,
+            produce_timer,
+            throttle,
+            refresh,
+            ..
+        } = self;
+        let may_read = in_flight.len() < PENDING_MAX && !commits.is_full() && throttle.is_none();
+        let busy = !in_flight.is_empty() || !commits.is_empty();
         let broker = &shared.broker;
         let security = shared.broker.security();
         let completed = async {
             match in_flight.front_mut() {
                 Some(oldest) => oldest.wait(produce_timer).await,
-                None => pending().await,
+                None => commits.wait().await,
             }
         };
         let resumed = async {
@@ -274,6 +288,14 @@ impl Connection {
 
     /// Starts a request. Returns what must complete before the next one starts, which for most produce requests is nothing.
     fn start(&mut self, request: Request) -> Result<Option<Remainder<'_>>, CloseReason> {
+        let is_commit = request.is_commit_within(COMMIT_BYTES_MAX);
+        if !is_commit && !self.commits.is_empty() {
+            return Ok(Some(Box::pin(async move {
+                self.flush_pending().await?;
+                let Some(rest) = self.start(request)? else { return Ok(()) };
+                rest.await
+            })));
+        }
         if let Body::Extended(
             sasl @ (ExtendedRequest::SaslHandshake(_) | ExtendedRequest::SaslAuthenticate(_)),
         ) = &request.body
@@ -299,6 +321,14 @@ impl Connection {
                 self.pending.push_back(produce);
                 throttle.is_some().then(|| self.apply_throttle(throttle).map(Ok).boxed())
             }
+            Reply::Deferred(call, body) if is_commit => Some(Box::pin(async move {
+                // A commit may acknowledge the input of the preceding batches, so it must not overtake them.
+                if !self.pending.is_empty() {
+                    self.flush_pending().await?;
+                }
+                self.commits.start(call, body).await;
+                Ok(())
+            })),
             Reply::Deferred(mut call, body) => {
                 if kind == RequestKind::ShareHeartbeat {
                     call.assignment = self.refresh.next_assignment(self.shared.frozen_brokers.latest(), now);
@@ -361,6 +391,9 @@ impl Connection {
     /// Writes the response to the oldest request, and to the completed requests that follow it.
     async fn send_completed(&mut self) -> Result<(), CloseReason> {
         let mut replies = BytesMut::new();
+        if let Some(throttle) = self.commits.take_completed(&mut replies)? {
+            self.throttle = Some(throttle);
+        }
         let mut oldest = self.pending.pop_front();
         while let Some(complete) = oldest {
             if let Some(frame) = complete.reply(&self.shared.broker)? {
@@ -378,11 +411,15 @@ impl Connection {
             oldest.wait(&mut self.produce_timer).await;
             self.send_completed().await?;
         }
+        while !self.commits.is_empty() {
+            self.commits.wait().await;
+            self.send_completed().await?;
+        }
         Ok(())
     }
 
     /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
-    /// idle timeout, or for the request timeout if its next request holds memory.
+    /// idle timeout, or for the request timeout if its later requests hold memory.
     pub(super) fn write(&mut self, bytes: impl bytes::Buf) -> impl Future<Output = Result<(), CloseReason>> {
         self.write_recorded(bytes, None)
     }
@@ -405,7 +442,8 @@ impl Connection {
             return Ok(flushed?);
         }
         let options = &self.shared.options;
-        let limit = if self.frames.holds_memory() { options.request_timeout } else { options.idle_timeout };
+        let holds_memory = self.frames.holds_memory() || !self.commits.is_empty();
+        let limit = if holds_memory { options.request_timeout } else { options.idle_timeout };
         while bytes.has_remaining() {
             let written = timeout(limit, self.stream.write_buf(&mut bytes)).await;
             let count = written.map_err(|_elapsed| CloseReason::WriteTimeout)??;

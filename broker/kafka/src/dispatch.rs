@@ -112,6 +112,11 @@ impl Request {
         self.api == ApiKey::ApiVersions.number()
     }
 
+    /// Whether this is an offset commit of at most `bytes_max`.
+    pub(super) fn is_commit_within(&self, bytes_max: usize) -> bool {
+        self.api == ApiKey::OffsetCommit.number() && self.bytes <= bytes_max
+    }
+
     /// Whether this is a request that a consumer repeats for as long as it runs.
     pub(super) fn is_from_consumer(&self) -> bool {
         matches!(
@@ -194,6 +199,7 @@ impl Request {
                     request_bytes: bytes,
                     starved: Mutex::default(),
                     memory,
+                    on_submitted: Mutex::default(),
                     reads_remote: false.into(),
                     is_stale: AtomicBool::new(false),
                     assignment: AssignmentMode::IfChanged,

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! accept ─► TLS, login ─► FrameReader: limits, memory ─► decode ─► Produce: queued at once, responses sent in order
+//!                                                               ├► OffsetCommit: submitted in order, syncs shared
 //!                                                               └► others: one at a time, through `handlers`
 //! ```
 //!
@@ -30,6 +31,7 @@ mod metadata_refresh;
 mod metering;
 mod mutation_quota;
 mod names;
+mod pending_commits;
 mod timer;
 
 use cairn_base::clock::Monotonic;

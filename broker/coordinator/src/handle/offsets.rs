@@ -7,6 +7,7 @@ use crate::{
     blocking::run_sized,
     groups::{Groups, MemberRef, PartitionKey},
     memory::commit_work,
+    shard::ResponseReceiver,
 };
 use cairn_base::budget::Client;
 use std::sync::Arc;
@@ -20,21 +21,32 @@ pub struct DeletedOffsets {
     pub in_use: Vec<PartitionKey>,
 }
 
+/// A commit's write, or `None` if it has no offsets.
+type Submitted = Result<Option<ResponseReceiver<()>>, CoordinatorError>;
+
+async fn await_write(submitted: Submitted) -> Result<(), CoordinatorError> {
+    match submitted? {
+        Some(receiver) => await_response(receiver).await,
+        None => Ok(()),
+    }
+}
+
 impl Coordinator {
-    /// Commits offsets; they are durable when this returns.
+    /// Submits a commit at once, so that commits take effect in the order of the calls. The result completes when it is durable.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub async fn commit(
+    pub fn commit(
         &self,
         client: &Client,
         group: &str,
         member: &MemberRef,
         offsets: CommittedOffsets,
-    ) -> Result<(), CoordinatorError> {
+    ) -> impl Future<Output = Result<(), CoordinatorError>> + use<> {
         let now = self.context.host.clock.now();
-        self.store(client, group, offsets, |groups, offsets| Ok(groups.commit(group, member, offsets, now)?))
-            .await
+        await_write(self.submit(client, group, offsets, |groups, offsets| {
+            Ok(groups.commit(group, member, offsets, now)?)
+        }))
     }
 
     /// Resets the offsets of an empty group. They are durable when this returns.
@@ -48,19 +60,22 @@ impl Coordinator {
         offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
         self.named_shard(group)?;
-        self.store(client, group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)).await
+        await_write(
+            self.submit(client, group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)),
+        )
+        .await
     }
 
-    async fn store(
+    fn submit(
         &self,
         client: &Client,
         group: &str,
         offsets: CommittedOffsets,
         check: impl FnOnce(&mut Groups, &CommittedOffsets) -> Result<Vec<Record>, CoordinatorError>,
-    ) -> Result<(), CoordinatorError> {
+    ) -> Submitted {
         check_commit(group, &offsets)?;
         let shard = self.shard(group)?;
-        let receiver = run_sized(commit_work(&offsets), || {
+        run_sized(commit_work(&offsets), || {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             state.check_not_share_group(group)?;
@@ -69,12 +84,8 @@ impl Coordinator {
                 return Ok(None);
             }
             state.admit_commit(client, group, &offsets)?;
-            Ok::<_, CoordinatorError>(Some(shard.commit(&mut state, &self.context, group, &records, offsets)))
-        })?;
-        match receiver {
-            Some(receiver) => await_response(receiver).await,
-            None => Ok(()),
-        }
+            Ok(Some(shard.commit(&mut state, &self.context, group, &records, offsets)))
+        })
     }
 
     /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.

@@ -55,8 +55,13 @@ pub(super) async fn handle_by_id(
 }
 
 async fn commit(call: &Call, group: &str, member: &MemberRef, offsets: CommittedOffsets) -> ErrorCode {
-    let committed = call.shared.broker.groups().commit_offsets(&call.context, group, member, offsets).await;
-    committed.map_or_else(|error| error.code(), |()| ErrorCode::NONE)
+    let committed = async {
+        let durable =
+            call.shared.broker.groups().submit_offsets(&call.context, group, member, offsets).await?;
+        call.report_submitted();
+        durable.await
+    };
+    committed.await.map_or_else(|error| error.code(), |()| ErrorCode::NONE)
 }
 
 /// The partitions of a commit in request order, each with its own error, if it has one.

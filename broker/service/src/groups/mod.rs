@@ -177,17 +177,7 @@ impl Groups {
         member: &MemberRef,
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
-        let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let client = context.client();
-        let audit = self.audit_commit(context, group, member, &offsets);
-        let commit = self.coordinator.commit(&client, group, member, offsets);
-        let committed =
-            self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
-        let committed = committed.unwrap_or_else(|| Err(timeout_error()));
-        if let Some(audit) = audit {
-            audit.finish(&committed, false);
-        }
-        Ok(committed?)
+        self.submit_offsets(context, group, member, offsets).await?.await
     }
 
     /// Begins to audit a commit, unless it comes from a member of the group.

@@ -1,4 +1,4 @@
-//! Sets and deletes a group's offsets from outside the group, and audits each change.
+//! Commits, sets and deletes a group's offsets, and audits each change from outside the group.
 
 use super::{GroupCallError, Groups, timeout_error};
 use crate::{
@@ -6,10 +6,38 @@ use crate::{
     audit::{Audit, OutsideCommit, text},
 };
 use cairn_access::Operation;
-use cairn_coordinator::{CommittedOffsets, DeletedOffsets, groups::PartitionKey};
+use cairn_coordinator::{
+    CommittedOffsets, DeletedOffsets,
+    groups::{MemberRef, PartitionKey},
+};
 use std::collections::BTreeSet;
 
 impl Groups {
+    /// Submits a commit to the log, where it precedes all later ones. The result completes when the offsets are durable.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub async fn submit_offsets<'a>(
+        &'a self,
+        context: &'a Context,
+        group: &'a str,
+        member: &MemberRef,
+        offsets: CommittedOffsets,
+    ) -> Result<impl Future<Output = Result<(), GroupCallError>> + use<'a>, GroupCallError> {
+        let timeout = self.prepare_group(context, group, Operation::Read).await?;
+        let audit = self.audit_commit(context, group, member, &offsets);
+        let commit = self.coordinator.commit(&context.client(), group, member, offsets);
+        Ok(async move {
+            let committed =
+                self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
+            let committed = committed.unwrap_or_else(|| Err(timeout_error()));
+            if let Some(audit) = audit {
+                audit.finish(&committed, false);
+            }
+            Ok(committed?)
+        })
+    }
+
     /// Sets the offsets of an empty group. They are durable when this returns.
     ///
     /// # Errors
