@@ -7,7 +7,10 @@ use cairn_proto::kafka::{
     ErrorCode,
     fetch::{FetchPartition, FetchRequest, FetchResponse},
 };
-use cairn_tests::kafka::{Fetch, KafkaConnection, expect_code, produce_request};
+use cairn_tests::{
+    kafka::{Fetch, KafkaConnection, expect_code, produce_request},
+    waiting::eventually,
+};
 use std::time::Duration;
 
 const TOPIC: &str = "wide";
@@ -26,7 +29,11 @@ async fn create(kafka: &mut KafkaConnection, partitions: i32) -> Result<FetchReq
 }
 
 async fn produce(kafka: &mut KafkaConnection, partition: i32) -> Result<()> {
-    let mut request = produce_request(TOPIC, -1, batch(&[&[0; 800]])?);
+    produce_bytes(kafka, partition, 800).await
+}
+
+async fn produce_bytes(kafka: &mut KafkaConnection, partition: i32, bytes: usize) -> Result<()> {
+    let mut request = produce_request(TOPIC, -1, batch(&[&vec![0; bytes]])?);
     request.topic_data[0].partition_data[0].index = partition;
     let response = kafka.call(11, &request).await?;
     expect_code(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE, "produce")
@@ -91,5 +98,31 @@ async fn sessionless_fetch_continues_where_the_brokers_limit_ended_the_last() ->
             ensure!(with_records(&response) == [partition], "{max_bytes} bytes: {response:?}");
         }
     }
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_with_a_backlog_share_the_brokers_limit() -> Result<()> {
+    let mut server = TestServer::start_with(&["--fetch-response-bytes-max=3MiB"]).await?;
+    let mut request = create(&mut server.kafka, 8).await?;
+    for requested in &mut request.topics[0].partitions {
+        requested.partition_max_bytes = 1 << 20;
+        for _ in 0..12 {
+            produce_bytes(&mut server.kafka, requested.partition, 100_000).await?;
+        }
+    }
+    // A slow disk can end a response early. Each attempt is the first fetch of its connection.
+    let response = eventually("records of every partition in one response", async || {
+        let response = server.connect().await?.call(FETCH, &request).await?;
+        Ok((with_records(&response).len() == 8).then_some(response))
+    })
+    .await?;
+    let bytes: usize = response.responses[0]
+        .partitions
+        .iter()
+        .flat_map(|data| &data.records)
+        .map(|records| records.len())
+        .sum();
+    ensure!(bytes <= 3 << 20, "the response has {bytes} bytes");
     server.stop().await
 }

@@ -23,6 +23,10 @@ const REMOTE_ROOM_BYTES: usize = 1 << 20;
 /// A fetch that has records starts no further long read once it has waited this long for the disk. Such reads yield to commits,
 /// so a full response could take longer than the client waits.
 const DISK_TIME_MAX: Duration = Duration::from_millis(100);
+/// The same if every partition has a backlog. No new record then waits for the response.
+const BACKLOG_DISK_TIME_MAX: Duration = Duration::from_secs(1);
+/// The smallest share of a partition with a backlog. A smaller read would take a disk just as long.
+const BACKLOG_BYTES_MIN: usize = 256 << 10;
 
 /// A fetch request.
 #[derive(Clone, Debug)]
@@ -89,12 +93,15 @@ struct Fetch<'a> {
     /// The reads that have moved from `idle` to `entries`.
     woken: Vec<(u64, ReadRequest)>,
     bytes_max: usize,
+    /// The broker's limit is below the client's.
+    is_capped: bool,
     bytes_min: usize,
     wait_max: Duration,
     /// A batch did not fit into the response.
     is_full: bool,
     /// The time spent on reads from disk.
     disk_time: Duration,
+    disk_time_max: Duration,
     remote: RemoteReads,
 }
 
@@ -140,6 +147,11 @@ impl PartitionFetch {
         }
     }
 
+    /// Whether the read has returned records, and stopped before the end of the log.
+    fn has_more(&self) -> bool {
+        self.bytes() > 0 && self.wait_offset().is_none()
+    }
+
     /// Whether the log is blocked on disk I/O, or its read was skipped. The fetch polls such logs while it waits.
     fn is_blocked(&self) -> bool {
         matches!(self.outcome, Err(FetchError::WouldBlock))
@@ -160,7 +172,9 @@ impl<'a> Fetch<'a> {
         let waker: Arc<dyn FetchWaker> = ready.clone();
         let FetchOnce { partitions: requests, bytes_max, bytes_min, wait_max } = params;
         let entries = requests.into_iter().map(PartitionFetch::new).collect();
-        let bytes_max = bytes_max.min(partitions.base.limits().fetch_response_bytes_max).max(1);
+        let broker_bytes_max = partitions.base.limits().fetch_response_bytes_max;
+        let is_capped = broker_bytes_max < bytes_max;
+        let bytes_max = bytes_max.min(broker_bytes_max).max(1);
         let bytes_min = bytes_min.min(bytes_max);
         Self {
             partitions,
@@ -171,18 +185,50 @@ impl<'a> Fetch<'a> {
             idle: None,
             woken: Vec::new(),
             bytes_max,
+            is_capped,
             bytes_min,
             wait_max,
             is_full: false,
             disk_time: Duration::ZERO,
+            disk_time_max: DISK_TIME_MAX,
             remote: RemoteReads::default(),
         }
     }
 
     async fn read_all(&mut self) {
         let mut bytes = 0;
+        let mut has_backlog = false;
         for index in 0..self.entries.len() {
             bytes += self.read(index, bytes).await;
+            if !has_backlog && self.entries.get(index).is_some_and(PartitionFetch::has_more) {
+                has_backlog = true;
+                self.plan_backlogs(index, bytes);
+            }
+        }
+    }
+
+    /// Keeps the broker's own limits from shutting out the partitions after `first`, the first with a backlog: those that have
+    /// one too get equal shares of the remaining bytes. Within its own limit, a client chooses by the order of its request.
+    /// Tiered partitions have other limits.
+    fn plan_backlogs(&mut self, first: usize, bytes: usize) {
+        let partitions = self.partitions;
+        let count = self.entries.len();
+        let later = self.entries.iter_mut().skip(first + 1).map(|entry| &mut entry.request);
+        let backlogs: Vec<_> = later
+            .filter(|request| {
+                !partitions.replicas.is_tail(request.partition, request.offset)
+                    && !partitions.is_remote(request)
+            })
+            .collect();
+        if backlogs.len() + 1 == count && self.idle.is_none() {
+            self.disk_time_max = BACKLOG_DISK_TIME_MAX;
+        }
+        if self.is_capped
+            && let Some(share) = self.bytes_max.saturating_sub(bytes).checked_div(backlogs.len())
+        {
+            for request in backlogs {
+                request.bytes_max = request.bytes_max.min(share.max(BACKLOG_BYTES_MIN));
+            }
         }
     }
 
@@ -191,7 +237,7 @@ impl<'a> Fetch<'a> {
         let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(other_bytes) };
         let replicas = &self.partitions.replicas;
         let clock = &self.partitions.base.clock;
-        let is_late = other_bytes > 0 && self.disk_time >= DISK_TIME_MAX;
+        let is_late = other_bytes > 0 && self.disk_time >= self.disk_time_max;
         loop {
             let Some(entry) = self.entries.get_mut(index) else { return 0 };
             self.remote.loading -= usize::from(std::mem::take(&mut entry.is_loading));
@@ -284,9 +330,9 @@ impl<'a> Fetch<'a> {
                 .iter()
                 .any(|entry| entry.wait_offset().is_some() || entry.is_blocked() || entry.needs_store());
         // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
-        let has_more = self.entries.iter().any(|entry| entry.bytes() > 0 && entry.wait_offset().is_none());
+        let has_more = self.entries.iter().any(PartitionFetch::has_more);
         let has_remote = self.remote.served > 0;
-        let has_skipped = self.disk_time >= DISK_TIME_MAX
+        let has_skipped = self.disk_time >= self.disk_time_max
             && self.bytes() > 0
             && self.entries.iter().any(PartitionFetch::is_blocked);
         has_error
