@@ -2,6 +2,7 @@
 //! notification, configuration from the environment, and SIGTERM during startup.
 
 mod containers;
+mod development;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};

@@ -49,6 +49,12 @@ fn is_own_host(site: &Site, host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost")
         || name.parse::<IpAddr>().is_ok()
         || site.hosts.iter().any(|own| without_port(own).eq_ignore_ascii_case(name))
+        || (is_single_label(name) && site.hosts.iter().any(|own| own == "*"))
+}
+
+/// Whether the name has no domain, as a container's has not. Only the local network can resolve it.
+fn is_single_label(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 fn without_port(address: &str) -> &str {
@@ -108,6 +114,14 @@ mod tests {
             assert_eq!(decide(false, host, None), "FOREIGN_HOST", "{host}");
         }
         assert_eq!(decide(true, "any.example", None), "own");
+    }
+
+    #[test]
+    fn asterisk_allows_only_names_without_a_domain() {
+        let site = Site { hosts: vec!["*".into()], ..Site::default() };
+        assert!(is_own_host(&site, "kafka:9644") && is_own_host(&site, "shop_kafka-1"));
+        assert!(["evil.example", "evil.:1", ""].iter().all(|host| !is_own_host(&site, host)));
+        assert!(!is_own_host(&Site::default(), "kafka:9644"));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The flags of `cairn-broker`. They are generated from the key table, so every key has a flag.
 
-use super::{exit_code, health_check::Probe};
+use super::{health_check::Probe, help};
 use crate::config::{KEYS, Key, Kind, LISTENERS_KEY, REMOTE_STORE_KEY, Unit, sections};
-use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
+use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind, parser::ValueSource};
 use std::ffi::OsString;
 
 /// The parsed command line.
@@ -17,7 +17,14 @@ pub(super) struct Arguments {
 
 /// Parses the arguments, the first of which is the program's name.
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let matches = command().try_get_matches_from(arguments)?;
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let matches = command().try_get_matches_from(&arguments).or_else(|error| {
+        if error.kind() != ErrorKind::DisplayHelp {
+            return Err(error);
+        }
+        let render = if arguments.iter().any(|word| word == "--help-all") { help::all } else { help::common };
+        command().override_help(render(&command(), help::width())).try_get_matches_from(&arguments)
+    })?;
     let flags = KEYS.iter().filter_map(|key| Some((key.name.to_owned(), flag(&matches, key)?))).collect();
     Ok(Arguments {
         config_file: matches.get_one::<String>("config").cloned(),
@@ -38,8 +45,7 @@ fn flag(matches: &ArgMatches, key: &Key) -> Option<String> {
 fn command() -> Command {
     let command = Command::new("cairn-broker")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A durable message log. Needs no configuration: every flag below has a default.")
-        .after_help(exit_code::HELP)
+        .disable_version_flag(true)
         .disable_help_flag(true)
         .arg(
             Arg::new("config")
@@ -47,7 +53,7 @@ fn command() -> Command {
                 .value_name("FILE")
                 .env("CAIRN_CONFIG")
                 .hide_env_values(true)
-                .help("Read this TOML file first"),
+                .help("Read settings from this TOML file"),
         )
         .arg(
             Arg::new("print-config")
@@ -85,13 +91,11 @@ fn command() -> Command {
             Arg::new("help-all")
                 .long("help-all")
                 .action(ArgAction::HelpLong)
-                .help("Print the tuning flags too"),
-        );
-    sections().fold(command, |command, (section, keys)| {
-        command.args(
-            keys.iter()
-                .map(|key| argument(key).help_heading(section.title).hide_short_help(section.is_tuning)),
+                .help("Print all flags, and the exit codes"),
         )
+        .arg(Arg::new("version").short('V').long("version").action(ArgAction::Version).help("Print the version"));
+    sections().fold(command, |command, (section, keys)| {
+        command.args(keys.iter().map(|key| argument(key).help_heading(section.title)))
     })
 }
 
@@ -152,13 +156,25 @@ mod tests {
     }
 
     #[test]
-    fn only_help_all_lists_the_tuning_flags() {
+    fn help_lists_twelve_flags_and_help_all_every_key() {
         let help = |flag| parse_flags(&[flag]).expect_err("help").to_string();
         let common = help("--help");
         let all = help("--help-all");
-        assert!(common.contains("Listeners:") && common.contains("--help-all"), "{common}");
-        assert!(!common.contains("Tuning:") && !common.contains("--append-lanes"), "{common}");
+        assert_eq!(common.lines().filter(|line| line.starts_with("  --")).count(), 12, "{common}");
+        assert!(["--help-all", "registry", "/console/"].iter().all(|word| common.contains(word)), "{common}");
         assert!(KEYS.iter().all(|key| all.contains(&format!("--{} ", key.name))), "{all}");
+    }
+
+    #[test]
+    fn help_fits_the_width() {
+        for width in [40, 80, 120] {
+            for text in [help::common(&command(), width), help::all(&command(), width)] {
+                let fits = |line: &str| {
+                    line.len() <= width || !line.trim().contains(' ') || line.starts_with("  --")
+                };
+                assert!(text.lines().all(fits), "{text}");
+            }
+        }
     }
 
     #[test]
@@ -168,8 +184,8 @@ mod tests {
     }
 
     #[test]
-    fn help_lists_the_exit_codes() {
-        let message = parse_flags(&["--help"]).expect_err("help").to_string();
+    fn help_all_lists_the_exit_codes() {
+        let message = parse_flags(&["--help-all"]).expect_err("help").to_string();
         assert!(message.contains("Exit codes:") && message.contains("--listen-http"), "{message}");
     }
 }

@@ -2,6 +2,7 @@
 //! module that writes to stdout.
 
 use crate::{
+    config::Relaxation,
     node::Node,
     service::{ListenerKind, ListenerPolicy},
     telemetry::tracing::{Format, Line, Printer},
@@ -31,9 +32,9 @@ pub(super) fn print_fatal(printer: Printer, problem: &str) {
 }
 
 /// Formats the banner of a broker that is ready. In JSON format it is one log line.
-pub(super) fn ready(node: &Node, printer: Printer) -> String {
+pub(super) fn ready(node: &Node, relaxations: &[&Relaxation], printer: Printer) -> String {
     if printer.format == Format::Text {
-        return ready_text(node);
+        return ready_text(node, relaxations);
     }
     let address = |address: Option<SocketAddr>| address.map(|address| address.to_string());
     let line = Line::new(Level::INFO, READY)
@@ -47,6 +48,9 @@ pub(super) fn ready(node: &Node, printer: Printer) -> String {
         .with("data_dir", node.data_dir().to_string_lossy())
         .with("build", if IS_DEVELOPMENT_BUILD { "development" } else { "optimized" })
         .with("version", env!("CARGO_PKG_VERSION"));
+    let relaxed: Vec<_> =
+        relaxations.iter().map(|relaxation| format!("{}={}", relaxation.key, relaxation.value)).collect();
+    let line = if relaxed.is_empty() { line } else { line.with("relaxed", relaxed.join(" ")) };
     let named = node.listeners().iter().filter(|(policy, _)| !policy.is_default());
     let named: Vec<_> = named.map(|(policy, address)| format!("{policy}={address}")).collect();
     printer.render(&if named.is_empty() { line } else { line.with("listeners", named.join(" ")) })
@@ -60,7 +64,7 @@ fn usable(bound: SocketAddr, advertised: Option<&str>) -> String {
     advertised.map_or_else(|| format!("127.0.0.1:{}", bound.port()), str::to_owned)
 }
 
-fn ready_text(node: &Node) -> String {
+fn ready_text(node: &Node, relaxations: &[&Relaxation]) -> String {
     let advertised = node.advertised();
     let grpc = node.grpc_address().map(|bound| usable(bound, advertised.grpc.as_deref()));
     let kafka = node.kafka_address().map(|bound| usable(bound, advertised.kafka.as_deref()));
@@ -95,6 +99,12 @@ fn ready_text(node: &Node) -> String {
         let _ = writeln!(text, "  listener {policy}={address}  (tls={tls}, auth={})", policy.auth);
     }
     let _ = writeln!(text, "  data  {}", node.data_dir().display());
+    if !relaxations.is_empty() {
+        text.push_str("development mode (--dev) is not for production:\n");
+    }
+    for Relaxation { key, value, effect } in relaxations {
+        let _ = writeln!(text, "  {effect} ({key}={value})");
+    }
     if IS_DEVELOPMENT_BUILD {
         text.push_str("this development build is several times slower than a build with --release\n");
     }

@@ -1,4 +1,4 @@
-//! The broker's exit codes, in one place: scripts and supervisors rely on them, and `--help` prints this list.
+//! The broker's exit codes, in one place: scripts and supervisors rely on them, and `--help-all` prints this list.
 
 use crate::node::StartError;
 use std::process::ExitCode;
@@ -22,19 +22,28 @@ pub enum Exit {
     Replaced = 6,
 }
 
-/// The text that `--help` prints after the flags.
-pub(super) const HELP: &str = "\
-Exit codes:
-  0  shut down cleanly
-  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown; or --health-check or --set-advertised failed
-  2  wrong flag, environment variable or configuration file
-  3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
-  4  the metadata journal failed; acknowledged data is safe, but check the disk before restarting
-  5  a listener could not be bound, or the lookup of its host name failed temporarily
-  6  another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it
-
-Every flag is also an environment variable (--listen-grpc: CAIRN_LISTEN_GRPC) and a key of the TOML file (listen-grpc).
-Flags override the environment, which overrides the file. --print-config shows the result.";
+/// The list that `--help-all` prints after the flags.
+pub(super) const MEANINGS: [(Exit, &str); 7] = [
+    (Exit::Clean, "shut down cleanly"),
+    (
+        Exit::Runtime,
+        "failed while running, was stopped before it was ready, or got a second stop signal during shutdown; or --health-check or --set-advertised failed",
+    ),
+    (Exit::Usage, "wrong flag, environment variable or configuration file"),
+    (
+        Exit::DataDirectory,
+        "the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's",
+    ),
+    (
+        Exit::Metadata,
+        "the metadata journal failed; acknowledged data is safe, but check the disk before restarting",
+    ),
+    (Exit::Listener, "a listener could not be bound, or the lookup of its host name failed temporarily"),
+    (
+        Exit::Replaced,
+        "another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it",
+    ),
+];
 
 impl Exit {
     /// The exit code for a startup error.

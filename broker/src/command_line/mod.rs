@@ -8,6 +8,7 @@ mod descriptors;
 mod early_format;
 mod exit_code;
 mod health_check;
+mod help;
 mod paths;
 mod safe_stop;
 mod service_manager;
@@ -16,7 +17,7 @@ mod signals;
 pub use exit_code::Exit;
 
 use crate::{
-    config::{Config, ConfigError, LogFormat, Resolved, Sources, environment_warnings},
+    config::{Config, ConfigError, LogFormat, Resolved, Sources},
     node::{Node, NodeFailure},
     telemetry::{
         self,
@@ -57,8 +58,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .collect();
-    let warnings = environment_warnings(&environment);
-    let resolved = match resolve(parsed.config_file.as_deref(), environment, parsed.flags) {
+    let (resolved, warnings) = match resolve(parsed.config_file.as_deref(), environment, parsed.flags) {
         Ok(resolved) => resolved,
         Err(error) => {
             match early_printer() {
@@ -98,24 +98,24 @@ fn print_result(result: Result<String, String>) -> Exit {
     }
 }
 
-/// Reads the configuration file, if there is one, and merges all sources.
+/// Reads the configuration file, if there is one, and merges all sources. Also returns the warnings to log.
 fn resolve(
     config_file: Option<&str>,
     environment: Vec<(String, String)>,
     flags: Vec<(String, String)>,
-) -> Result<Resolved, ConfigError> {
+) -> Result<(Resolved, Vec<String>), ConfigError> {
     let file = match config_file {
         None => None,
         Some(path) => Some((path.to_owned(), paths::read_config(path)?)),
     };
-    let mut resolved = Resolved::from_sources(Sources { file, environment, flags })?;
+    let (mut resolved, warnings) = Resolved::with_warnings(&Sources { file, environment, flags })?;
     for path in resolved.config.paths_mut() {
         *path = paths::expand_home(path);
     }
     let extra = resolved.config.extra_directories().into_iter();
     let extra: Vec<_> = extra.map(|path| paths::expand_home(&path).display().to_string()).collect();
     resolved.config.extra_data_dirs = extra.join(",");
-    Ok(resolved)
+    Ok((resolved, warnings))
 }
 
 fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
@@ -185,9 +185,13 @@ async fn start(disk: SharedDisk, mut config: Config) -> Result<Node, (Exit, Stri
         config.advertise_grpc = addresses.grpc.unwrap_or(config.advertise_grpc);
         sender = Some(stream);
     }
+    let relaxations = config.relaxations();
     let started = Node::start_on(disk, config).await;
     if let Some(stream) = sender {
-        let response = started.as_ref().map(|node| banner::ready(node, printer)).map_err(ToString::to_string);
+        let response = started
+            .as_ref()
+            .map(|node| banner::ready(node, &relaxations, printer))
+            .map_err(ToString::to_string);
         advertised::respond(stream, response).await;
     }
     started.map_err(|error| (Exit::from_start_error(&error), error.to_string()))
@@ -204,7 +208,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
         // Startup may be waiting for other brokers.
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };
-    banner::print(&banner::ready(&node, printer(&resolved.config)));
+    banner::print(&banner::ready(&node, &resolved.config.relaxations(), printer(&resolved.config)));
     let safe_stop_timeout = Duration::from_millis(resolved.config.safe_stop_timeout_ms);
     tokio::select! {
         never = manager.report_readiness(node.broker().clone()) => match never {},

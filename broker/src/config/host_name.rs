@@ -6,7 +6,12 @@ pub(super) const VALUE: &str = "hostname";
 
 /// Returns the number at the end of the first label of this machine's host name.
 pub(super) fn broker_id() -> Result<u32, String> {
-    parse(&rustix::system::uname().nodename().to_string_lossy())
+    parse(&get())
+}
+
+/// This machine's host name.
+pub(super) fn get() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 fn parse(host_name: &str) -> Result<u32, String> {

@@ -39,7 +39,7 @@ pub struct Key {
     pub kind: Kind,
     /// The default on two cores with 1 GiB of memory, as it would be typed.
     pub default: &'static str,
-    /// The description in `--help`.
+    /// The description in `--help-all`.
     pub help: &'static str,
 }
 
@@ -49,7 +49,8 @@ macro_rules! settings {
     ($($field:ident: $type:ty = $name:literal, $kind:expr, $default:literal, $help:literal;)*) => {
         /// All configuration values. [`KEYS`] gives the default and range of each, under the same name.
         ///
-        /// Releases add fields, so end a struct literal with `..Config::default()`.
+        /// Releases add fields, so end a struct literal with `..Config::default()`. `dev` and `kafka_variables` change
+        /// other fields only when [`Resolved`](super::Resolved) merges the sources.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case", deny_unknown_fields)]
         #[allow(rustdoc::bare_urls, reason = "the help texts contain example addresses")]
@@ -57,13 +58,16 @@ macro_rules! settings {
             $(#[doc = $help] pub $field: $type,)*
         }
 
-        /// All keys, in the order of `--help`.
+        /// All keys, in the order of `--help-all`.
         pub const KEYS: &[Key] = &[$(Key { name: $name, kind: $kind, default: $default, help: $help }),*];
     };
 }
 
 /// The key whose value is the URL of the remote store.
 pub(crate) const REMOTE_STORE_KEY: &str = "remote-store";
+
+/// The key that turns on development mode.
+pub(super) const DEV_KEY: &str = "dev";
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -73,17 +77,19 @@ settings! {
     data_dir: PathBuf = "data-dir", Kind::Path, "./cairn-data", "Directory for the metadata and the partitions; only one broker can use it at a time";
     extra_data_dirs: String = "extra-data-dirs", Kind::Text, "", "More directories for partitions, one for each further disk, with commas between them";
     broker_id: u32 = "broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's id in its cluster; it is recorded in the data directory. hostname: the number at the end of the host name, such as 2 for cairn-2.example.com";
+    dev: bool = "dev", Kind::Switch, "false", "Defaults for development and tests: groups form at once, listeners may be insecure, the registry and the console serve other containers, and KAFKA_ variables apply";
+    kafka_variables: bool = "kafka-variables", Kind::Switch, "false", "Apply the KAFKA_ and KAFKA_CFG_ environment variables of Kafka's container images to the keys that are not set otherwise";
     listen_grpc: Listen = "listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for gRPC clients, or off";
     listen_kafka: Listen = "listen-kafka", Kind::Listen, "127.0.0.1:9092", "Address for Kafka clients, or off";
     listen_internal: Listen = "listen-internal", Kind::Listen, "127.0.0.1:9096", "Address for other brokers, or off";
-    listen_http: Listen = "listen-http", Kind::Listen, "127.0.0.1:9644", "Address for /livez, /readyz, /safe-to-stop and /metrics, or off";
+    listen_http: Listen = "listen-http", Kind::Listen, "127.0.0.1:9644", "Address for the console, the schema registry, the HTTP API, probes and metrics, or off";
     advertise_grpc: String = "advertise-grpc", Kind::Advertise, "", "Address advertised to gRPC clients; the listener's address if empty";
     advertise_kafka: String = "advertise-kafka", Kind::Advertise, "", "Address advertised to Kafka clients; the listener's address if empty";
     advertise_internal: String = "advertise-internal", Kind::Advertise, "", "Address advertised to other brokers; the listener's address if empty";
     wait_for_advertised: bool = "wait-for-advertised", Kind::Switch, "false", "Do not start until `cairn-broker --set-advertised` supplies the advertised addresses; for a container whose host ports are assigned when it starts";
     listeners: String = "listeners", Kind::Text, "", "Adds or replaces client listeners, such as kafka://0.0.0.0:19092?name=outside&advertise=host:19092&tls=on&auth=scram; the flag can be repeated";
     api: String = "api", Kind::OneOf(&["auto", "on", "off"]), "auto", "Serve the HTTP API and the console on the HTTP listeners. auto: only on a listener that is on loopback or has authentication";
-    http_hosts: String = "http-hosts", Kind::Text, "", "Comma-separated host names by which browsers reach the API and the console without TLS, besides localhost, IP addresses and the advertised names";
+    http_hosts: String = "http-hosts", Kind::Text, "", "Comma-separated host names by which browsers reach the API and the console without TLS, besides localhost, IP addresses and the advertised names; * stands for every name without a dot";
     http_origins: String = "http-origins", Kind::Text, "", "Comma-separated origins, such as https://app.example.com, whose pages may call the HTTP API";
     insecure: bool = "insecure", Kind::Switch, "false", "Allow listeners beyond loopback that lack authentication or encryption";
     security_dir: PathBuf = "security-dir", Kind::Path, "", "This broker's folder from `cairn security init`; makes TLS and passwords the default on all listeners";
@@ -200,28 +206,26 @@ settings! {
     producer_expiry_ms: i64 = "producer-expiry-ms", Kind::Number(60_000, i64::MAX as u64), "86400000", "An idempotent producer that writes nothing for this long is forgotten";
 }
 
-/// Consecutive keys of [`KEYS`] that share a heading in `--help` and in the reference page.
+/// Consecutive keys of [`KEYS`] that share a heading in `--help-all` and in the reference page.
 #[derive(Debug)]
 pub(crate) struct Section {
     pub(crate) title: &'static str,
-    /// Whether few deployments change these keys, so that only `--help-all` lists them.
-    pub(crate) is_tuning: bool,
     first_key: &'static str,
 }
 
 const SECTIONS: &[Section] = &[
-    Section { title: "Broker", is_tuning: false, first_key: "data-dir" },
-    Section { title: "Listeners", is_tuning: false, first_key: "listen-grpc" },
-    Section { title: "Security", is_tuning: false, first_key: "security-dir" },
-    Section { title: "Cluster", is_tuning: false, first_key: "quorum" },
-    Section { title: "Process and logging", is_tuning: false, first_key: "stop-with-stdin" },
-    Section { title: "Topics", is_tuning: false, first_key: "default-partitions" },
-    Section { title: "Tiered storage", is_tuning: false, first_key: "remote-store" },
-    Section { title: "Tuning: consumer groups", is_tuning: true, first_key: "offsets-topic-partitions" },
-    Section { title: "Tuning: connections and requests", is_tuning: true, first_key: "connections-max" },
-    Section { title: "Tuning: failover and replication", is_tuning: true, first_key: "election-timeout-ms" },
-    Section { title: "Tuning: threads", is_tuning: true, first_key: "async-threads" },
-    Section { title: "Tuning: storage", is_tuning: true, first_key: "segment-open-max" },
+    Section { title: "Broker", first_key: "data-dir" },
+    Section { title: "Listeners", first_key: "listen-grpc" },
+    Section { title: "Security", first_key: "security-dir" },
+    Section { title: "Cluster", first_key: "quorum" },
+    Section { title: "Process and logging", first_key: "stop-with-stdin" },
+    Section { title: "Topics", first_key: "default-partitions" },
+    Section { title: "Tiered storage", first_key: "remote-store" },
+    Section { title: "Tuning: consumer groups", first_key: "offsets-topic-partitions" },
+    Section { title: "Tuning: connections and requests", first_key: "connections-max" },
+    Section { title: "Tuning: failover and replication", first_key: "election-timeout-ms" },
+    Section { title: "Tuning: threads", first_key: "async-threads" },
+    Section { title: "Tuning: storage", first_key: "segment-open-max" },
 ];
 
 /// Returns each section with its keys, in the order of [`KEYS`].

@@ -34,6 +34,14 @@ pub(super) fn normalize(text: &str) -> Result<String, Rejection> {
     Ok(split(text).join(" "))
 }
 
+/// Whether a valid value of the key defines the Kafka listener of this name.
+pub(super) fn has_kafka_listener(text: &str, name: &str) -> bool {
+    parse(text)
+        .unwrap_or_default()
+        .iter()
+        .any(|entry| entry.kind == ListenerKind::Kafka && entry.name == name)
+}
+
 /// Splits at white space, at semicolons, and at a comma before another entry.
 fn split(text: &str) -> Vec<String> {
     let mut entries: Vec<String> = Vec::new();

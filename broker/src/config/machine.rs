@@ -98,7 +98,7 @@ mod tests {
     fn config(cores: u64, memory_mib: u64, flags: &[(&str, &str)]) -> Config {
         let flags = flags.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let machine = Machine { cores, memory_bytes: memory_mib * MIB, open_files: 1024 };
-        Resolved::on_machine(&Sources { flags, ..Sources::default() }, &machine).expect("valid").config
+        Resolved::on_host(&Sources { flags, ..Sources::default() }, &machine, "host").expect("valid").0.config
     }
 
     #[test]

@@ -1,10 +1,13 @@
-//! The broker's configuration. Flags override the environment, which overrides the file, which overrides the defaults.
-//! A resolved [`Config`] is complete, every value is within its range, and the source of each value is recorded.
+//! The broker's configuration. Flags override the environment, which overrides the file, which overrides
+//! Kafka's variables and the defaults. A resolved [`Config`] is complete, every value is within its range, and the source of
+//! each value is recorded.
 
 mod addresses;
+mod development;
 mod error;
 mod host_name;
 mod kafka_properties;
+mod kafka_variables;
 mod keys;
 mod listeners;
 pub(crate) mod machine;
@@ -19,10 +22,10 @@ pub use keys::{Config, KEYS, Key, Kind};
 pub use types::{CacheBypass, Listen, LogFormat};
 pub use values::Value;
 pub(crate) use {
+    development::Relaxation,
     keys::{REMOTE_STORE_KEY, sections},
     listeners::{ClientListener, KEY as LISTENERS_KEY},
     machine::Machine,
-    sources::environment_warnings,
     values::Unit,
 };
 
@@ -34,7 +37,7 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 pub struct Sources {
     /// Path and text of the file, if there is one.
     pub file: Option<(String, String)>,
-    /// The environment. Only variables that start with `CAIRN_` are used.
+    /// The environment. Only variables that start with `CAIRN_` or `KAFKA_` are used.
     pub environment: Vec<(String, String)>,
     /// Name of the key and value, for each flag that was given.
     pub flags: Vec<(String, String)>,
@@ -55,21 +58,33 @@ impl Resolved {
     /// # Errors
     /// Returns the first error in any source, or a conflict between values.
     pub fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
-        Self::on_machine(&sources, Machine::detect())
+        Self::with_warnings(&sources).map(|(resolved, _)| resolved)
     }
 
-    fn on_machine(sources: &Sources, machine: &Machine) -> Result<Self, ConfigError> {
-        let mut layers = vec![defaults(machine)];
-        if let Some((path, text)) = &sources.file {
-            let with_advice =
-                |error| kafka_properties::advice(path, text).map_or(error, ConfigError::Conflict);
-            layers.push(sources::from_file(path, text).map_err(with_advice)?);
+    /// Merges the sources, and also returns the warnings about ignored environment variables.
+    pub(crate) fn with_warnings(sources: &Sources) -> Result<(Self, Vec<String>), ConfigError> {
+        Self::on_host(sources, Machine::detect(), &host_name::get())
+    }
+
+    fn on_host(
+        sources: &Sources,
+        machine: &Machine,
+        host_name: &str,
+    ) -> Result<(Self, Vec<String>), ConfigError> {
+        let own = own_settings(sources)?;
+        let is_on = |setting: &&sources::Setting| setting.value == Value::Switch(true);
+        let mut settings = defaults(machine);
+        if let Some(dev) = sources::effective(&own, keys::DEV_KEY).filter(is_on) {
+            settings.extend(development::defaults(&dev.origin));
         }
-        layers.push(sources::from_environment(&sources.environment)?);
-        layers.push(from_flags(&sources.flags)?);
+        settings.extend(own.iter().cloned());
+        let kafka = match sources::effective(&settings, kafka_variables::KEY).filter(is_on) {
+            Some(_) => kafka_variables::translate(&sources.environment, &own, host_name)?,
+            None => kafka_variables::ignore(&sources.environment),
+        };
         let mut values = BTreeMap::new();
         let mut origins = BTreeMap::new();
-        for setting in layers.into_iter().flatten() {
+        for setting in settings.into_iter().chain(kafka.settings) {
             values.insert(setting.key.name, setting.value);
             origins.insert(setting.key.name, setting.origin);
         }
@@ -89,7 +104,9 @@ impl Resolved {
                 machine::compaction_memory_per_directory(config.compaction_memory_bytes, directories);
         }
         config.check()?;
-        Ok(Self { config, origins })
+        let mut warnings = sources::environment_warnings(&sources.environment);
+        warnings.extend(kafka.warning);
+        Ok((Self { config, origins }, warnings))
     }
 
     /// Renders a TOML file that reproduces this configuration.
@@ -231,6 +248,18 @@ fn defaults(machine: &Machine) -> Vec<sources::Setting> {
     KEYS.iter()
         .filter_map(|key| sources::setting(key, &machine.default_of(key), Origin::Default).ok())
         .collect()
+}
+
+/// The settings of the file, the `CAIRN_` variables and the flags, in rising precedence.
+fn own_settings(sources: &Sources) -> Result<Vec<sources::Setting>, ConfigError> {
+    let mut settings = Vec::new();
+    if let Some((path, text)) = &sources.file {
+        let with_advice = |error| kafka_properties::advice(path, text).map_or(error, ConfigError::Conflict);
+        settings = sources::from_file(path, text).map_err(with_advice)?;
+    }
+    settings.extend(sources::from_environment(&sources.environment)?);
+    settings.extend(from_flags(&sources.flags)?);
+    Ok(settings)
 }
 
 fn from_flags(flags: &[(String, String)]) -> Result<Vec<sources::Setting>, ConfigError> {

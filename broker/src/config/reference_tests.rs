@@ -18,11 +18,12 @@ No key is required. Each key can be set in three ways, and the first one that ap
 | TOML file or pipe named by `--config` | `data-dir = \"/var/lib/cairn\"` |
 
 `cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. `--help` lists the common keys and
-`--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC --all` shows them.
+`--help-all` all of them. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC --all` shows them.
 
 Some defaults [follow the machine](../operate/sizing.md#memory). This page shows them for two cores and 1 GiB.
 
 An unknown key is an error. An unknown `CAIRN_` variable causes only a warning, unless it looks like a misspelled key.
+[Development mode](../start/local-and-ci.md#development-mode) and [Kafka's variables](../start/local-and-ci.md#kafkas-variables) rank below all three sources.
 
 This page is generated from `broker/src/config/keys.rs`: `WRITE_CONFIGURATION_PAGE=1 cargo test -p cairn-broker --lib reference`.
 

@@ -3,7 +3,7 @@
 
 use super::{
     error::{ConfigError, Origin, nearest},
-    keys::{KEYS, Key, Kind, REMOTE_STORE_KEY},
+    keys::{DEV_KEY, KEYS, Key, Kind, REMOTE_STORE_KEY},
     listeners, topic_defaults,
     values::{Rejection, Value},
 };
@@ -52,6 +52,11 @@ pub(super) fn setting(key: &'static Key, text: &str, origin: Origin) -> Result<S
         )));
     }
     Err(ConfigError::Value { origin, key: key.name, value: text.into(), allowed })
+}
+
+/// The setting that decides a key, among `settings` in rising precedence.
+pub(super) fn effective<'a>(settings: &'a [Setting], key: &str) -> Option<&'a Setting> {
+    settings.iter().rfind(|setting| setting.key.name == key)
 }
 
 /// Parses a TOML file. Keys are at the top level and are spelled like the flags.
@@ -115,9 +120,9 @@ fn decimal(digits: &str, radix: u32) -> String {
     i64::from_str_radix(digits, radix).map_or_else(|_| digits.to_owned(), |number| number.to_string())
 }
 
-/// Whether this is a service discovery variable, which container platforms set for a service named "cairn",
-/// "cairn-kafka" or similar. No key has such a name.
-fn is_service_discovery_variable(name: &str, text: &str) -> bool {
+/// Whether this is a service discovery variable, which container platforms set for a service named "cairn", "kafka"
+/// or similar. `name` lacks its first word. No key has such a name.
+pub(super) fn is_service_discovery_variable(name: &str, text: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     let is_service_pair = |pair: &[&str]| match pair {
         ["SERVICE", "HOST" | "PORT"] => true,
@@ -142,7 +147,7 @@ pub(super) fn from_environment(variables: &[(String, String)]) -> Result<Vec<Set
         let origin = Origin::Environment(variable.clone());
         if let Some(key) = Key::named(&name) {
             settings.push(setting(key, text, origin)?);
-        } else if let Some(meant) = cairn_values::misspelled(&name, KEYS.iter().map(|key| key.name)) {
+        } else if let Some(meant) = misspelled(&name) {
             let nearest = Key::named(meant).map(Key::variable);
             return Err(ConfigError::UnknownKey { origin, name: variable.clone(), nearest });
         }
@@ -150,8 +155,13 @@ pub(super) fn from_environment(variables: &[(String, String)]) -> Result<Vec<Set
     Ok(settings)
 }
 
+/// The key that `name` misspells. `dev` is so short that unrelated names, such as `deb`, resemble it.
+fn misspelled(name: &str) -> Option<&'static str> {
+    cairn_values::misspelled(name, KEYS.iter().map(|key| key.name).filter(|key| *key != DEV_KEY))
+}
+
 /// Returns a warning for each unknown `CAIRN_` variable. The warnings omit the values, which may be secrets.
-pub(crate) fn environment_warnings(variables: &[(String, String)]) -> Vec<String> {
+pub(super) fn environment_warnings(variables: &[(String, String)]) -> Vec<String> {
     let warning = |(variable, text): &(String, String)| {
         let name = key_name(variable, text).filter(|name| Key::named(name).is_none())?;
         let hint =

@@ -1,7 +1,7 @@
 //! Tests that the key table matches the struct, that later sources override earlier ones, and that errors suggest a
 //! fix.
 
-use super::*;
+use super::{sources::environment_warnings, *};
 
 fn resolve(
     file: &str,

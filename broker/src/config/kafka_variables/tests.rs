@@ -1,0 +1,151 @@
+//! Tests the translation through the resolution of a whole configuration.
+
+use crate::{
+    config::{Config, ConfigError, Machine, Resolved, Sources},
+    service::ListenerKind,
+};
+
+/// Resolves `NAME=VALUE` words, on a host named `box`.
+fn resolve(variables: &str) -> Result<(Config, Vec<String>), ConfigError> {
+    let pairs = variables.split_whitespace().filter_map(|word| word.split_once('='));
+    let environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let sources = Sources { environment, ..Sources::default() };
+    let (resolved, warnings) = Resolved::on_host(&sources, Machine::detect(), "box")?;
+    Ok((resolved.config, warnings))
+}
+
+fn in_dev(variables: &str) -> (Config, Vec<String>) {
+    resolve(&format!("CAIRN_DEV=true {variables}")).unwrap()
+}
+
+fn kafka_listeners(variables: &str) -> Vec<String> {
+    let listeners = in_dev(variables).0.client_listeners().unwrap().into_iter();
+    listeners
+        .filter(|listener| listener.policy.kind == ListenerKind::Kafka)
+        .map(|listener| {
+            format!("{} {} {}", listener.policy.name, listener.policy.address, listener.advertised)
+        })
+        .collect()
+}
+
+#[test]
+fn variables_are_only_named_unless_they_are_turned_on() {
+    for switches in ["", "CAIRN_DEV=true CAIRN_KAFKA_VARIABLES=false"] {
+        let variables = "KAFKA_NUM_PARTITIONS=3 KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEY_PASSWORD=hunter2";
+        let (config, warnings) = resolve(&format!("{switches} {variables}")).unwrap();
+        assert_eq!(config.default_partitions, 1);
+        let expected = "ignoring Kafka's variables KAFKA_LISTENERS, KAFKA_NUM_PARTITIONS, KAFKA_SSL_KEY_PASSWORD: \
+                        they apply only with --dev or --kafka-variables";
+        assert_eq!(warnings, [expected]);
+    }
+    let (config, warnings) = resolve("CAIRN_KAFKA_VARIABLES=true KAFKA_NUM_PARTITIONS=3").unwrap();
+    assert_eq!(config, Config { kafka_variables: true, default_partitions: 3, ..Config::default() });
+    assert!(warnings.is_empty());
+}
+
+#[test]
+fn service_links_and_empty_variables_are_skipped() {
+    let injected = "KAFKA_PORT=tcp://10.0.0.1:9092 KAFKA_SERVICE_HOST=10.0.0.1 KAFKA_SERVICE_PORT=9092 \
+                    KAFKA_SERVICE_PORT_CLIENT=9092 KAFKA_PORT_9092_TCP_ADDR=10.0.0.1 KAFKA_PORT_9092_TCP_PORT=9092 \
+                    KAFKA_UI_SERVICE_HOST=10.0.0.2 KAFKA_NUM_PARTITIONS=";
+    assert_eq!(resolve(injected), resolve(""));
+    assert_eq!(in_dev(injected), in_dev(""));
+}
+
+#[test]
+fn settings_take_their_keys_and_units() {
+    let (config, warnings) = in_dev(
+        "KAFKA_NODE_ID=0 KAFKA_AUTO_CREATE_TOPICS_ENABLE=false KAFKA_OFFSETS_RETENTION_MINUTES=120 \
+         KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=50 KAFKA_LOG_RETENTION_HOURS=1 KAFKA_CFG_LOG_RETENTION_MS=5000 \
+         KAFKA_MESSAGE_MAX_BYTES=2000000 KAFKA_LOG_CLEANUP_POLICY=compact,delete",
+    );
+    assert_eq!(config.broker_id, 0);
+    assert!(!config.auto_create_topics);
+    assert_eq!(config.offsets_retention_ms, 7_200_000);
+    assert_eq!(config.group_initial_rebalance_delay_ms, 50);
+    assert_eq!(
+        config.topic_defaults,
+        "cleanup.policy=compact,delete,max.message.bytes=2000000,retention.ms=5000"
+    );
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+#[test]
+fn untranslated_variables_are_named_without_their_values() {
+    let (config, warnings) = in_dev(
+        "KAFKA_LOG_DIRS=/kafka KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1 \
+         KAFKA_RETENTION_MS=1 KAFKA_CLIENT_PASSWORDS=hunter2",
+    );
+    assert_eq!(config, in_dev("").0);
+    let expected = "ignoring Kafka's variables KAFKA_CLIENT_PASSWORDS, KAFKA_CONTROLLER_QUORUM_VOTERS, KAFKA_LOG_DIRS, \
+                    KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, KAFKA_RETENTION_MS: Cairn has no such settings, or its own override them";
+    assert_eq!(warnings, [expected]);
+}
+
+#[test]
+fn own_settings_win_and_lists_are_merged() {
+    let (config, warnings) = in_dev(
+        "CAIRN_DEFAULT_PARTITIONS=2 KAFKA_NUM_PARTITIONS=many \
+         CAIRN_TOPIC_DEFAULTS=retention.ms=9 KAFKA_LOG_RETENTION_HOURS=1 KAFKA_LOG_RETENTION_BYTES=7",
+    );
+    assert_eq!(config.default_partitions, 2);
+    assert_eq!(config.topic_defaults, "retention.bytes=7,retention.ms=9");
+    assert!(warnings[0].contains(" KAFKA_LOG_RETENTION_HOURS, KAFKA_NUM_PARTITIONS: "), "{warnings:?}");
+
+    let listeners = kafka_listeners(
+        "KAFKA_ADVERTISED_LISTENERS=A://a:1,B://b:2,C://c:3 \
+         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT \
+         CAIRN_ADVERTISE_KAFKA=own CAIRN_LISTENERS=kafka://:4?name=c&advertise=own",
+    );
+    assert_eq!(listeners, ["default [::]:1 own:1", "b [::]:2 b:2", "c [::]:4 own:4"]);
+}
+
+#[test]
+fn advertised_listeners_are_served_and_the_one_on_9092_is_the_default() {
+    let listeners = kafka_listeners(
+        "KAFKA_LISTENERS=TC-0://broker:19092,CONTROLLER://:9093,plaintext://0.0.0.0:9092,UNUSED://:1 \
+         KAFKA_ADVERTISED_LISTENERS=TC-0://broker:19092,PLAINTEXT://[::1]:32768,CONTROLLER://broker:9093 \
+         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=TC-0:PLAINTEXT,CONTROLLER:SSL,UNUSED:SASL_SSL \
+         KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER",
+    );
+    assert_eq!(listeners, ["default 0.0.0.0:9092 [::1]:32768", "tc-0 broker:19092 broker:19092"]);
+}
+
+#[test]
+fn missing_addresses_are_completed() {
+    assert_eq!(kafka_listeners("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://host:1"), ["default [::]:1 host:1"]);
+    assert_eq!(kafka_listeners("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:1"), ["default 0.0.0.0:1 box:1"]);
+    let both_spellings =
+        "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://:2 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1";
+    assert_eq!(kafka_listeners(both_spellings), ["default [::]:2 box:2"]);
+}
+
+#[test]
+fn unsafe_or_invalid_variables_stop_the_broker() {
+    let cases = [
+        ("KAFKA_LISTENERS=SSL://:1", "needs SSL"),
+        ("KAFKA_LISTENERS=PLAINTEXT://:1,sasl_ssl://:2 CAIRN_LISTEN_KAFKA=2", "needs SASL_SSL"),
+        (
+            "KAFKA_CFG_LISTENERS=A://:1 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=a:sasl_plaintext",
+            "needs SASL_PLAINTEXT",
+        ),
+        ("KAFKA_LISTENERS=A://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,A:SSL", "needs SSL"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL", "needs SSL"),
+        ("KAFKA_LISTENERS=A://:1", "add A:PLAINTEXT"),
+        (
+            "KAFKA_LISTENERS=A://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:hunter2",
+            "no known security protocol",
+        ),
+        ("KAFKA_LISTENERS=PLAINTEXT://user:hunter2@host:1", "expected NAME://HOST:PORT"),
+        ("KAFKA_LISTENERS=PLAINTEXT://:1,PLAINTEXT://:2", "two listeners"),
+        ("KAFKA_LISTENERS=A://:1 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1", "not in KAFKA_LISTENERS"),
+        ("KAFKA_LISTENERS=C://:1 KAFKA_CONTROLLER_LISTENER_NAMES=C", "no separate controller"),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1,3@c:1", "CAIRN_QUORUM"),
+        ("KAFKA_NUM_PARTITIONS=0", "variable KAFKA_NUM_PARTITIONS: default-partitions"),
+        ("KAFKA_LOG_RETENTION_HOURS=soon KAFKA_MESSAGE_MAX_BYTES=1", "variable KAFKA_LOG_RETENTION_HOURS"),
+    ];
+    for (variables, expected) in cases {
+        let message = resolve(&format!("CAIRN_DEV=true {variables}")).expect_err(variables).to_string();
+        assert!(message.contains(expected) && !message.to_lowercase().contains("hunter2"), "{message}");
+    }
+}
