@@ -72,7 +72,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
-          apt-get install -y -qq buildah
+          apt-get install -y -qq buildah busybox-static
           version=$(sed -n 's/^FROM rust:\([0-9.]*\).*/\1/p' deploy/Containerfile)
           rustup toolchain install "$version" --profile minimal
           rustup default "$version"
