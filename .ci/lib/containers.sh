@@ -88,6 +88,10 @@ start_engine() {
 
 stop_engine() {
   stop engine
+  remove_networks
+}
+
+remove_networks() {
   ip -all netns delete
   ip -oneline link show master bridge0 | grep -o 'veth[0-9]*' | xargs -r -n 1 ip link delete 2>/dev/null || true
 }

@@ -31,7 +31,8 @@ class Task:
         self.network, self.uses_node_network = network, "host" in service.get("networks", {})
         self.log = work / f"{self.name}.log"
         self.depends_on: list[str] = list(service.get("depends_on", {}))
-        image = Image(work / "root")
+        is_development = service["image"].endswith("-dev")
+        image = Image.development(work / "dev-root") if is_development else Image(work / "root")
         if service["image"].startswith("prom/prometheus:"):
             image.root, image.entrypoint, image.health_check = work / "prometheus-root", ["prometheus"], []
         self.command = (service.get("entrypoint") or image.entrypoint) + (service.get("command") or [])
@@ -56,11 +57,12 @@ class Task:
         endpoint = network.attach()
         environment = image.environment | service.get("environment", {})
         self.container = Container(image.root, endpoint, service.get("hostname", "unnamed"), image.user, environment, mounts)
+        self.container.is_read_only = not is_development
         for port in service.get("ports", []):
             self.publish(port)
 
     def publish(self, port: Json) -> None:
-        forward((port["host_ip"], int(port["published"])), lambda: (self.container.endpoint.address, port["target"]))
+        forward((port.get("host_ip", "127.0.0.1"), int(port["published"])), lambda: (self.container.endpoint.address, port["target"]))
 
     def start(self) -> None:
         self.process = self.container.start(self.command, self.log)
@@ -87,9 +89,13 @@ class Task:
         self.wait_until_healthy()
 
 
+def publish_names(network: Network, tasks: dict[str, Task]) -> None:
+    network.publish({name: task.container.endpoint.address for name, task in tasks.items()})
+
+
 def serve_names(network: Network, tasks: dict[str, Task]) -> None:
     while True:
-        network.publish({name: task.container.endpoint.address for name, task in tasks.items()})
+        publish_names(network, tasks)
         time.sleep(0.2)
 
 
@@ -99,6 +105,8 @@ def main() -> None:
     # Grafana is not available as a package.
     services = [name for name in project["services"] if name != "grafana"]
     tasks = {task.name: task for task in (Task(work, network, project, name, node) for name in services for node in nodes or [""])}
+    # A broker may listen on its own name.
+    publish_names(network, tasks)
     threading.Thread(target=serve_names, args=(network, tasks), daemon=True).start()
 
     for task in sorted(tasks.values(), key=lambda task: len(task.depends_on)):

@@ -33,11 +33,21 @@ class Image:
     """A root directory, with the settings of deploy/Containerfile."""
 
     def __init__(self, root: Path) -> None:
-        text = Path("deploy/Containerfile").read_text().replace("\\\n", " ")
-        instructions = dict(re.findall(r"^([A-Z]+) (.*)$", text, re.MULTILINE))
         self.root = root
-        self.environment = dict(pair.split("=", 1) for pair in instructions["ENV"].split())
-        self.user: str = instructions["USER"]
+        self.environment: dict[str, str] = {}
+        self.user = "0:0"
+        self.apply(Path("deploy/Containerfile"))
+
+    @classmethod
+    def development(cls, root: Path) -> "Image":
+        image = cls(root)
+        image.apply(Path("deploy/dev.Containerfile"))
+        return image
+
+    def apply(self, containerfile: Path) -> None:
+        instructions = dict(re.findall(r"^([A-Z]+) (.*)$", containerfile.read_text().replace("\\\n", " "), re.MULTILINE))
+        self.environment |= dict(pair.split("=", 1) for pair in instructions["ENV"].split())
+        self.user = instructions.get("USER", self.user)
         self.entrypoint: list[str] = json.loads(instructions["ENTRYPOINT"])
         self.health_check: list[str] = json.loads(instructions["HEALTHCHECK"].split(" CMD ")[1])
 
@@ -99,7 +109,7 @@ class Mount:
 
 @dataclass
 class Container:
-    """What the processes of one container share. Its root file system is read-only."""
+    """What the processes of one container share."""
 
     image_root: Path
     endpoint: Endpoint
@@ -107,11 +117,12 @@ class Container:
     user: str
     environment: dict[str, str]
     mounts: list[Mount]
+    is_read_only: bool = True
     root: Path = field(init=False)
 
     def __post_init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(dir=self.image_root.parent))
-        shutil.copytree(self.image_root, self.root, copy_function=os.link, dirs_exist_ok=True)
+        shutil.copytree(self.image_root, self.root, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
         # Every OCI runtime provides these. The static programs read their random numbers from the two devices.
         standard = ["/proc", "/dev/null", "/dev/random", "/dev/urandom"]
         self.mounts = [*(Mount(Path(path), path, False) for path in standard), *self.mounts]
@@ -126,7 +137,8 @@ class Container:
     def start(self, command: list[str], log: Path) -> subprocess.Popen[bytes]:
         """Starts a process. Every wrapper execs the next, so a signal to the result reaches the program."""
         user, group = self.user.split(":")
-        steps = [["hostname", self.host_name], ["mount", "--bind", "-o", "ro", str(self.root), str(self.root)]]
+        root_mode = "ro" if self.is_read_only else "rw"
+        steps = [["hostname", self.host_name], ["mount", "--bind", "-o", root_mode, str(self.root), str(self.root)]]
         for mount in self.mounts:
             mode = "ro" if mount.read_only else "rw"
             steps.append(["mount", "--bind", "-o", mode, str(mount.source), f"{self.root}{mount.target}"])
