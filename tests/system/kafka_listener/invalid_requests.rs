@@ -499,7 +499,8 @@ async fn random_corruption_gets_a_response_or_closes_the_connection() -> Result<
 /// The broker rejects a frame's length as soon as it knows the API, without waiting for the body.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_frames_are_rejected_by_length_prefix() -> Result<()> {
-    let tester = Tester::start().await?;
+    let mut tester = Tester::start_with(&["--kafka-request-bytes-max=16MiB"]).await?;
+    tester.server.broker.expect_warning("rejected a produce request of");
     let mut cases = Vec::new();
     for &(api, version) in &tester.apis {
         let frame = encode_empty(api, version)?;
