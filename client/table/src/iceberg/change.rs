@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::expiry;
 use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
 use super::specs::Specs;
 
-/// Protects a gap in the history, as [`expiry`] explains. It follows the workers' commits, so that it retains no old files.
+/// Protects a gap in the history, as [`expiry`](super::expiry) explains. It follows the workers' commits, so that it retains no old files.
 const GAP_TAG: &str = "cairn-history-gap";
 
 #[derive(Clone, Debug, Default)]
@@ -55,8 +54,6 @@ impl Change {
             set_tag.insert("action".to_owned(), json!("set-snapshot-ref"));
             set_tag.insert("ref-name".to_owned(), json!(GAP_TAG));
             updates.push(Value::Object(set_tag));
-        } else if base.refs.contains_key(GAP_TAG) {
-            updates.push(json!({"action": "remove-snapshot-ref", "ref-name": GAP_TAG}));
         }
         updates.push(json!({"action": "set-properties", "updates": self.properties}));
         // Older catalogs accept only one id in each update.
@@ -85,7 +82,6 @@ impl Change {
         next.last_sequence_number = snapshot.sequence_number;
         next.last_updated_ms = snapshot.timestamp_ms;
         next.refs.insert(MAIN_BRANCH.to_owned(), self.main_branch(base));
-        next.refs.remove(GAP_TAG);
         next.refs.extend(self.gap_tag(base).map(|tag| (GAP_TAG.to_owned(), tag)));
         next.snapshot_log
             .push(LoggedSnapshot { snapshot_id: snapshot.snapshot_id, timestamp_ms: snapshot.timestamp_ms });
@@ -105,9 +101,9 @@ impl Change {
         branch
     }
 
-    /// Returns the tag at the new snapshot, if the table needs it. The table's maximum age for references must not remove it.
+    /// Returns the tag at the new snapshot, if the table has any tag or second branch. No maximum age may remove it.
     fn gap_tag(&self, base: &Metadata) -> Option<Map<String, Value>> {
-        expiry::needs_gap_tag(base, &self.expired).then(|| {
+        base.refs.keys().any(|name| name != MAIN_BRANCH).then(|| {
             Map::from_iter([
                 ("type".to_owned(), json!("tag")),
                 ("snapshot-id".to_owned(), json!(self.snapshot.snapshot_id)),

@@ -4,8 +4,9 @@
 //! would destroy rows: Iceberg Java before 1.10 takes a snapshot before the gap for one that was rolled back, and deletes the data
 //! files that it added.
 //!
-//! An old tag or branch makes a gap unavoidable. That library is safe while the table has a second reference, so workers keep a tag
-//! of their own until the snapshots before the gap have expired.
+//! An old tag or branch makes a gap unavoidable. That library is safe while the table has a second reference, so workers add a tag
+//! of their own to a table that has one. They never remove it: the library counts the references after its commit, but deletes by
+//! the history from before it, so a gap stays dangerous for an unknown time after it has gone.
 
 use std::collections::HashSet;
 
@@ -77,17 +78,6 @@ pub(super) fn detached(metadata: &Metadata) -> Vec<&Snapshot> {
         // A staged write waits outside every branch until it is published.
         .filter(|snapshot| snapshot.summary.get("wap.id").is_none())
         .collect()
-}
-
-/// Whether a tag or a branch keeps a snapshot before a gap, or has kept one that remains after `expired` are removed.
-pub(super) fn needs_gap_tag(metadata: &Metadata, expired: &[Snapshot]) -> bool {
-    if metadata.refs.keys().all(|name| name == MAIN_BRANCH) {
-        return false;
-    }
-    let remains = |snapshot: &Snapshot| expired.iter().all(|other| other.snapshot_id != snapshot.snapshot_id);
-    let history = metadata.ancestors(metadata.current_snapshot_id).take_while(|snapshot| remains(snapshot));
-    let Some(start) = history.map(|snapshot| snapshot.sequence_number).min() else { return false };
-    metadata.snapshots.iter().any(|snapshot| snapshot.sequence_number < start && remains(snapshot))
 }
 
 /// An invalid property stops the expiry, because the default could delete what the user meant to keep.

@@ -71,19 +71,22 @@ async fn removed_data_file_is_deleted_with_the_last_snapshot_that_has_it() {
 }
 
 #[tokio::test]
-async fn workers_keep_a_tag_while_a_snapshot_precedes_a_gap() {
+async fn workers_tag_outlasts_the_gap_that_another_tag_has_caused() {
     for world in World::both().await {
         let mut table = prepared(&world).await;
+        assert_eq!(world.metadata().await.refs.len(), 1);
         let tagged = world.metadata().await.snapshots[0].snapshot_id;
         world.edit(|table| table["refs"]["audit"] = json!({"type": "tag", "snapshot-id": tagged})).await;
-        commit(&mut table, 1, 0).await;
-        assert_eq!(world.metadata().await.refs.len(), 2);
+        expire_history(&mut table, 6).await;
+        // Iceberg Java commits this expiry, and then loads the table again to choose how it deletes files.
+        let expire = |table: &mut Value| {
+            table["refs"].as_object_mut().unwrap().remove("audit");
+            table["snapshots"].as_array_mut().unwrap().remove(0);
+        };
+        world.edit(expire).await;
         commit(&mut table, 1, 6 * DAY_MS).await;
         let document = world.document().await;
         assert_eq!(document["refs"]["cairn-history-gap"]["snapshot-id"], document["current-snapshot-id"]);
-        world.edit(|table| table["refs"].as_object_mut().unwrap().retain(|name, _| name != "audit")).await;
-        commit(&mut table, 1, 6 * DAY_MS).await;
-        assert_eq!(world.metadata().await.refs.len(), 1);
         assert_eq!(world.check().await, 5);
     }
 }

@@ -152,9 +152,6 @@ fn apply(table: &mut Value, update: &Value) {
             table["refs"][update["ref-name"].as_str().unwrap()] = Value::Object(branch);
             table["current-snapshot-id"] = table["refs"]["main"]["snapshot-id"].clone();
         }
-        "remove-snapshot-ref" => {
-            table["refs"].as_object_mut().unwrap().remove(update["ref-name"].as_str().unwrap());
-        }
         "set-properties" => {
             for (key, value) in update["updates"].as_object().unwrap() {
                 table["properties"][key] = value.clone();
