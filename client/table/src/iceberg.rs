@@ -8,6 +8,7 @@ mod avro;
 mod catalog;
 mod change;
 mod cleanup;
+mod contents;
 mod error;
 mod expiry;
 #[doc(hidden)]

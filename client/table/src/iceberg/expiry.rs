@@ -81,7 +81,7 @@ pub(super) fn detached(metadata: &Metadata) -> Vec<&Snapshot> {
 }
 
 /// An invalid property stops the expiry, because the default could delete what the user meant to keep.
-fn is_enabled(metadata: &Metadata) -> bool {
+pub(super) fn is_enabled(metadata: &Metadata) -> bool {
     let is_valid = |name: &str| {
         metadata.property(&format!("history.expire.{name}")).is_none()
             || setting(metadata, None, name).is_some_and(|value| value >= 0)

@@ -7,7 +7,7 @@ use super::{commit, prepared};
 use crate::iceberg::layout::Layout;
 use crate::iceberg::manifest_list::{self, ListedManifest};
 use crate::iceberg::metadata::{Metadata, SEQUENCE_NUMBER, Snapshot};
-use crate::iceberg::{Outcome, Table};
+use crate::iceberg::{Outcome, Table, cleanup};
 use crate::schema::Schema;
 
 /// Returns a table whose snapshots have the ids from 1 to `count`, and those ids as their times.
@@ -119,6 +119,61 @@ async fn data_file_that_was_removed_and_added_again_stays() {
     world.edit(|table| table["properties"]["history.expire.min-snapshots-to-keep"] = json!("2")).await;
     commit(&mut table, 1, 6 * DAY_MS).await;
     assert_eq!(data_files(&world).await, 3);
+}
+
+#[tokio::test]
+async fn data_file_that_only_an_unnamed_snapshot_has_added_again_stays() {
+    let world = World::without_catalog();
+    let mut table = prepared(&world).await;
+    let mut manifests = world.current_manifests().await;
+    world.commit_manifests(&manifests[1..]).await;
+    manifests[0] = copy_of(&world, &manifests[0]).await;
+    world.commit_manifests(&manifests).await;
+    world.commit_manifests(&manifests[1..]).await;
+    world.edit(|table| table["properties"]["history.expire.min-snapshots-to-keep"] = json!("3")).await;
+    commit(&mut table, 1, 6 * DAY_MS).await;
+    assert_eq!(world.metadata().await.snapshots.len(), 4);
+    assert_eq!(data_files(&world).await, 3);
+}
+
+#[tokio::test]
+async fn manifest_that_another_engine_has_listed_again_stays() {
+    let world = World::without_catalog();
+    let mut table = prepared(&world).await;
+    let manifests = world.current_manifests().await;
+    world.commit_manifests(&manifests[1..]).await;
+    world.commit_manifests(&manifests).await;
+    world.edit(|table| table["properties"]["history.expire.min-snapshots-to-keep"] = json!("2")).await;
+    commit(&mut table, 1, 6 * DAY_MS).await;
+    assert!(world.warehouse.read(&manifests[0].location).await.is_ok());
+}
+
+#[tokio::test]
+async fn file_that_another_engine_has_added_from_another_table_stays() {
+    let world = World::without_catalog();
+    for location in ["file:///lake/t2/data/a.parquet", "file:///lake/t/nested/data/a.parquet"] {
+        let mut table = prepared(&world).await;
+        let own = world.current_manifests().await;
+        let added = world.add_file(location).await;
+        world.commit_manifests(&[own.as_slice(), std::slice::from_ref(&added)].concat()).await;
+        world.commit_manifests(&own).await;
+        expire_history(&mut table, 6).await;
+        assert!(world.warehouse.read(&added.location).await.is_err());
+        assert!(world.warehouse.read(location).await.is_ok(), "{location}");
+    }
+}
+
+#[tokio::test]
+async fn cleanup_deletes_nothing_if_the_expiry_was_disabled_during_its_commit() {
+    let world = World::without_catalog();
+    prepared(&world).await;
+    let mut metadata = world.metadata().await;
+    let expired = [metadata.snapshots.remove(0)];
+    for is_enabled in [false, true] {
+        metadata.properties.insert("gc.enabled".to_owned(), is_enabled.to_string());
+        cleanup::delete_expired(&world.warehouse, &metadata, &expired).await.unwrap();
+        assert_eq!(world.warehouse.read(&expired[0].manifest_list).await.is_err(), is_enabled);
+    }
 }
 
 #[tokio::test]

@@ -14,9 +14,10 @@ use super::faults::{Faults, FaultyStore};
 use super::mock_catalog::MockCatalog;
 use crate::data_file::DataFile;
 use crate::iceberg::avro::Container;
-use crate::iceberg::manifest::long;
+use crate::iceberg::manifest::{self, Added, Header, long};
 use crate::iceberg::manifest_list::{self, ListedManifest};
 use crate::iceberg::metadata::{Metadata, POSITIONS, Snapshot};
+use crate::iceberg::specs::Spec;
 use crate::iceberg::{Append, Error, RestCatalog, Table, Warehouse, staging};
 use crate::rows::Finished;
 use crate::schema::{Field, Primitive, Schema};
@@ -175,6 +176,18 @@ impl World {
         let mut manifests = self.current_manifests().await;
         manifests.push(foreign_manifest());
         self.commit_manifests(&manifests).await;
+    }
+
+    /// Writes a data file at `location`, and returns a manifest with it.
+    pub(super) async fn add_file(&self, location: &str) -> ListedManifest {
+        let file = DataFile { bytes: "0".into(), rows: 1, split_offsets: vec![4], columns: Vec::new() };
+        let header = Header { schema: "{}", schema_id: 0, spec: &Spec::default(), snapshot_id: 0 };
+        let added = Added { location: location.to_owned(), partition: None, file: &file };
+        let content = manifest::write(&header, &[added]).content;
+        let listed = ListedManifest { content: 0, ..foreign_manifest() };
+        self.warehouse.write(location, vec![file.bytes]).await.unwrap();
+        self.warehouse.write(&listed.location, vec![content]).await.unwrap();
+        listed
     }
 
     /// Adds a snapshot of another engine with only these manifests.
