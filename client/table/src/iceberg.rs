@@ -4,6 +4,7 @@
 //! commit each [`Append`] until it has an [`Outcome`].
 
 mod append;
+mod audit;
 mod avro;
 mod catalog;
 mod change;
@@ -11,6 +12,7 @@ mod cleanup;
 mod contents;
 mod error;
 mod expiry;
+mod fork;
 #[doc(hidden)]
 pub mod fuzz;
 mod layout;
@@ -26,6 +28,7 @@ mod table;
 mod warehouse;
 
 pub use append::Append;
+pub use audit::Audit;
 pub use catalog::RestCatalog;
 pub use error::{Error, ErrorKind};
 pub use table::{Outcome, Table};

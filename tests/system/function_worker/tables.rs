@@ -190,3 +190,38 @@ async fn table_that_another_engine_rolls_back_regains_the_later_records() -> Res
     assert_eq!(newest["summary"]["total-records"], "6");
     worker.terminate()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_that_has_lost_a_data_file_is_failing_and_keeps_its_history() -> Result<()> {
+    let site = Site::start().await?;
+    let lake = Lake::new()?;
+    let load = || -> Result<Value> { Ok(serde_json::from_slice(&fs::read(lake.metadata_file()?)?)?) };
+    site.create(&["in"]).await?;
+    site.write("in", objects(0..1)).await?;
+    lake.create_table(&site)?;
+    let worker = lake.worker(&site)?;
+    lake.expect_rows(&site, 1).await?;
+
+    site.run("cairn table pause t")?;
+    let file = fs::read_dir(lake.0.path().join("t/data"))?.next().context("no data file")??.path();
+    let content = fs::read(&file)?;
+    fs::remove_file(&file)?;
+    let mut metadata = load()?;
+    metadata["properties"]["history.expire.max-snapshot-age-ms"] = json!("0");
+    fs::write(lake.metadata_file()?, metadata.to_string())?;
+    site.run("cairn table resume t")?;
+    wait_for(&site, "/state", "failing").await?;
+    let first = load()?["snapshots"][0].clone();
+    for rows in 2..4 {
+        site.write("in", objects(rows - 1..rows)).await?;
+        let described = lake.expect_rows(&site, rows.into()).await?;
+        let names_file = error_of(&described).contains(&*file.to_string_lossy());
+        ensure!(described["state"] == "failing" && names_file, "{described}");
+    }
+    assert_eq!(load()?["snapshots"][0], first);
+
+    fs::write(&file, content)?;
+    site.run("cairn table pause t && cairn table resume t")?;
+    wait_for(&site, "/state", "running").await?;
+    worker.terminate()
+}

@@ -3,11 +3,13 @@
 //! ```text
 //! election ─► session: consumer ─► column writer ─► commit of the files and the positions
 //!             probe: the input's id and end offsets ─► lag, and the session's pacing
+//!             audit: the table's files ─► damage
 //! ```
 //!
 //! The election only avoids wasted work. Each commit is conditional on the positions at which its rows start, so a worker that
 //! was deposed without knowing it repeats no record.
 
+mod audit;
 mod election;
 mod foreign;
 mod identity;
@@ -109,6 +111,7 @@ async fn take_part(task: &Task<'_>) -> Result<(), Failure> {
                 break;
             }
             never = Box::pin(input::probe(task, &publish)) => match never {},
+            never = Box::pin(audit::repeat(task)) => match never {},
         }
         task.report(EventKind::Ended, "the table's group elects another writer".to_owned());
     }

@@ -62,6 +62,14 @@ impl Catalog {
         }
     }
 
+    /// Like [`load`](Self::load), but neither checks nor writes anything.
+    pub(super) async fn peek(&self) -> Result<Option<Metadata>, Error> {
+        match &self.0 {
+            Kind::Files(files) => files.peek().await,
+            Kind::Rest(rest) => rest.load().await,
+        }
+    }
+
     /// Succeeds also if the table exists.
     pub(super) async fn create(&self, schema: &Schema, now_ms: i64) -> Result<(), Error> {
         match &self.0 {

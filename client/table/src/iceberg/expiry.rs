@@ -86,9 +86,7 @@ pub(super) fn is_enabled(metadata: &Metadata) -> bool {
         metadata.property(&format!("history.expire.{name}")).is_none()
             || setting(metadata, None, name).is_some_and(|value| value >= 0)
     };
-    metadata.property("gc.enabled").is_none_or(|value| value.eq_ignore_ascii_case("true"))
-        && is_valid(AGE_SETTING)
-        && is_valid(COUNT_SETTING)
+    metadata.allows_deletion() && is_valid(AGE_SETTING) && is_valid(COUNT_SETTING)
 }
 
 /// Returns each branch with its snapshots, the newest first. A catalog need not list the main branch.

@@ -240,6 +240,20 @@ impl Metadata {
         self.property(DELETE_VERSIONS).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
+    /// Whether `gc.enabled` lets an engine delete the table's files.
+    pub(super) fn allows_deletion(&self) -> bool {
+        self.property("gc.enabled").is_none_or(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns the locations of the earlier metadata files that the table lists, the oldest first.
+    pub(super) fn earlier_files(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.metadata_log.iter().filter_map(|entry| entry.get("metadata-file")?.as_str())
+    }
+
+    pub(super) fn has_snapshot(&self, id: i64) -> bool {
+        self.snapshots.iter().any(|snapshot| snapshot.snapshot_id == id)
+    }
+
     pub(super) fn current_snapshot(&self) -> Option<&Snapshot> {
         self.snapshots.iter().find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id)
     }

@@ -4,8 +4,6 @@
 //! worker therefore repeats the positions in its header, where they do not enlarge the metadata. The worker reads the records again.
 //! Adding the abandoned data files instead would be unsafe, because other engines delete them with their snapshots.
 
-use serde_json::Value;
-
 use super::avro::Container;
 use super::error::Error;
 use super::metadata::{CHERRY_PICKED_FROM, Metadata, POSITIONS, SEQUENCE_NUMBER, Snapshot};
@@ -69,11 +67,10 @@ async fn detect_in_expired_history<'a>(
     let Some(mut reached) = ancestor_near(metadata, metadata.current_snapshot_id, last) else {
         return Ok(None);
     };
-    for entry in metadata.metadata_log.iter().rev() {
+    for location in metadata.earlier_files().rev() {
         if reached.sequence_number <= last {
             break;
         }
-        let Some(location) = entry.get("metadata-file").and_then(Value::as_str) else { break };
         let Some(content) = warehouse.read_if_present(location).await? else { break };
         let Ok(earlier) = Metadata::parse(&content) else { break };
         // One transaction can add a snapshot and expire its parent.

@@ -138,7 +138,9 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
     }
     let schema = append.rows.as_ref().map_or(base_schema, |rows| &rows.schema);
     change.properties.extend(schema.lineage.property());
-    change.expired = expiry::expired(base, now_ms);
+    if append.may_expire {
+        change.expired = expiry::expired(base, now_ms);
+    }
     Ok(change)
 }
 

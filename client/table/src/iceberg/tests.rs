@@ -1,5 +1,6 @@
 //! Commits against a store and a catalog that fail or stall at each request, beside other workers and other engines.
 
+mod audits;
 mod faults;
 mod formats;
 pub(super) mod history;

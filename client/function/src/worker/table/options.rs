@@ -11,6 +11,7 @@ use cairn_table::{
     rows::{Column, Format, Options},
 };
 use std::{fmt, path::PathBuf, sync::Arc};
+use tokio::sync::Semaphore;
 
 /// The worker's command-line options for tables.
 #[derive(Clone, Debug)]
@@ -37,6 +38,8 @@ pub struct TableOptions {
     pub(super) warehouse: Warehouse,
     pub(super) catalog: Option<RestCatalog>,
     pub(super) memory: Arc<Budget>,
+    /// Admits one audit at a time, because each holds the names of all its table's files.
+    pub(super) audits: Arc<Semaphore>,
 }
 
 impl fmt::Debug for TableOptions {
@@ -66,7 +69,8 @@ impl TableOptions {
         let catalog =
             settings.catalog.as_deref().map(|url| RestCatalog::open(url, &warehouse, credentials, ca_file));
         let catalog = catalog.transpose().map_err(|reason| format!("--catalog: {reason}"))?;
-        Ok(Self { warehouse, catalog, memory: Arc::new(Budget::new(settings.memory_bytes)) })
+        let memory = Arc::new(Budget::new(settings.memory_bytes));
+        Ok(Self { warehouse, catalog, memory, audits: Arc::new(Semaphore::new(1)) })
     }
 
     /// Returns why this worker must not run the table.

@@ -127,7 +127,7 @@ impl<'a> Session<'a> {
         let options = row_options(spec).map_err(|reason| Failure::new(Cause::Stop, reason))?;
         let initial = initial_schema(&options).map_err(cannot_write)?;
         let input = Input::identify(task).await?;
-        let catalog = task.options.catalog.as_ref().filter(|_| spec.catalog.is_some());
+        let catalog = task.catalog();
         let warehouse = &task.options.warehouse;
         let known = task.progress();
         let table = match &known {
@@ -285,7 +285,10 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         let task = self.task;
-        let append = self.finish_files()?.with_partitioning(requested_partitioning(&task.definition.spec));
+        let append = self
+            .finish_files()?
+            .with_partitioning(requested_partitioning(&task.definition.spec))
+            .with_expiry(!task.is_damaged());
         loop {
             let time_ms = commit_time_ms(task).await;
             let failure = match Box::pin(self.table.commit(&append, time_ms)).await {

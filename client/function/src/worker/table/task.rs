@@ -10,6 +10,7 @@ use crate::worker::{
     function::{Shared, now_ms},
 };
 use cairn_pool::{Fault, Status, TableDefinition, TableProgress, WorkerState, table_key};
+use cairn_table::iceberg::RestCatalog;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
@@ -32,6 +33,8 @@ struct Health {
     stall: Option<Failure>,
     /// Why all partitions wait for slow work. It is no fault of this worker, so another would not do better.
     wait: Option<Failure>,
+    /// What the last audit has found. The writer continues, and another would find the same.
+    damage: Option<Failure>,
     /// The fault that the status shows.
     shown: Option<Failure>,
     /// The times of the first and the latest fault since the table last had none.
@@ -90,6 +93,10 @@ impl<'a> Task<'a> {
 
     pub(super) fn input(&self) -> &str {
         &self.definition.spec.input
+    }
+
+    pub(super) fn catalog(&self) -> Option<&RestCatalog> {
+        self.options.catalog.as_ref().filter(|_| self.definition.spec.catalog.is_some())
     }
 
     pub(super) fn finder(&self) -> Finder {
@@ -196,6 +203,16 @@ impl<'a> Task<'a> {
         self.show(&mut health);
     }
 
+    pub(super) fn set_damage(&self, damage: Option<Failure>) {
+        let mut health = self.health.lock();
+        health.damage = damage;
+        self.show(&mut health);
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.health.lock().damage.is_some()
+    }
+
     /// Shows why all partitions wait, unless there is a fault, until the result is dropped.
     pub(super) fn show_wait(&self, reason: Failure) -> ShownWait<'_> {
         self.set_wait(Some(reason));
@@ -225,7 +242,7 @@ impl<'a> Task<'a> {
         if health.fault().is_none() {
             health.faults = None;
         }
-        let current = health.fault().or(health.wait.as_ref()).cloned();
+        let current = health.fault().or(health.damage.as_ref()).or(health.wait.as_ref()).cloned();
         if current == health.shown {
             return;
         }

@@ -67,8 +67,7 @@ impl FileCatalog {
             self.warehouse.store.put(&self.hint_name(), vec![number.to_string().into()]).await?;
         }
         let Some(file) = files.last() else { return Ok(None) };
-        let content = self.warehouse.store.get(&file.name).await?;
-        let metadata = Metadata::parse(&content).map_err(|problem| Error::corrupt(&file.name, problem))?;
+        let metadata = self.read(file).await?;
         // A commit to a copy would write to the original's location, and delete the original's files.
         if self.warehouse.name_of(&metadata.location)? != self.root {
             return Err(Error::table(format!(
@@ -80,6 +79,18 @@ impl FileCatalog {
             self.check_history(&metadata, &objects)?;
         }
         Ok(Some(Version { metadata, files }))
+    }
+
+    pub(super) async fn peek(&self) -> Result<Option<Metadata>, Error> {
+        let directory = format!("{}/metadata", self.root);
+        let objects = self.warehouse.store.list_after(&directory, &format!("{directory}/v")).await?;
+        let Some(file) = metadata_files(&directory, &objects)?.pop() else { return Ok(None) };
+        self.read(&file).await.map(Some)
+    }
+
+    async fn read(&self, file: &MetadataFile) -> Result<Metadata, Error> {
+        let content = self.warehouse.store.get(&file.name).await?;
+        Metadata::parse(&content).map_err(|problem| Error::corrupt(&file.name, problem))
     }
 
     /// A commit that races with the deletion of its table succeeds, and leaves metadata whose earlier files are gone. The check

@@ -18,7 +18,7 @@ use crate::iceberg::manifest::{self, Added, Header, long};
 use crate::iceberg::manifest_list::{self, ListedManifest};
 use crate::iceberg::metadata::{Metadata, POSITIONS, Snapshot};
 use crate::iceberg::specs::Spec;
-use crate::iceberg::{Append, Error, RestCatalog, Table, Warehouse, staging};
+use crate::iceberg::{Append, Audit, Error, RestCatalog, Table, Warehouse, staging};
 use crate::rows::Finished;
 use crate::schema::{Field, Primitive, Schema};
 
@@ -134,6 +134,10 @@ impl World {
         let initial =
             Schema { fields: vec![Field::optional(1, "_offset", Primitive::Long)], ..Schema::default() };
         Table::open(&self.warehouse, self.catalog.as_ref(), &self.target, &initial, 0).await
+    }
+
+    pub(super) async fn audit(&self) -> Audit {
+        Audit::run(&self.warehouse, self.catalog.as_ref(), &self.target).await
     }
 
     async fn latest_version(&self) -> u64 {

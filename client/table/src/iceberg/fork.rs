@@ -1,0 +1,75 @@
+//! Recognizes the commits of a second catalog in which a table is registered. Does no I/O.
+//!
+//! Both catalogs write `NUMBER-UUID.metadata.json` to one directory. An unknown file proves nothing, because a commit that loses a
+//! race can leave one too. Only a file that another one names as its predecessor was committed, so a fork shows at its second commit.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::metadata::Metadata;
+
+/// Bounds the metadata files that one audit reads.
+const SUSPECTS_MAX: usize = 4;
+
+/// Returns the metadata files among `names` that may follow a commit of another catalog, the highest version first. `log` has the
+/// table's earlier metadata files, the oldest first.
+pub(super) fn suspects(names: &HashSet<String>, log: &[String]) -> Vec<String> {
+    let mut unknown = BTreeMap::<u64, Vec<&String>>::new();
+    for name in names {
+        if let Some(version) = version_of(name).filter(|_| !log.contains(name)) {
+            unknown.entry(version).or_default().push(name);
+        }
+    }
+    // A catalog may keep the versions before the log. They reach it without a gap, and only a second file of a version is odd.
+    let oldest = log.first().and_then(|name| version_of(name)).unwrap_or(0);
+    // Version 0 is also the first that a catalog commits after one of the form `vNUMBER`.
+    for version in (1..oldest).rev() {
+        let Some(files) = unknown.get(&version) else { break };
+        if files.len() == 1 {
+            unknown.remove(&version);
+        }
+    }
+    let follows_unknown =
+        |version: u64| version.checked_sub(1).is_some_and(|last| unknown.contains_key(&last));
+    let successors = unknown.iter().rev().filter(|(version, _)| follows_unknown(**version));
+    successors.flat_map(|(_, files)| files).take(SUSPECTS_MAX).map(|name| (*name).clone()).collect()
+}
+
+/// Whether `committed` is a version of the same table with a snapshot that `own` can never have had.
+pub(super) fn diverges(own: &Metadata, committed: &Metadata) -> bool {
+    committed.table_uuid == own.table_uuid
+        && committed.current_snapshot().is_some_and(|snapshot| {
+            !own.has_snapshot(snapshot.snapshot_id)
+                && (snapshot.sequence_number > own.last_sequence_number || own.has_overtaken(snapshot))
+        })
+}
+
+/// Also accepts `vNUMBER.metadata.json`, which an engine writes without a catalog.
+fn version_of(name: &str) -> Option<u64> {
+    let file = name.rsplit('/').next().filter(|file| file.contains(".metadata.json"))?;
+    file.trim_start_matches('v').split(['-', '.']).next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_unknown_versions_are_suspects() {
+        let name = |version: u64, writer: &str| format!("t/metadata/{version:05}-{writer}.metadata.json");
+        let log: Vec<_> = (900..1000).map(|version| name(version, "own")).collect();
+        let mut names: HashSet<_> = (0..=1000).map(|version| name(version, "own")).collect();
+        names.extend([name(20, "lost"), name(950, "lost")]);
+        assert!(suspects(&names, &log).is_empty());
+        names.extend([name(12, "other"), name(13, "other")]);
+        assert_eq!(
+            HashSet::<String>::from_iter(suspects(&names, &log)),
+            HashSet::from([name(13, "other"), name(13, "own")])
+        );
+        names.retain(|name| !name.contains("own") || log.contains(name));
+        assert_eq!(suspects(&names, &log), [name(13, "other")]);
+        names.extend((14..99).map(|version| name(version, "other")));
+        assert_eq!(suspects(&names, &log), [98, 97, 96, 95].map(|version| name(version, "other")));
+        let names = HashSet::from([name(0, "other"), name(1, "other")]);
+        assert_eq!(suspects(&names, &["t/metadata/v1.metadata.json".to_owned()]), [name(1, "other")]);
+    }
+}
