@@ -42,6 +42,8 @@ pub(super) struct Declared {
 
 pub(super) struct Columns {
     declared: HashMap<String, Declared>,
+    /// The field ids of the columns whose declared unit is milliseconds.
+    millis: Vec<i32>,
     schema: Schema,
     last_id: i32,
     names: Names,
@@ -78,7 +80,7 @@ impl Columns {
             }
         }
         let mut columns = Self::index(schema, last_id, HashMap::new());
-        for Column { name, ty } in declared {
+        for Column { name, ty, is_millis } in declared {
             if declared
                 .iter()
                 .any(|other| other.name == *name && !other.ty.includes(*ty) && !ty.includes(other.ty))
@@ -92,6 +94,9 @@ impl Columns {
             } else {
                 columns.declare(&companion::name(name, *ty), *ty, first.is_some())?
             };
+            for position in first.into_iter().chain(companion).filter(|_| *is_millis) {
+                columns.millis.extend(columns.schema.fields.get(position).map(|field| field.id));
+            }
             columns.declared.insert(name.clone(), Declared { companion });
         }
         Ok(columns)
@@ -128,7 +133,7 @@ impl Columns {
             found.map_or(fixed::DROPPED, |(_, slot)| slot.leaf)
         });
         let names = Names::of_table(&schema.fields, &schema.lineage);
-        Self { declared, names, schema, last_id, slots, leaves, fixed_leaves }
+        Self { declared, millis: Vec::new(), names, schema, last_id, slots, leaves, fixed_leaves }
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -159,6 +164,10 @@ impl Columns {
     pub(super) fn declared(&self, field: &str, position: Option<usize>) -> Option<Declared> {
         let column = || self.schema.fields.get(position?).filter(|column| column.name != field);
         self.declared.get(field).or_else(|| self.declared.get(&column()?.name)).copied()
+    }
+
+    pub(super) fn is_millis(&self, column: &Field) -> bool {
+        self.millis.contains(&column.id)
     }
 
     /// Appends a column, and returns its position. The other Parquet columns keep theirs.
@@ -207,7 +216,8 @@ impl Columns {
 
     /// Replaces the schema by an extension of it. This can move any Parquet column.
     pub(super) fn replace(&mut self, schema: Schema, last_id: i32) {
-        *self = Self::index(schema, last_id, std::mem::take(&mut self.declared));
+        let millis = std::mem::take(&mut self.millis);
+        *self = Self { millis, ..Self::index(schema, last_id, std::mem::take(&mut self.declared)) };
     }
 }
 

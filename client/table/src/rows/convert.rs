@@ -72,18 +72,25 @@ pub(super) fn valid_timestamp(micros: i128) -> Option<i128> {
     (DAYS.start * DAY_MICROS..DAYS.end * DAY_MICROS).contains(&micros).then_some(micros)
 }
 
-/// Converts valid JSON other than `null`. `kind` is the field's type in the record's schema, if it has one.
-pub(super) fn convert<'a>(text: &'a str, kind: Option<&Kind>, ty: Primitive) -> Result<Value<'a>, Misfit> {
+/// Converts valid JSON other than `null`. `kind` is the field's type in the record's schema, if it has one. `is_millis` is whether the
+/// column's declaration states that unit.
+pub(super) fn convert<'a>(
+    text: &'a str,
+    kind: Option<&Kind>,
+    ty: Primitive,
+    is_millis: bool,
+) -> Result<Value<'a>, Misfit> {
     let mut string = None;
     if text.starts_with('"') && !matches!((kind, ty), (Some(Kind::Json), Primitive::String)) {
         let content = json_text::string(text);
         string = Some(content.ok_or_else(|| Misfit::new("the string is not valid Unicode"))?);
     }
     let input = Input { text, string, kind };
-    if matches!(ty, Primitive::Timestamp | Primitive::Timestamptz) && input.looks_like_seconds() {
-        return Err(Misfit::new(
-            "the number looks like seconds since 1970: send milliseconds, or declare the column as long",
-        ));
+    if matches!(ty, Primitive::Timestamp | Primitive::Timestamptz) && !is_millis && input.looks_like_seconds()
+    {
+        return Err(Misfit::new(format_args!(
+            "the number looks like seconds since 1970: declare the column as long, or as {ty}(ms) if it is milliseconds"
+        )));
     }
     // The reason names no value, because statuses and logs repeat it for readers who may lack access to the topic.
     input.convert(ty).ok_or_else(|| {
@@ -293,7 +300,7 @@ mod tests {
     use super::*;
 
     fn untyped<'a>(text: &'a str, ty: &str) -> Option<Value<'a>> {
-        convert(text, None, ty.parse().unwrap()).ok()
+        convert(text, None, ty.parse().unwrap(), false).ok()
     }
 
     #[test]
@@ -356,7 +363,8 @@ mod tests {
 
     #[test]
     fn schema_type_determines_units_and_encodings() {
-        let typed = |text: &'static str, kind: Kind, ty: Primitive| convert(text, Some(&kind), ty).ok();
+        let typed =
+            |text: &'static str, kind: Kind, ty: Primitive| convert(text, Some(&kind), ty, false).ok();
         let nanos = Kind::Temporal(Temporal::Timestamp(Unit::Nanos));
         assert_eq!(typed("-1", nanos.clone(), Primitive::Timestamptz), Some(Value::Integer(-1)));
         assert_eq!(typed("1", nanos, Primitive::Date), None);

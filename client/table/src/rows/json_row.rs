@@ -124,14 +124,15 @@ impl JsonRow<'_> {
         let ty = slot.primitive.ok_or_else(nested)?;
         self.check_unused(slot.leaf)?;
         let value = if !slot.is_tentative {
-            convert(text, None, ty)?
+            let column = self.columns.schema().fields.get(position);
+            convert(text, None, ty, column.is_some_and(|column| self.columns.is_millis(column)))?
         } else if let Ok(integer) = text.parse::<i64>() {
             if infer_type(text) == Primitive::Long {
                 self.final_types.push((position, Primitive::Long));
             }
             Value::Integer(integer.into())
         } else {
-            convert(text, None, ty).inspect(|_| self.final_types.push((position, ty)))?
+            convert(text, None, ty, false).inspect(|_| self.final_types.push((position, ty)))?
         };
         self.buffer.push(slot.leaf, Levels { definition: 1, repetition: 0 }, Some(value));
         Ok(())

@@ -3,6 +3,8 @@
 use crate::schema::Primitive;
 use std::{fmt, str::FromStr};
 
+const MILLIS: &str = "(ms)";
+
 /// How the values of records become columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
@@ -31,6 +33,15 @@ pub struct Column {
     pub name: String,
     /// The column's type.
     pub ty: Primitive,
+    /// Whether a timestamp's numbers are milliseconds even if they look like seconds. Its type then ends in `(ms)`.
+    pub is_millis: bool,
+}
+
+impl Column {
+    /// Returns the type in its standard spelling.
+    pub fn type_text(&self) -> String {
+        format!("{}{}", self.ty, if self.is_millis { MILLIS } else { "" })
+    }
 }
 
 impl FromStr for Column {
@@ -38,19 +49,24 @@ impl FromStr for Column {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, ty) = text.rsplit_once(':').ok_or("expected NAME:TYPE, such as amount:double")?;
+        if let Some(Ok(ty @ (Primitive::Timestamp | Primitive::Timestamptz))) =
+            ty.strip_suffix(MILLIS).map(str::parse::<Primitive>)
+        {
+            return Ok(Self { name: name.to_owned(), ty, is_millis: true });
+        }
         match ty.parse::<Primitive>() {
             Ok(Primitive::Uuid | Primitive::Fixed(_)) | Err(_) => Err(format!(
                 "`{ty}` is not a column type: use boolean, int, long, float, double, decimal(P,S), date, time, timestamp, \
-                 timestamptz, string or binary"
+                 timestamptz, timestamp(ms), timestamptz(ms), string or binary"
             )),
-            Ok(ty) => Ok(Self { name: name.to_owned(), ty }),
+            Ok(ty) => Ok(Self { name: name.to_owned(), ty, is_millis: false }),
         }
     }
 }
 
 impl fmt::Display for Column {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.name, self.ty)
+        write!(f, "{}:{}", self.name, self.type_text())
     }
 }
 
@@ -63,7 +79,8 @@ mod tests {
         let column: Column = "dc:price:decimal(9,2)".parse().unwrap();
         assert_eq!(column.name, "dc:price");
         assert_eq!(column.to_string().parse::<Column>(), Ok(column));
-        for text in ["amount", "amount:real", "id:uuid"] {
+        assert_eq!("at:timestamp(ms)".parse::<Column>().unwrap().to_string(), "at:timestamp(ms)");
+        for text in ["amount", "amount:real", "id:uuid", "id:long(ms)"] {
             assert!(text.parse::<Column>().is_err(), "{text}");
         }
     }

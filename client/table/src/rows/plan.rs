@@ -53,6 +53,8 @@ pub(super) struct Target {
 pub(super) struct Node {
     /// The number of Parquet columns.
     pub(super) leaves: usize,
+    /// Whether the column's declared unit is milliseconds.
+    pub(super) is_millis: bool,
     pub(super) step: Step,
 }
 
@@ -373,6 +375,6 @@ impl<'a> Planner<'a> {
             _ => Step::Mismatch,
         };
         self.memory_bytes += 4 * size_of::<Target>();
-        Ok(Node { leaves: column.ty.leaves(), step })
+        Ok(Node { leaves: column.ty.leaves(), is_millis: self.columns.is_millis(column), step })
     }
 }

@@ -73,7 +73,7 @@ impl TypedRow<'_> {
         }
         let inside = at.inside();
         match &node.step {
-            Step::Primitive(kind, ty) => match convert(text, Some(kind), *ty) {
+            Step::Primitive(kind, ty) => match convert(text, Some(kind), *ty, node.is_millis) {
                 Ok(value) => self.push(inside, Some(value)),
                 Err(misfit) => self.reject(node, at, misfit),
             },

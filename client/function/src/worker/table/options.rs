@@ -90,7 +90,8 @@ impl TableOptions {
 /// The message lists the valid types.
 pub fn parse_column(text: &str) -> Result<(String, String), String> {
     let column: Column = text.parse()?;
-    Ok((column.name, column.ty.to_string()))
+    let ty = column.type_text();
+    Ok((column.name, ty))
 }
 
 pub(super) fn requested_partitioning(spec: &TableSpec) -> Requested {

@@ -107,3 +107,13 @@ fn declared_types_apply() {
         [json!({"a": 1.0, "m": "-150", "n": "-3", "at": 1_000_000, "d": 2, "t": 2_000_000, "f": 0.5})]
     );
 }
+
+#[test]
+fn existing_column_accepts_milliseconds_near_1970_once_it_declares_that_unit() {
+    let mut table = table(&["at:timestamptz"]);
+    let value = [r#"{"at":5000,"b":true}"#];
+    assert_eq!(beside_misfit(&table.commit(&value)[0], "timestamptz(ms)"), json!({"b": true}));
+    table.options.columns = vec!["at:timestamptz(ms)".parse().unwrap()];
+    assert_eq!(table.commit(&value), [json!({"at": 5_000_000, "b": true})]);
+    assert_eq!(table.columns(), ["at: timestamptz", "b: boolean"]);
+}

@@ -204,3 +204,16 @@ fn small_record_that_expands_to_too_many_values_does_not_fit() {
     assert_misfit(&rows[0], "more than 500000 values");
     assert_eq!(rows[1], nulls(2));
 }
+
+#[test]
+fn plain_long_near_1970_fits_only_a_timestamp_with_a_declared_unit() {
+    let mut table = Table::new(Format::Registry, &["a:timestamp(ms)", "b:timestamp"]);
+    let id = avro(&mut table, &[("a", json!("long")), ("b", json!("long")), ("c", json!("int"))]);
+    let value = table.encode(id, &json!({"a": 5000, "b": 5000, "c": 1}));
+    for row in table.commit(&[&value, &value]) {
+        assert_eq!(
+            beside_misfit(&row, "field `b`: the number looks like seconds"),
+            json!({"a": 5_000_000, "c": 1})
+        );
+    }
+}
