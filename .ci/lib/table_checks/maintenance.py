@@ -67,6 +67,7 @@ class Scenario:
         self._feed.wait()
         self._java.run("property commit.retry.num-retries 50")
         self._java.run("property commit.retry.max-wait-ms 200")
+        self._check_removed_spec()
         # The first round has the spec that the worker has chosen.
         for unit in (None, *self._random.sample(("hour", "none", "day"), 3) * int(os.environ.get("ROUNDS", "1"))):
             is_done = Event()
@@ -80,6 +81,13 @@ class Scenario:
             self._compare_rows()
         self._check_removed_files()
         self._compare_rows()
+
+    def _check_removed_spec(self) -> None:
+        """The worker must continue after an expiry has removed the unpartitioned spec, which no file uses."""
+        self._maintain("expire 1")
+        expect(all(spec["fields"] for spec in self._metadata()["partition-specs"]), "the expiry has kept the unpartitioned spec")
+        self._write()
+        self._feed.wait()
 
     def _write(self) -> None:
         rows = [{"number": number} for number in itertools.islice(self._numbers, 5)]
