@@ -105,8 +105,15 @@ impl<'a> OutsideCommit<'a> {
         CommitAudit { commit: self, outcome: "unknown" }
     }
 
-    /// Removes the advances of a link or mirror from the lines of `audit`, which has an item for each offset.
-    pub(crate) fn omit_repeated_advances(self, audit: &mut Audit, is_success: bool) {
+    /// Returns an entry for this commit, without details.
+    fn entry(&self, outcome: &'static str) -> AuditEntry {
+        let resource = format!("group:{}", text::shortened(self.group, super::VALUE_CHARACTERS_MAX));
+        AuditEntry::of_principal(&self.context.principal, "set_group_offsets", resource, outcome)
+    }
+
+    /// Removes the advances of a link or mirror from the lines of `audit`, which has an item for each offset. The audit log counts
+    /// these requests instead, because an administrator's program may send the same.
+    pub(crate) fn sum_repeated_advances(self, audit: &mut Audit, is_success: bool) {
         if self.context.listener == ListenerKind::Http {
             return;
         }
@@ -115,6 +122,10 @@ impl<'a> OutsideCommit<'a> {
             if new.direction.is_gt() && !self.extend_series(new, outcome) {
                 *item = None;
             }
+        }
+        if audit.items.contains(&None) {
+            self.log
+                .record_summed(AuditEntry { detail: Some("further advances".into()), ..self.entry(outcome) });
         }
     }
 }
@@ -147,13 +158,7 @@ impl Drop for CommitAudit<'_> {
             }
         }
         for line in items.chunks(ITEMS_LISTED_MAX) {
-            let resource = format!("group:{}", text::shortened(commit.group, super::VALUE_CHARACTERS_MAX));
-            let entry = AuditEntry::of_principal(
-                &commit.context.principal,
-                "set_group_offsets",
-                resource,
-                self.outcome,
-            );
+            let entry = commit.entry(self.outcome);
             commit.log.record_change(AuditEntry { detail: Some(line.join("; ")), ..entry });
         }
     }

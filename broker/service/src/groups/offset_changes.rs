@@ -67,7 +67,7 @@ impl Groups {
             self.base.with_timeout(timeout, self.coordinator.set_offsets(&client, group, offsets)).await;
         let set = set.ok_or_else(timeout_error)?;
         if let Some(commit) = commit {
-            commit.omit_repeated_advances(&mut audit, set.is_ok());
+            commit.sum_repeated_advances(&mut audit, set.is_ok());
         }
         audit.finish(&set);
         Ok(set?)

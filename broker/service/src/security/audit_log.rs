@@ -1,5 +1,5 @@
 //! The audit log: one JSON line for each login, denial and administrative change. Callers only queue a line, and one task
-//! writes. Repeated logins and denials are summed, and a full queue drops lines and reports how many.
+//! writes. Repeated logins, denials and advances of offsets are summed. A full queue drops lines and reports how many.
 
 use super::Client;
 use crate::Principal;
@@ -177,7 +177,7 @@ impl AuditLog {
     }
 
     /// Returns whether the entry is new in this interval.
-    pub(super) fn record_summed(&self, entry: AuditEntry) -> bool {
+    pub(crate) fn record_summed(&self, entry: AuditEntry) -> bool {
         let is_new = self.shared.0.lock().push_summed(entry);
         if is_new {
             self.shared.1.notify_one();

@@ -115,7 +115,8 @@ fn repeated_commit_steps() -> Vec<Step> {
         commit(0, 1, "succeeded busy/0 to 1"),
         commit(0, 2, "succeeded busy/0 to 2"),
         commit(0, 3, "succeeded busy/0 to 3"),
-        commit(0, 4, ""),
+        commit(0, 4, "set_group_offsets group:copied succeeded further advances"),
+        commit(0, 5, ""),
         commit(1, 4, "succeeded busy/1 to 4"),
         commit(0, 0, "succeeded busy/0 to 0"),
     ]
