@@ -20,6 +20,15 @@ use std::{collections::BTreeMap, ops::Range};
 /// The most log objects in one proof.
 const OBJECTS_MAX: usize = 32;
 
+/// What a check of the store allows a replica to delete.
+#[derive(Clone, Copy, Debug)]
+enum Proof {
+    /// The replica must keep its records.
+    Absent,
+    /// The replica may delete the requested offsets below this one.
+    Below(Offset),
+}
+
 /// A partition whose request is in progress, or whose last one proved nothing.
 struct Attempt {
     failures: u32,
@@ -79,32 +88,29 @@ async fn serve(context: &Context, offers: &Offers, request: ProofRequest) -> (To
     } else {
         prove(context, offers, &request).await
     };
-    let end = proof.unwrap_or_else(|error| {
-        tracing::debug!(%partition, "cannot confirm that the store has the records: {error}");
-        Offset::ZERO
-    });
+    let end = match proof {
+        Ok(Proof::Below(end)) if end > request.offsets.start => end,
+        Ok(_) => return (partition, false),
+        Err(error) => {
+            tracing::debug!(%partition, "cannot confirm that the store has the records: {error}");
+            return (partition, false);
+        }
+    };
     // The listing of a large partition can take longer than a proof lasts.
     let proven_at = if is_discard { context.clock.now() } else { began };
     let expires = Monotonic(proven_at.0 + context.options.proof_lifetime);
     let offsets = request.offsets.start..end;
-    let is_proven = !offsets.is_empty();
-    if is_proven {
-        context.replicas.grant_proof(&ProofRequest { offsets, ..request }, expires);
-    }
-    (partition, is_proven)
+    context.replicas.grant_proof(&ProofRequest { offsets, ..request }, expires);
+    (partition, true)
 }
 
-/// Returns the end of the requested offsets if the replica has nothing that the store lacks, and otherwise 0.
-async fn prove_whole(
-    context: &Context,
-    offers: &Offers,
-    request: &ProofRequest,
-) -> Result<Offset, TierError> {
+/// Proves all requested offsets if the replica has nothing that the store lacks, and otherwise none.
+async fn prove_whole(context: &Context, offers: &Offers, request: &ProofRequest) -> Result<Proof, TierError> {
     let partition = request.partition;
     let Some(pointer) = context.host.image().tier_pointer(partition).copied() else {
-        return Ok(Offset::ZERO);
+        return Ok(Proof::Absent);
     };
-    let Some(id) = pointer.manifest else { return Ok(request.offsets.end) };
+    let Some(id) = pointer.manifest else { return Ok(Proof::Below(request.offsets.end)) };
     let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
     let found = Inspection::of(context, partition, id, offsets.start..pointer.end).await?;
     // After the listing, because every object looks missing in a folder that was unmounted meanwhile.
@@ -113,18 +119,18 @@ async fn prove_whole(
     let missing = found.lost_offsets().all();
     let is_current = image.tier_pointer(partition).is_some_and(|now| now.manifest == Some(id));
     if !is_current && missing.first_within(offsets.clone()).is_some() {
-        return Ok(Offset::ZERO);
+        return Ok(Proof::Absent);
     }
     missing.within(offsets.clone()).for_each(|offsets| context.losses.suspect(&image, partition, offsets));
     let lost = context.losses.offsets(&image, partition);
     if lost.first_within(offsets).is_none() {
-        return Ok(request.offsets.end);
+        return Ok(Proof::Below(request.offsets.end));
     }
     if offers.upload(context, request, &lost).await? {
-        return Ok(Offset::ZERO);
+        return Ok(Proof::Absent);
     }
     let Some(offset) = first_unofferable(context, request, &lost).await? else {
-        return Ok(request.offsets.end);
+        return Ok(Proof::Below(request.offsets.end));
     };
     tracing::warn!(
         %partition,
@@ -132,14 +138,14 @@ async fn prove_whole(
         "this replica has records that the store has lost, and cannot upload them: it keeps its log and stays out of sync \
          until you put their objects back, or give them up with `cairn topic delete-records`"
     );
-    Ok(Offset::ZERO)
+    Ok(Proof::Absent)
 }
 
-/// Returns the end of the requested offsets that the replica may delete.
-async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Result<Offset, TierError> {
+/// Proves as many of the requested offsets as the replica may delete.
+async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Result<Proof, TierError> {
     let partition = request.partition;
     let image = context.host.image();
-    let Some(pointer) = image.tier_pointer(partition) else { return Ok(Offset::ZERO) };
+    let Some(pointer) = image.tier_pointer(partition) else { return Ok(Proof::Absent) };
     let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
     let lost = context.losses.offsets(&image, partition);
     let has_lost = lost.first_within(offsets.clone()).is_some();
@@ -153,7 +159,9 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
         vec![offsets.clone()]
     };
     let offsets = offsets.start..first_last_copy(&lost, &readable, offsets.end);
-    let Some(id) = pointer.manifest.filter(|_| !offsets.is_empty()) else { return Ok(offsets.start) };
+    let Some(id) = pointer.manifest.filter(|_| !offsets.is_empty()) else {
+        return Ok(Proof::Below(offsets.start));
+    };
     let confirmation = async {
         let manifest = context.manifest(partition, id).await?;
         let mut entries = entries_at(context, &manifest, offsets.clone(), OBJECTS_MAX).await?;
@@ -193,7 +201,7 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     }
     // Another broker may have reported corruption meanwhile, which these requests do not show.
     let end = missing.map_or(end, |missing| missing.start).min(offsets.end);
-    Ok(first_last_copy(&context.losses.offsets(&image, partition), &readable, end))
+    Ok(Proof::Below(first_last_copy(&context.losses.offsets(&image, partition), &readable, end)))
 }
 
 /// Returns the first offset that the store has lost and the replica can read, if it is below `end`, and otherwise `end`.
