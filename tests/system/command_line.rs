@@ -4,6 +4,7 @@
 mod apply;
 mod daily_use;
 mod demo;
+mod help;
 mod input_forms;
 mod link_check;
 mod records;

@@ -1,5 +1,6 @@
 //! Defines the commands and parses the process's arguments.
 
+mod help;
 mod hints;
 
 use crate::{
@@ -32,7 +33,7 @@ use crate::{
     },
     support::{exit, global_args::CommonOptions, output::OutputFormat},
 };
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 use clap_complete::Shell;
 
 /// Printed at the end of `cairn group --help`.
@@ -61,7 +62,12 @@ impl CommandLine {
     pub(crate) fn from_process() -> Result<Self, clap::Error> {
         let mut command = mirror::allow_topic_named_status(Self::command(), std::env::args_os());
         let matches = command.try_get_matches_from_mut(std::env::args_os());
-        let matches = matches.map_err(|error| hints::add(error, &command, std::env::args_os().skip(1)))?;
+        let matches = matches.map_err(|error| match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                help::arrange(Self::command()).try_get_matches().err().unwrap_or(error)
+            }
+            _ => hints::add(error, &command, std::env::args_os().skip(1)),
+        })?;
         let mut line = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         line.options.broker_source = matches.value_source("broker");
         Ok(line)
@@ -102,7 +108,7 @@ pub(crate) enum Command {
     /// Show what the object store holds and what a restore would lose, and verify or adopt its objects
     #[command(subcommand, arg_required_else_help = true)]
     Tier(TierCommand),
-    /// Copy topics with equal offsets from Kafka or Cairn, to migrate or to keep a standby, and cut over to them
+    /// Copy topics from Kafka or Cairn with equal offsets, to migrate or to keep a standby
     #[command(subcommand, arg_required_else_help = true, alias = "links", after_help = link::EXAMPLES)]
     Link(LinkCommand),
     /// Copy topics and consumer group offsets to another cluster, exactly once
@@ -137,8 +143,7 @@ pub(crate) enum Command {
     /// Measure throughput and latency against a running broker
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
-    /// Verify every checksum in a stopped broker's data directory, or test a running cluster; exit 1 on corruption or
-    /// anomalies
+    /// Verify every checksum in a stopped broker's data directory, or test a running cluster
     Verify(VerifyArgs),
     /// Save the addresses, timeouts and logins of clusters under names, and switch between them
     #[command(subcommand, arg_required_else_help = true, alias = "profiles", after_help = profile::EXAMPLES)]

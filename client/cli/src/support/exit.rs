@@ -50,7 +50,12 @@ const TABLE: &[Row] = &[
     ),
     (Exit::OutcomeUnknown, 5, "outcome-unknown", "some records may or may not have been written"),
     (Exit::Conflict, 6, "conflict", "for produce --expect-offset: the partition ends at another offset"),
-    (Exit::Mismatch, 7, "mismatch", "for seal: a record, the evidence or a proof failed its verification"),
+    (
+        Exit::Mismatch,
+        7,
+        "mismatch",
+        "for seal: a record, the evidence or a proof failed its verification; for link: a copy differs from its source",
+    ),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
     (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),
     (Exit::Terminated, 143, "terminated", "stopped by SIGTERM, as a shell reports it"),
