@@ -1,36 +1,30 @@
 //! Opens copies to producers. The phase `promoting` is stored before the source is fenced or a copy is unlinked, and every
 //! step is safe to repeat, so the same command continues after a crash.
 //!
-//! Every check that needs no fence belongs in [`Promotion::check`], which a dry run shares.
+//! Every check that needs no fence belongs in `check`, which a dry run shares. `completion` has the steps after the fence.
 
+mod check;
+mod completion;
 mod observation;
 
 use crate::{
     context::Context,
-    error::{LinkError, OnSide as _},
-    fence,
-    groups::{self, Ends, OFFSETS_AGE_MAX},
+    error::LinkError,
+    fence, groups,
     handover::{Handover, Plan},
-    locate::locate,
-    occupied,
     options::{PromoteOptions, VerifyOptions, selects_group},
     phases,
-    report::{Report, offset_of, total_distance},
+    report::Report,
     route::{self, Route},
-    schemas,
     source::{Bound, CONCURRENT_REQUESTS, Source, describe_one},
-    status::now_ms,
     unlinking, verify,
     waiting::{Wait, catch_up, copy_ends, source_bounds},
 };
 use cairn_client::Acl;
-use cairn_link_state::{Binding, Committed, Cutover, Phase};
-use cairn_mirror::Side::Target;
-use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
+use cairn_link_state::Binding;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use observation::{Observation, TopicEnds};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::time::{Instant, sleep_until};
 
 struct Promotion<'a> {
     context: &'a Context,
@@ -129,20 +123,6 @@ impl Promotion<'_> {
         self.bindings.iter().map(|binding| binding.topic.clone()).collect()
     }
 
-    /// Returns the ACLs that this command adds for each topic.
-    async fn plan_fences(&self, bindings: &[Binding]) -> Result<Vec<Vec<Acl>>, LinkError> {
-        let Self { context, source, options, .. } = *self;
-        if !options.fences || bindings.is_empty() {
-            return Ok(vec![Vec::new(); bindings.len()]);
-        }
-        let acls = source.acls().await?;
-        let plan = |binding: &Binding| {
-            let stored = context.cutover(binding).filter(Cutover::may_be_fenced).unwrap_or_default().fence;
-            fence::complete(&binding.topic, source.kind(), &acls, &stored, options.allows_reads)
-        };
-        bindings.iter().map(plan).collect()
-    }
-
     /// Fences the source of the topics that are already promoted, such as a primary that has returned after a failover.
     async fn fence_promoted(&mut self) -> Result<(), LinkError> {
         let Self { context, source, options, .. } = *self;
@@ -164,81 +144,6 @@ impl Promotion<'_> {
         Box::pin(update).await?;
         context.status.step("denying writes on the source");
         fence::raise(source, &fences.concat()).await
-    }
-
-    fn describe_fences(&mut self, fences: &[Vec<Acl>]) {
-        self.report
-            .notes
-            .extend(fences.iter().flatten().map(|acl| format!("would add an ACL on the source: {acl}")));
-    }
-
-    async fn check_schemas(&self) -> Result<(), LinkError> {
-        if !self.topics().contains(SCHEMAS_TOPIC) {
-            return Ok(());
-        }
-        let losses = Box::pin(self.context.target.client.schemas().losses()).await.on(Target)?;
-        if losses.is_empty() {
-            return Ok(());
-        }
-        let reason = format!("Cairn cannot serve all of {SCHEMAS_TOPIC}: {}", losses.join("; "));
-        let advice = "to accept that, stop the old registry, run `cairn link verify` and `cairn schema adopt \
-                      --accept-data-loss`, and repeat this command";
-        Err(LinkError::blocked(reason, advice))
-    }
-
-    /// Fails if the promotion could not finish, or would leave state behind. Changes nothing.
-    async fn check(&mut self) -> Result<Plan, LinkError> {
-        let Self { context, handover, options, .. } = *self;
-        // This lookup needs the permissions of an import and of the unlinking.
-        let probes = stream::iter(&self.bindings).map(|binding| async move {
-            Box::pin(context.link.ends(&binding.topic, &binding.copy_id))
-                .await
-                .on(context.target.side)
-                .map(drop)
-        });
-        probes.buffered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
-        self.check_schemas().await?;
-        if !options.skips_schemas {
-            context.store.with(|state| schemas::check_importer(state, now_ms()))?;
-        }
-        let plan = Box::pin(handover.check(&self.topics(), &mut self.report)).await?;
-        let seen = |group: &str, at: &Committed| {
-            context.store.with(|state| {
-                let seen = state.group(&state.binding(&at.topic)?.copy_id, group)?;
-                seen.offsets.iter().find(|seen| seen.partition == at.partition).copied()
-            })
-        };
-        // A transaction with a group's offsets may end only after the fence.
-        let usages = self.usages(false).await?;
-        Box::pin(occupied::check(&context.target, &usages, seen)).await?;
-        Ok(plan)
-    }
-
-    /// Completes the report of a dry run.
-    async fn describe(&mut self, routes: &[Route], fences: &[Vec<Acl>]) -> Result<(), LinkError> {
-        let mismatches: Vec<String> = self
-            .context
-            .store
-            .with(|state| routes.iter().flat_map(|route| state.mismatches(route.id())).cloned().collect());
-        if !mismatches.is_empty() {
-            return Err(LinkError::Mismatch(mismatches));
-        }
-        let observation = self.observe(routes).await?;
-        self.report.waits_for.extend(observation.obstacles());
-        self.report.groups.extend(observation.groups.into_keys());
-        for (route, ends) in routes.iter().zip(observation.topics) {
-            let verified =
-                |partition| self.context.store.with(|state| state.verified(route.id(), partition).offset);
-            let verified: Vec<i64> = (0..route.source.partitions()).map(verified).collect();
-            self.report.add(
-                route.name(),
-                "would promote",
-                total_distance(&verified, &ends.source),
-                ends.source,
-            );
-        }
-        self.describe_fences(fences);
-        Ok(())
     }
 
     /// Returns how many offsets of each topic were compared.
@@ -290,99 +195,6 @@ impl Promotion<'_> {
                 copy,
             })
             .collect())
-    }
-
-    /// Completes and verifies the copies, and copies the groups. Returns what is still in the way.
-    async fn attempt(&mut self, compared: &mut BTreeMap<String, u64>) -> Result<Vec<String>, LinkError> {
-        let Self { context, source, options, .. } = *self;
-        let routes = self.routes().await?;
-        self.require_phase()?;
-        Box::pin(catch_up(context, source, &routes, options.timeout)).await?;
-        let first = self.observe(&routes).await?;
-        let quiet_at = Instant::now() + OFFSETS_AGE_MAX;
-        for (route, ends) in routes.iter().zip(&first.topics) {
-            // This stops a topic whose source has shrunk.
-            if let Some((partition, _)) =
-                (0..).zip(&ends.source).find(|(number, end)| offset_of(&ends.copy, *number) > **end)
-            {
-                Box::pin(locate(context, source, route, partition)).await?;
-            }
-        }
-        let mut obstacles = first.obstacles();
-        if !obstacles.is_empty() {
-            return Ok(obstacles);
-        }
-        // A producer registers a schema before it uses it, so a later import has the schemas of all these records.
-        if !options.skips_schemas
-            && self.schemas_request.as_ref().is_none_or(|(_, ends)| *ends != first.topics)
-        {
-            self.schemas_request = Some((Box::pin(schemas::request(context)).await?, first.topics.clone()));
-        }
-        for (topic, offsets) in self.verify(&routes).await? {
-            *compared.entry(topic).or_default() += offsets;
-        }
-        for (route, ends) in routes.iter().zip(&first.topics) {
-            let verified =
-                |partition| context.store.with(|state| state.verified(route.id(), partition).offset);
-            let open = (0..).zip(&ends.source).find(|(partition, end)| verified(*partition) < **end);
-            obstacles.extend(
-                open.map(|(partition, _)| format!("{}/{partition} is not verified to its end", route.name())),
-            );
-        }
-        if !obstacles.is_empty() {
-            return Ok(obstacles);
-        }
-        sleep_until(quiet_at).await;
-        let changing = vec!["the source still gets records or commits".to_owned()];
-        let routes = self.routes().await?;
-        if self.observe(&routes).await? != first {
-            return Ok(changing);
-        }
-        self.require_phase()?;
-        if let Some((number, _)) = &self.schemas_request
-            && !context.store.with(|state| schemas::is_imported(state, *number))
-        {
-            return Ok(vec!["`cairn link run` has not imported the registry's schemas yet".to_owned()]);
-        }
-        let obstacles = Box::pin(self.handover.carry(&self.topics(), &mut self.report)).await?;
-        if !obstacles.is_empty() {
-            return Ok(obstacles);
-        }
-        self.copy_groups(&first).await?;
-        let is_unchanged = self.ends(&routes).await? == first.topics;
-        context.store.refresh().await?;
-        self.require_phase()?;
-        Ok(if is_unchanged { Vec::new() } else { changing })
-    }
-
-    /// Fails if, as of the last refresh, another command has completed the promotion or lifted its fence.
-    fn require_phase(&self) -> Result<(), LinkError> {
-        self.context.store.with(|state| {
-            self.bindings.iter().try_for_each(|binding| phases::require(state, binding, Phase::Promoting))
-        })
-    }
-
-    async fn copy_groups(&mut self, observation: &Observation) -> Result<(), LinkError> {
-        let context = self.context;
-        let mut ends = Ends::new();
-        for topic in &observation.topics {
-            ends.extend(
-                (0..).zip(&topic.source).map(|(partition, end)| ((topic.topic.clone(), partition), *end)),
-            );
-        }
-        let ends = &ends;
-        let copies = stream::iter(&observation.groups)
-            .map(|(group, usage)| Box::pin(groups::copy(context, group, &usage.offsets, ends)));
-        let copies: Vec<groups::Copied> = copies.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-        let in_use = observation.groups.keys().zip(&copies).filter(|(_, copied)| copied.is_in_use);
-        let in_use: Vec<&str> = in_use.map(|(group, _)| group.as_str()).collect();
-        occupied::reject(&context.target, &in_use)?;
-        let ahead = observation.groups.keys().zip(&copies).filter(|(_, copied)| copied.is_ahead);
-        self.report.notes.extend(ahead.map(|(group, _)| {
-            format!("group {group} has read further on the target, and keeps those offsets")
-        }));
-        self.report.groups.extend(observation.groups.keys().cloned());
-        context.store.write(copies.into_iter().flat_map(|copied| copied.changes).collect()).await
     }
 }
 
