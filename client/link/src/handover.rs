@@ -12,6 +12,7 @@
 
 mod cluster;
 mod offsets;
+mod pools;
 mod queues;
 mod workloads;
 

@@ -2,7 +2,7 @@
 
 use super::{GROUP, Pair, TOPIC};
 use anyhow::{Result, ensure};
-use cairn_client::{Client, NewTopic, Schema};
+use cairn_client::{Client, NewTopic, Record, Schema};
 use cairn_tests::{mirror::write, reading::read_all, waiting::eventually};
 use serde_json::{Value, json};
 
@@ -45,6 +45,13 @@ fn paused(pair: &Pair) -> Result<[bool; 2]> {
     let describe = "function describe bill";
     Ok([run(pair, &on_source(pair, describe))?, run(pair, describe)?]
         .map(|function| function["state"] == "paused"))
+}
+
+/// Stores a record in the default pool, as a newer release or a faulty tool would.
+async fn store_definition(client: &Client, key: &str, value: &str) -> Result<()> {
+    let record = Record::to("cairn-functions-default").partition(0).key(key.to_owned()).value_copy(value);
+    client.producer().build().await?.send_and_wait(record).await?;
+    Ok(())
 }
 
 fn expect_stop(pair: &Pair, arguments: &str, name: &str) -> Result<()> {
@@ -201,4 +208,37 @@ async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
         .alter_queue_settings("packers", &[("errors.deadletterqueue.copy.record.enable", "false")], &[])
         .await?;
     expect_stop(&pair, "promote old --all", "dead-letters:packers")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
+    const NEWER: &str = r#"{"format": 99}"#;
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    create(&pair, &[TOPIC, "invoices"]).await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
+    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    run(&pair, deploy)?;
+    run(&pair, &on_source(&pair, deploy))?;
+    store_definition(target, "bill", NEWER).await?;
+    expect_stop(
+        &pair,
+        "promote old --all",
+        "function:bill (in the other cluster, it would replace an unreadable",
+    )?;
+
+    store_definition(source, "bill", NEWER).await?;
+    store_definition(source, "table:lake", "not JSON").await?;
+    for name in ["function:bill (its definition is unreadable", "table:lake (its definition is unreadable"] {
+        expect_stop(&pair, "promote old --all --dry-run", name)?;
+        expect_stop(&pair, "promote old orders", name)?;
+    }
+    let notes =
+        pair.command("promote old --all --skip function:bill|table:lake", 0)?.json()?["notes"].to_string();
+    ensure!(notes.contains("table:lake stays behind"), "{notes}");
+
+    expect_stop(&pair, "revert old --all", "function:bill (its definition is unreadable")?;
+    write(source, TOPIC, 10..11, 10).await?;
+    expect_stop(&pair, "revert old --all --replace --skip function:bill", "table:lake")
 }

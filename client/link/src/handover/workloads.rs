@@ -11,7 +11,11 @@
 //!
 //! Abandoning a move is `finish` in the opposite direction.
 
-use super::{Handover, Location, Pair, Plan, Scope, topic_label};
+use super::{
+    Handover, Location, Pair, Plan, Scope,
+    pools::{Pools, definition_label},
+    topic_label,
+};
 use crate::{
     context::Context,
     error::{LinkError, OnSide as _},
@@ -20,13 +24,10 @@ use crate::{
     status::{Status, now_ms},
     waiting::Wait,
 };
-use cairn_function::{Workload, WorkloadKind, read_definitions};
+use cairn_function::{Workload, WorkloadKind};
 use cairn_link_state::SourceKind;
-use cairn_pool::{DEFAULT_POOL, Hold, Pool, pool_of_topic, redrive_group};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use cairn_pool::{Hold, redrive_group};
+use std::{collections::BTreeSet, time::Duration};
 
 /// A dead worker leaves its group when its session expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,14 +49,15 @@ impl Transfer {
 
 fn label(workload: &Workload) -> String {
     let kind = if matches!(workload.kind, WorkloadKind::Table(_)) { "table" } else { "function" };
-    match workload.pool.as_str() {
-        DEFAULT_POOL => format!("{kind}:{}", workload.name),
-        pool => format!("{kind}:{pool}:{}", workload.name),
-    }
+    definition_label(kind, &workload.pool, &workload.name)
 }
 
 fn topics_of(workload: &Workload) -> impl Iterator<Item = &str> {
     workload.outputs().iter().map(String::as_str).chain([workload.input()]).chain(workload.dead_letters())
+}
+
+fn in_scope(pools: &Pools, scope: &Scope) -> Vec<Workload> {
+    pools.workloads().filter(|workload| topics_of(workload).any(|topic| scope.names(topic))).collect()
 }
 
 fn is_moving(workload: &Workload) -> bool {
@@ -69,43 +71,6 @@ fn time_ms() -> i64 {
 pub(super) async fn has_records(cluster: &CairnSource, topic: &str) -> Result<bool, LinkError> {
     let Some(topic) = describe_one(cluster, topic).await? else { return Ok(false) };
     Ok(bounds(cluster, &topic, Bound::Start).await? != bounds(cluster, &topic, Bound::End).await?)
-}
-
-/// The pools of one cluster.
-#[derive(Default)]
-struct Pools {
-    readable: BTreeMap<String, Pool>,
-    /// Why each other pool is unreadable, by the name that `--skip` matches.
-    denied: Vec<(String, String)>,
-}
-
-impl Pools {
-    async fn read(cluster: &CairnSource) -> Result<Self, LinkError> {
-        let mut pools = Self::default();
-        for pool in cluster.topic_names().await?.keys().filter_map(|topic| pool_of_topic(topic)) {
-            match Box::pin(read_definitions(&cluster.client, pool)).await.on(cluster.side) {
-                Ok(state) => drop(pools.readable.insert(pool.to_owned(), state)),
-                Err(error) if error.is_transient() => return Err(error),
-                Err(error) => pools.denied.push((
-                    format!("pool:{pool}"),
-                    format!("its functions and tables may use these topics: {error}"),
-                )),
-            }
-        }
-        Ok(pools)
-    }
-
-    fn workloads(&self) -> impl Iterator<Item = Workload> {
-        self.readable.iter().flat_map(|(pool, state)| Workload::all(pool, state))
-    }
-
-    fn in_scope(&self, scope: &Scope) -> Vec<Workload> {
-        self.workloads().filter(|workload| topics_of(workload).any(|topic| scope.names(topic))).collect()
-    }
-
-    fn find(&self, workload: &Workload) -> Option<Workload> {
-        workload.find_in(self.readable.get(&workload.pool)?)
-    }
 }
 
 /// Whether a workload that uses one of the `moving` topics needs no move. `other` is its namesake in the new cluster, and
@@ -150,7 +115,9 @@ impl Handover<'_> {
         for workload in pools.workloads() {
             plan.workload_groups.insert(workload.group());
             let other = others.find(&workload);
-            let keeps_copies = self.is_revert() && self.pair().is_some();
+            // Only a readable namesake shows whether it needs this position.
+            let keeps_copies =
+                self.is_revert() && self.pair().is_some() && !others.is_unreadable(&label(&workload));
             if !topics_of(&workload).any(|topic| plan.topics.contains(topic))
                 || stays(&workload, other.as_ref(), &plan.topics, keeps_copies)
             {
@@ -184,7 +151,7 @@ impl Handover<'_> {
             let is_held = is_moving(&workload) && other.is_some_and(|other| other.is_paused());
             plan.workloads.push(Transfer { workload, is_held, redrives });
         }
-        plan.left.extend(pools.denied);
+        pools.name_unreadable(plan);
         Ok(())
     }
 
@@ -206,6 +173,7 @@ impl Handover<'_> {
                 plan.leave(label(&own), "the target has not taken it over");
             }
         }
+        on_source.name_unreadable(plan);
         Ok(())
     }
 
@@ -226,7 +194,7 @@ impl Handover<'_> {
         if !missing.is_empty() {
             return Some(format!("it also uses {}, which must move with it", missing.join(" and ")));
         }
-        let conflict = workload.check(others.readable.get(&workload.pool)?).err()?;
+        let conflict = others.conflict(workload, &label(workload))?;
         Some(format!("in the other cluster, {conflict}"))
     }
 
@@ -235,12 +203,12 @@ impl Handover<'_> {
         let Some(Pair { old, new }) = self.pair() else { return Ok(()) };
         let arrived = Pools::read(new).await?;
         // This comes first, so that a later forced promotion cannot resume an outdated position.
-        for workload in Pools::read(old).await?.in_scope(&self.scope).into_iter().filter(is_moving) {
+        for workload in in_scope(&Pools::read(old).await?, &self.scope).into_iter().filter(is_moving) {
             if arrived.find(&workload).is_some_and(|other| other.hold() != Some(Hold::Standby)) {
                 Box::pin(workload.set_hold(&old.client, Some(Hold::Standby), time_ms())).await.on(old.side)?;
             }
         }
-        for workload in arrived.in_scope(&self.scope).into_iter().filter(is_moving) {
+        for workload in in_scope(&arrived, &self.scope).into_iter().filter(is_moving) {
             self.context.status.step(format!("releasing {}", label(&workload)));
             Box::pin(workload.set_hold(&new.client, None, time_ms())).await.on(new.side)?;
         }
@@ -258,7 +226,7 @@ pub(crate) async fn after_forced_promotion(context: &Context, scope: &Scope, rep
         report.notes.insert(note.to_owned());
     }
     let resume = async {
-        for workload in Pools::read(target).await?.in_scope(scope) {
+        for workload in in_scope(&Pools::read(target).await?, scope) {
             if workload.hold() == Some(Hold::Standby) {
                 report
                     .notes
@@ -350,7 +318,7 @@ async fn replace_offsets(pair: Pair<'_>, group: &str, topic: &str) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_pool::{Code, Definition, Jq, Spec};
+    use cairn_pool::{Code, DEFAULT_POOL, Definition, Jq, Spec};
 
     fn function(hold: Option<Hold>) -> Workload {
         let spec = Spec::new("f", "in".into(), vec!["out".into()], Code::Jq(Jq::default()));
