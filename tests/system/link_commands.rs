@@ -243,15 +243,20 @@ async fn concurrent_reverts_return_each_record_once() -> Result<()> {
     Ok(())
 }
 
-/// Copies ten records of one partition with the group, and promotes the topic behind a fence. Returns the copy's id.
-async fn promote_fenced(pair: &Pair) -> Result<String> {
+/// Copies ten records of one partition with the group, from a source that enforces ACLs.
+async fn copy_under_acls(pair: &Pair) -> Result<()> {
     enforce_open_acls(&pair.source).await?;
     pair.source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
     write(&pair.source, TOPIC, 0..10, 10).await?;
     commit(&pair.source, 5).await?;
     let link = pair.run_link("orders --groups billing")?;
     pair.wait_for_equal_records().await.with_context(|| link.output())?;
-    link.kill()?;
+    link.kill()
+}
+
+/// Also promotes the topic behind a fence. Returns the copy's id.
+async fn promote_fenced(pair: &Pair) -> Result<String> {
+    copy_under_acls(pair).await?;
     assert_eq!(pair.result("promote old orders --fence")?, "promoted");
     Ok(pair.target.admin().describe_topic(TOPIC).await?.summary.topic_id)
 }

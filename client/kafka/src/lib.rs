@@ -36,6 +36,7 @@ mod inventory;
 mod leaders;
 mod login;
 mod offsets;
+mod permissions;
 mod pool;
 mod produce;
 mod sasl;

@@ -103,11 +103,15 @@ macro_rules! extended_calls {
     )*};
 }
 
+/// Version 7 adds leader epochs, and version 10 topic ids. Only versions 8 to 10 report the operations on the cluster.
+fn metadata_versions(request: &metadata::MetadataRequest) -> RangeInclusive<i16> {
+    if request.include_cluster_authorized_operations { 7..=10 } else { 7..=12 }
+}
+
 calls! {
     // Every broker serves version 0, and the client needs no later field.
     ApiVersions, api_versions::ApiVersionsRequest, |_| 0..=0;
-    // Version 7 adds leader epochs, and version 10 topic ids.
-    Metadata, metadata::MetadataRequest, |_| 7..=12;
+    Metadata, metadata::MetadataRequest, metadata_versions;
     // Version 10 of Fetch and version 7 of Produce allow zstd.
     Fetch, fetch::FetchRequest, fetch_versions;
     Produce, produce::ProduceRequest, |_| 7..=11;

@@ -63,6 +63,18 @@ pub(crate) fn complete(
     plan(topic, kind, &unfenced, allows_reads)
 }
 
+/// Fails if the user could not raise or lift fences with these ACLs. All of them need the same permission.
+pub(crate) async fn check_permission(source: &dyn Source, acls: &[Acl]) -> Result<(), LinkError> {
+    let Some(acl) = acls.first() else { return Ok(()) };
+    source.check_acl_change(acl).await.map_err(|error| match error {
+        LinkError::Rejected { .. } => LinkError::blocked(
+            format!("cannot change the ACLs of the fence: {error}"),
+            "let the link's user alter the source cluster, and repeat the command",
+        ),
+        error => error,
+    })
+}
+
 /// Adds the ACLs of fences. Reads are allowed before writes are denied, so consumers are never locked out.
 pub(crate) async fn raise(source: &dyn Source, acls: &[Acl]) -> Result<(), LinkError> {
     source.add_acls(&with_permission(acls, Permission::Allow)).await?;

@@ -80,6 +80,9 @@ pub(crate) async fn run(handover: &Handover<'_>, options: &RevertOptions) -> Res
             }
         }
     }
+    let fenced = promoted.iter().chain(only_fenced.iter().map(|(topic, _)| topic));
+    let fences: Vec<_> = fenced.flat_map(|topic| topic.cutover.fence.iter().cloned()).collect();
+    fence::check_permission(source, &fences).await?;
     if !promoted.is_empty() {
         Box::pin(check(handover, &promoted, options, &mut report)).await?;
         match &origin.0 {

@@ -184,6 +184,9 @@ pub(crate) trait Source {
     /// Fails if the cluster has no authorizer.
     fn acls(&self) -> Reply<'_, Acls>;
 
+    /// Fails if the cluster reports that the user may not add or remove this ACL. Changes nothing.
+    fn check_acl_change<'a>(&'a self, acl: &'a Acl) -> Reply<'a, ()>;
+
     /// Adds ACLs, and waits until the brokers apply them.
     fn add_acls<'a>(&'a self, acls: &'a [Acl]) -> Reply<'a, ()>;
 

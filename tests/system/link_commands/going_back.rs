@@ -1,9 +1,12 @@
 //! A revert deletes nothing without consent, and every unfinished cutover has a way out.
 
-use super::{GROUP, Pair, TOPIC, commit, enforce_open_acls, group_offset, promote_fenced, records};
+use super::{
+    GROUP, Pair, TOPIC, commit, copy_under_acls, enforce_open_acls, group_offset, promote_fenced, records,
+};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
-    Acl, Client, GroupConsumer, NewTopic, OffsetAt, Operation, Pattern, Record, TopicAlteration,
+    AccessChange, Acl, Change, Client, GroupConsumer, NewTopic, OffsetAt, Operation, Pattern, Record,
+    TopicAlteration,
 };
 use cairn_tests::{mirror::write, waiting::eventually};
 
@@ -182,5 +185,48 @@ async fn group_among_the_records_of_an_earlier_revert_repeats_none() -> Result<(
     commit(target, end(target).await? - 3).await?;
     pair.command("revert old orders", 0)?;
     assert_eq!(group_offset(source).await?, Some(end(source).await? - 3));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_write_permission_fails_a_revert_to_kafka_before_it_stops_producers() -> Result<()> {
+    for option in ["--fence", ""] {
+        let pair = Pair::start(true).await?;
+        let Pair { source, target, .. } = &pair;
+        copy_under_acls(&pair).await?;
+        pair.command(&format!("promote old orders {option}"), 0)?;
+        write(target, TOPIC, 10..11, 10).await?;
+        let allow = |operation, topic: &str| Acl::allow("User:*", operation, Pattern::topic(topic));
+        // `Write` on another topic is enough for a producer id.
+        let others = [
+            allow(Operation::Read, "*"),
+            allow(Operation::DescribeConfigs, "*"),
+            allow(Operation::Write, "other"),
+        ];
+        source.admin().create_acls(&others).await?;
+        source.admin().make_change(&Change::DeleteAcl(allow(Operation::All, "*"))).await?;
+        expect_rejection(&pair, "revert old orders", "may not write these topics on Kafka: orders")?;
+        write(target, TOPIC, 11..12, 10).await?;
+
+        source.admin().create_acls(&[allow(Operation::Write, TOPIC)]).await?;
+        let report = pair.command("revert old orders", 0)?.json()?;
+        ensure!(!report["notes"].to_string().contains("write"), "{report}");
+        assert_eq!(records(source).await?, records(target).await?);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn user_that_may_not_change_acls_fails_a_cutover_and_its_dry_run() -> Result<()> {
+    for uses_kafka in [false, true] {
+        let pair = Pair::start(uses_kafka).await?;
+        promote_fenced(&pair).await?;
+        let denial = [Acl::deny("User:*", Operation::Alter, Pattern::cluster())];
+        pair.source.admin().change_access(AccessChange::CreateAcls(&denial), true).await?;
+        for command in ["promote old orders --fence", "revert old orders"] {
+            expect_rejection(&pair, command, "cannot change the ACLs of the fence")?;
+        }
+        write(&pair.target, TOPIC, 10..11, 10).await?;
+    }
     Ok(())
 }

@@ -129,6 +129,18 @@ impl Config {
     pub fn mechanism(&self) -> Option<&'static str> {
         self.sasl.as_ref().map(Sasl::mechanism)
     }
+
+    /// Returns the principal that Kafka gives the client by default. `None` if it depends on a token or a certificate.
+    #[must_use]
+    pub fn principal(&self) -> Option<String> {
+        let user = match &self.sasl {
+            Some(Sasl::Plain { user, .. }) => user.as_str(),
+            Some(Sasl::Scram(scram)) if !scram.is_delegation_token => scram.user.as_str(),
+            None if self.tls.is_none() => "ANONYMOUS",
+            _ => return None,
+        };
+        Some(format!("User:{user}"))
+    }
 }
 
 fn bootstrap(properties: &Properties, overrides: &Overrides) -> Result<Vec<String>, ConfigError> {

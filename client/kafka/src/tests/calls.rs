@@ -211,6 +211,8 @@ async fn call_cluster(client: &Client) {
     assert!(client.replica_sizes(0).await.unwrap().is_empty());
     assert!(client.quotas().await.unwrap().is_empty());
     assert!(client.scram_users().await.unwrap().is_empty());
+    assert_eq!(client.may_use_topic("orders", Operation::Write).await, Ok(None));
+    assert_eq!(client.may_use_cluster(Operation::Alter).await, Ok(None));
     let listing = client.acls().await.unwrap().unwrap();
     assert_eq!((Vec::from_iter(listing.acls), listing.unknown.len()), (vec![fence()], 1));
     client.create_acls(&[fence()]).await.unwrap();

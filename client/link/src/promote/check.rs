@@ -30,7 +30,9 @@ impl Promotion<'_> {
             let stored = context.cutover(binding).filter(Cutover::may_be_fenced).unwrap_or_default().fence;
             fence::complete(&binding.topic, source.kind(), &acls, &stored, options.allows_reads)
         };
-        bindings.iter().map(plan).collect()
+        let fences = bindings.iter().map(plan).collect::<Result<Vec<_>, _>>()?;
+        fence::check_permission(source, &fences.concat()).await?;
+        Ok(fences)
     }
 
     pub(super) fn describe_fences(&mut self, fences: &[Vec<Acl>]) {

@@ -5,6 +5,7 @@
 //! second revert sends it too. Without a stored position, the revert first passes the records that Kafka already has.
 
 mod check;
+mod permission;
 mod position;
 
 use super::{Promoted, batches};
@@ -86,7 +87,8 @@ pub(super) async fn run(
             Box::pin(job.check_records()).await?;
         }
     }
-    // This needs the permission to write, which a fence hides.
+    report.notes.extend(Box::pin(reversal.check_writes(&routes)).await?);
+    // Kafka may not report permissions. This call needs `Write` on some topic, which a fence would hide.
     if topics.iter().any(|topic| topic.cutover.fence.is_empty()) {
         Box::pin(kafka.client.init_producer()).await.on(Side::Source)?;
     }

@@ -8,8 +8,8 @@ use crate::{
     settings::is_copied,
 };
 use cairn_client::{
-    Acl, AclFilter, AclMode, AdminError, Client, ConfigSource, GroupDescription, GroupError, OffsetAt,
-    PartitionOffset, TopicDescription,
+    Acl, AclFilter, AclMode, AdminError, Change, Client, ConfigSource, GroupDescription, GroupError,
+    OffsetAt, PartitionOffset, TopicDescription,
     link::{Fetch, Partition},
 };
 use cairn_link_state::{Committed, SourceKind};
@@ -218,6 +218,21 @@ impl Source for CairnSource {
             let list = self.client.admin().list_acls(AclFilter::default()).await.on(self.side)?;
             let is_enforced = list.mode == AclMode::Enforce;
             Ok(Acls { acls: list.acls.into_iter().collect(), unknown: Vec::new(), is_enforced })
+        })
+    }
+
+    fn check_acl_change<'a>(&'a self, acl: &'a Acl) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let changes = [Change::CreateAcls(vec![acl.clone()])];
+            match Box::pin(self.client.admin().validate_changes(&changes)).await.on(self.side) {
+                Ok(validation) => match validation.rejected.into_values().next() {
+                    Some(reason) => Err(LinkError::rejected(self.side, reason)),
+                    None => Ok(()),
+                },
+                // The source may predate the call.
+                Err(error) if !error.is_transient() => Ok(()),
+                Err(error) => Err(error),
+            }
         })
     }
 

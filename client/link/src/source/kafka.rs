@@ -8,7 +8,7 @@ use crate::{
     settings,
 };
 use cairn_client::{
-    Acl,
+    Acl, Operation,
     link::{AbortedTransaction, SourceBatches},
 };
 use cairn_kafka_client::{
@@ -239,6 +239,17 @@ impl Source for KafkaSource {
                     "the source has no authorizer",
                     "omit --acls and --fence, and stop the producers yourself before a promotion",
                 )),
+            }
+        })
+    }
+
+    fn check_acl_change<'a>(&'a self, _acl: &'a Acl) -> Reply<'a, ()> {
+        Box::pin(async move {
+            match self.client.may_use_cluster(Operation::Alter).await.on(SIDE)? {
+                Some(true) => Ok(()),
+                Some(false) => Err(LinkError::rejected(SIDE, "the user needs Alter on the cluster")),
+                // A change waits for the brokers by listing their ACLs, which the user may not be allowed either.
+                None => self.client.acls().await.on(SIDE).map(drop),
             }
         })
     }
