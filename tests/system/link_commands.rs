@@ -396,3 +396,49 @@ async fn omitted_options_keep_their_stored_values() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn omitted_acls_and_registry_are_problems_until_they_are_turned_off() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    enforce_open_acls(source).await?;
+    target.admin().set_acl_mode(AclMode::Audit).await?;
+    source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+    let registry = format!("http://{}", pair.source_broker.http_address());
+    let link = pair.run_link(&format!("orders --acls --registry {registry}"))?;
+    link.wait_for("acls_changed", 1).await?;
+    pair.wait_for_state("copying").await?;
+    link.kill()?;
+    source.admin().create_acls(&[Acl::allow("User:late", Operation::Read, Pattern::topic(TOPIC))]).await?;
+    let notes = pair.command("run old orders --dry-run", 0)?.json()?["notes"].to_string();
+    ensure!(notes.contains("--no-acls") && notes.contains("--no-registry"), "{notes}");
+
+    let wait_for = async |state: &str, problems: usize| {
+        eventually(state, async || {
+            let status = pair.cairn.run(["link", "status", "old", "--output", "json"])?.json()?;
+            ensure!(
+                status["state"] == state && status["problems"].as_array().map(Vec::len) == Some(problems),
+                "{status}"
+            );
+            Ok(Some(()))
+        })
+        .await
+    };
+    let link = pair.run_link(TOPIC)?;
+    wait_for("failing", 2).await?;
+    let failure = pair.command("promote old orders", 1)?.errors;
+    ensure!(failure.contains("the link had --registry"), "{failure}");
+    assert_eq!(
+        target.admin().list_acls(AclFilter::default()).await?.acls.len(),
+        4,
+        "the state has turned --acls on"
+    );
+    link.kill()?;
+
+    let link = pair.run_link("orders --no-acls --no-registry")?;
+    wait_for("running", 0).await?;
+    link.kill()?;
+    let notes = pair.command("run old orders --dry-run", 0)?.json()?["notes"].to_string();
+    ensure!(!notes.contains("--no-"), "{notes}");
+    pair.command("promote old orders", 0).map(drop)
+}

@@ -1,6 +1,10 @@
 //! The options of the link's calls, and the rules that select topics and groups. Does no I/O.
+//!
+//! The state never turns `--acls` or `--registry` on. Otherwise any writer of the state topic could make the link's user change ACLs,
+//! or import schemas from an address of the writer's choice. The state only records that the link had these options, so that an
+//! instance without them reports a problem.
 
-use cairn_link_state::Definition;
+use cairn_link_state::{Activity, Definition, State};
 use cairn_mirror::{is_local_group, is_local_topic};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use regex_lite::Regex;
@@ -15,16 +19,16 @@ pub struct Options {
     pub include: Option<Regex>,
     /// Removes topics from those that match `include`.
     pub exclude: Option<Regex>,
-    /// Whether `include` may select the topic of a schema registry.
-    pub includes_schemas: bool,
+    /// Whether the link imports a registry's schemas, so that `include` omits the registry's topic. `None` keeps the stored choice.
+    pub imports_schemas: Option<bool>,
     /// Settings of the copies that replace the source's. An empty value omits the setting. The link adds them to its stored ones.
     pub settings: BTreeMap<String, String>,
     /// The stored settings to remove, so that the copies follow the source again.
     pub reset_settings: Vec<String>,
     /// The groups whose offsets are copied. `None` keeps the stored pattern.
     pub groups: Option<Regex>,
-    /// Whether ACLs are copied.
-    pub copies_acls: bool,
+    /// Whether ACLs are copied. `None` copies none, and keeps the stored choice.
+    pub copies_acls: Option<bool>,
     /// The topics whose copy is deleted at startup, if it is stopped, reverted or differs from its source.
     pub replace: Vec<String>,
     /// The most bytes to read per second.
@@ -92,16 +96,38 @@ impl Options {
         if let Some(pattern) = &self.groups {
             definition.groups = Some(pattern.as_str().to_owned());
         }
+        definition.expects_acls = self.copies_acls.unwrap_or(definition.expects_acls);
     }
 
-    /// Returns whether the options select this source topic.
+    /// Returns the activities that need an option of their own. Each has a problem if the link had that option, and this instance omits it.
+    pub(crate) fn omissions(&self, state: &State) -> Vec<(Activity, Option<&'static str>)> {
+        let mut omissions = Vec::new();
+        if self.copies_acls.is_none() {
+            let problem = "the link had --acls, and now copies no ACL; restart it with --acls or --no-acls";
+            let is_expected = state.definition().is_some_and(|definition| definition.expects_acls);
+            omissions.push((Activity::CopyAcls, is_expected.then_some(problem)));
+        }
+        if self.imports_schemas.is_none() {
+            let problem = "the link had --registry, and now imports no schema; restart it with --registry or --no-registry";
+            omissions.push((Activity::CopySchemas, state.schemas_imported().map(|_| problem)));
+        }
+        omissions
+    }
+
+    /// Returns whether the options select this source topic for a new link.
     pub(crate) fn selects(&self, name: &str, is_internal: bool) -> bool {
+        self.selects_in(&State::default(), name, is_internal)
+    }
+
+    /// Returns whether the options select this source topic for a link with this state.
+    pub(crate) fn selects_in(&self, state: &State, name: &str, is_internal: bool) -> bool {
+        let imports_schemas = || self.imports_schemas.unwrap_or_else(|| state.schemas_imported().is_some());
         let matches =
             |pattern: &Option<Regex>| pattern.as_ref().is_some_and(|pattern| pattern.is_match(name));
         let is_named = self.topics.iter().any(|named| named == name);
         let is_matched = matches(&self.include) && !matches(&self.exclude) && !is_local_topic(name);
         match name {
-            SCHEMAS_TOPIC => is_named || (is_matched && self.includes_schemas),
+            SCHEMAS_TOPIC => is_named || (is_matched && !imports_schemas()),
             _ => !is_internal && (is_named || is_matched),
         }
     }
@@ -115,6 +141,7 @@ pub(crate) fn selects_group(pattern: Option<&Regex>, group: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_link_state::{Change, Entry, LINK_SCOPE};
 
     #[test]
     fn pattern_selects_the_registrys_topic_but_no_other_internal_or_state_topic() {
@@ -122,10 +149,10 @@ mod tests {
             topics: vec!["named-tmp".into()],
             include: Regex::new("^.*$").ok(),
             exclude: Regex::new("^.*-tmp$").ok(),
-            includes_schemas: true,
+            imports_schemas: None,
             settings: BTreeMap::new(),
             groups: None,
-            copies_acls: false,
+            copies_acls: None,
             replace: Vec::new(),
             reset_settings: Vec::new(),
             bytes_per_second_max: None,
@@ -136,6 +163,10 @@ mod tests {
         assert!(options.selects("_schemas", true) && options.selects("_schemas", false));
         assert!(!options.selects("other-tmp", false) && !options.selects("__consumer_offsets", true));
         assert!(!options.selects("cairn-link-old", false) && !options.selects("cairn-canary", false));
-        assert!(!Options { includes_schemas: false, ..options }.selects("_schemas", false));
+        assert!(!Options { imports_schemas: Some(true), ..options.clone() }.selects("_schemas", false));
+        let mut state = State::default();
+        state.apply(Change::set(LINK_SCOPE, Entry::SchemasImported(0)));
+        assert!(!options.selects_in(&state, "_schemas", false));
+        assert!(Options { imports_schemas: Some(false), ..options }.selects_in(&state, "_schemas", false));
     }
 }

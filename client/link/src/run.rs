@@ -32,7 +32,7 @@ pub(crate) async fn run(
     importer: Option<&dyn SchemaImporter>,
 ) -> Result<Infallible, LinkError> {
     loop {
-        match Box::pin(start(context, source, options, importer.is_some())).await {
+        match Box::pin(start(context, source, options)).await {
             Err(error) if error.is_transient() => {
                 context.status.record::<()>(Activity::Refresh, "", &Err(error))
             }
@@ -48,6 +48,9 @@ pub(crate) async fn run(
         // Before the first refresh, a heartbeat would present the stored lag as current.
         refreshed.notified().await;
         repeat(context, Activity::StoreStatus, interval, async || {
+            for (activity, problem) in context.store.with(|state| options.omissions(state)) {
+                context.status.set_problem(activity, "", problem.map(str::to_owned));
+            }
             heartbeat(context, millis(interval), false).await
         })
         .await
@@ -61,7 +64,7 @@ pub(crate) async fn run(
         .await
     };
     let acls = async {
-        if !options.copies_acls {
+        if options.copies_acls != Some(true) {
             return std::future::pending::<Infallible>().await;
         }
         repeat(context, Activity::CopyAcls, interval, async || acls::sync(context, source).await).await
@@ -125,12 +128,7 @@ async fn check(context: &Context, source: &dyn Source, options: &Options) -> Res
     }
 }
 
-async fn start(
-    context: &Context,
-    source: &dyn Source,
-    options: &Options,
-    has_importer: bool,
-) -> Result<(), LinkError> {
+async fn start(context: &Context, source: &dyn Source, options: &Options) -> Result<(), LinkError> {
     let source_cluster = check(context, source, options).await?;
     let source_kind = source.kind();
     let mut definition = context.definition().unwrap_or_else(|_unknown| Definition {
@@ -138,10 +136,11 @@ async fn start(
         source_cluster: source_cluster.clone(),
         groups: None,
         settings: BTreeMap::new(),
+        expects_acls: false,
     });
     options.update(&mut definition);
     context.define(source, definition).await?;
-    let changes = context.store.with(|state| schemas::on_start(state, has_importer));
+    let changes = context.store.with(|state| schemas::on_start(state, options.imports_schemas));
     context.store.write(changes).await?;
     context.status.report(Event::Started { name: context.name.clone(), source_kind, source_cluster });
     for topic in &options.replace {
@@ -233,6 +232,8 @@ pub(crate) async fn plan(
     let names: Vec<String> = selection(context, source, options).await?.into_keys().collect();
     let linked = context.linked_topics().await?;
     let mut report = Report::new(true);
+    let omissions = context.store.with(|state| options.omissions(state));
+    report.notes.extend(omissions.into_iter().filter_map(|(_, problem)| problem).map(str::to_owned));
     for (name, topic) in names.iter().zip(source.describe(&names).await) {
         let Some(topic) = topic? else {
             report.add(name, "deleted on the source", 0, Vec::new());

@@ -19,11 +19,11 @@ pub trait SchemaImporter {
     fn import(&self) -> LocalBoxFuture<'_, Result<(), String>>;
 }
 
-/// Returns the changes that record whether a starting link imports schemas.
-pub(crate) fn on_start(state: &State, has_importer: bool) -> Vec<Change> {
-    match state.schemas_imported() {
-        None if has_importer => vec![Change::set(LINK_SCOPE, Entry::SchemasImported(0))],
-        Some(number) if !has_importer => vec![Change::remove(LINK_SCOPE, &Entry::SchemasImported(number))],
+/// Returns the changes that record whether a starting link imports schemas. `None` changes nothing.
+pub(crate) fn on_start(state: &State, imports: Option<bool>) -> Vec<Change> {
+    match (state.schemas_imported(), imports) {
+        (None, Some(true)) => vec![Change::set(LINK_SCOPE, Entry::SchemasImported(0))],
+        (Some(number), Some(false)) => vec![Change::remove(LINK_SCOPE, &Entry::SchemasImported(number))],
         _ => Vec::new(),
     }
 }
@@ -49,9 +49,9 @@ pub(crate) async fn follow(
             sleep(REQUEST_POLL_INTERVAL).await;
             // The watcher reports a state that cannot be read.
             drop(context.store.refresh().await);
-            // Another instance may have started without a registry. A promotion must still wait for this one.
+            // Another instance may have started with `--no-registry`. A promotion must still wait for this one.
             if context.store.with(State::schemas_imported).is_none() {
-                drop(context.store.write(context.store.with(|state| on_start(state, true))).await);
+                drop(context.store.write(context.store.with(|state| on_start(state, Some(true)))).await);
             }
         }
     }
@@ -102,6 +102,7 @@ mod tests {
             source_cluster: "c".into(),
             groups: None,
             settings: BTreeMap::new(),
+            expects_acls: false,
         };
         let heartbeat = Heartbeat {
             time_ms: 0,
@@ -114,7 +115,7 @@ mod tests {
         let mut state = State::default();
         state.apply(Change::set(LINK_SCOPE, Entry::Link(definition)));
         state.apply(Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat)));
-        for change in on_start(&state, has_importer) {
+        for change in on_start(&state, Some(has_importer)) {
             state.apply(change);
         }
         state
@@ -131,7 +132,8 @@ mod tests {
             state.apply(Change::set(LINK_SCOPE, Entry::SchemasImported(number)));
             assert!(is_imported(&state, number));
         }
-        let change = on_start(&state, false).remove(0);
+        assert!(on_start(&state, None).is_empty());
+        let change = on_start(&state, Some(false)).remove(0);
         state.apply(change);
         assert!(next_request(&state).is_empty() && is_imported(&state, 3));
     }

@@ -75,7 +75,9 @@ pub(crate) async fn selection(
     let listed = source.topic_names().await?;
     let mut names: BTreeMap<String, bool> =
         context.store.with(|state| state.bindings().map(|binding| (binding.topic.clone(), false)).collect());
-    let selected = listed.into_iter().filter(|(name, is_internal)| options.selects(name, *is_internal));
+    let selected = listed.into_iter().filter(|(name, is_internal)| {
+        context.store.with(|state| options.selects_in(state, name, *is_internal))
+    });
     names.extend(selected.map(|(name, _)| (name, true)));
     Ok(names)
 }

@@ -125,6 +125,9 @@ pub struct Definition {
     pub groups: Option<String>,
     /// Settings of the copies that replace the source's. An empty value omits the setting.
     pub settings: BTreeMap<String, String>,
+    /// Whether the link was started with `--acls`. An instance without that option reports it, and copies no ACL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_acls: bool,
 }
 
 /// The status that a running link writes at every refresh, also while the source is unreachable.

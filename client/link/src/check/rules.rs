@@ -111,7 +111,7 @@ fn check_selection(source: &Source, options: &Options, findings: &mut Findings) 
     if options.topics.is_empty() && source.topics.is_empty() {
         findings.add(Rule::NoTopic, "no readable topic of the source is selected");
     }
-    if options.includes_schemas
+    if options.imports_schemas != Some(true)
         && source.names.contains(SCHEMAS_TOPIC)
         && !options.selects(SCHEMAS_TOPIC, false)
     {

@@ -131,8 +131,13 @@ impl Reversal<'_> {
         let Self { context, back, options, .. } = self;
         let source_cluster = context.target.cluster_id().await?;
         let groups = context.definition()?.groups;
-        let definition =
-            Definition { source_kind: SourceKind::Cairn, source_cluster, groups, settings: Settings::new() };
+        let definition = Definition {
+            source_kind: SourceKind::Cairn,
+            source_cluster,
+            groups,
+            settings: Settings::new(),
+            expects_acls: false,
+        };
         back.define(&context.target, definition).await?;
         let mut routes = Vec::new();
         let mut topics = Vec::new();

@@ -124,12 +124,18 @@ pub(crate) struct RunArgs {
     /// Copy the offsets of the consumer groups whose whole name matches; '' selects none [default: the stored pattern]
     #[arg(long, value_name = "PATTERN", value_parser = whole_name)]
     pub(super) groups: Option<Regex>,
-    /// Copy the source's ACLs
+    /// Copy the source's ACLs; repeat this at every start
     #[arg(long)]
     pub(super) acls: bool,
-    /// Import the schemas of this registry with their ids, instead of copying the topic _schemas
+    /// Stop copying ACLs in a link that had --acls
+    #[arg(long, conflicts_with = "acls")]
+    no_acls: bool,
+    /// Import the schemas of this registry with their ids, instead of copying the topic _schemas; repeat this at every start
     #[arg(long, value_name = "URL")]
     pub(super) registry: Option<String>,
+    /// Stop importing schemas in a link that had --registry
+    #[arg(long, conflicts_with = "registry")]
+    no_registry: bool,
     /// File with USER:PASSWORD for --registry
     #[arg(long, value_name = "FILE", requires = "registry")]
     pub(super) registry_user_file: Option<PathBuf>,
@@ -158,6 +164,11 @@ pub(crate) struct RunArgs {
     pub(super) from: SourceArgs,
 }
 
+/// Combines an option with its negation. `None` if the command has neither.
+fn choice(is_on: bool, is_off: bool) -> Option<bool> {
+    (is_on || is_off).then_some(is_on)
+}
+
 impl RunArgs {
     pub(super) fn options(&self) -> Result<Options, Failure> {
         let mut settings = BTreeMap::new();
@@ -174,11 +185,11 @@ impl RunArgs {
             topics: self.topics.clone(),
             include: self.regex.clone(),
             exclude: self.exclude.clone(),
-            includes_schemas: self.registry.is_none(),
+            imports_schemas: choice(self.registry.is_some(), self.no_registry),
             settings,
             reset_settings: self.reset_config.clone(),
             groups: self.groups.clone(),
-            copies_acls: self.acls,
+            copies_acls: choice(self.acls, self.no_acls),
             replace: self.replace.clone(),
             bytes_per_second_max: self.rate_limit.and_then(NonZeroU32::new),
             buffer_bytes: usize::try_from(self.buffer_bytes).unwrap_or(usize::MAX),

@@ -46,6 +46,7 @@ fn add_link(cluster: &mut Snapshot, entries: Vec<Entry>) {
         source_cluster: "c".into(),
         groups: None,
         settings: Default::default(),
+        expects_acls: false,
     };
     let binding = Binding { topic: "orders".into(), copy_id: COPY_ID.into(), ..Binding::default() };
     let usual = [Entry::Link(definition), Entry::Topic(binding), heartbeat(0, None), progress(0, NOW_MS)];
