@@ -2,6 +2,7 @@
 
 mod going_back;
 mod handover;
+mod quotas;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
@@ -36,13 +37,18 @@ struct Pair {
 
 impl Pair {
     async fn start(uses_kafka: bool) -> Result<Self> {
+        Self::start_with(uses_kafka, &[]).await
+    }
+
+    async fn start_with(uses_kafka: bool, source_flags: &[String]) -> Result<Self> {
         let fixture = crate::fixture()?;
-        let start = |name: &str| {
+        let start = |name: &str, flags: &[String]| {
             let command = fixture.broker_on(fixture.path().join(name));
+            let command = flags.iter().fold(command, |command, flag| command.argument(flag.clone()));
             command.argument("--offsets-topic-partitions=1").expecting_warning("WARN").start()
         };
-        let source_broker = start("source")?;
-        let target_broker = start("target")?;
+        let source_broker = start("source", source_flags)?;
+        let target_broker = start("target", &[])?;
         let properties = fixture.path().join("client.properties");
         std::fs::write(&properties, format!("bootstrap.servers={}\n", source_broker.kafka_address()))?;
         let from = match uses_kafka {

@@ -134,3 +134,19 @@ fn stalled(context: &Context, routes: &[Route], ends: &[Vec<i64>], goals: &[Vec<
     let reason = format!("the copy makes no progress: {}", reasons.join("; "));
     LinkError::blocked(reason, "correct the cause, and repeat the command")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn long_wait_polls_about_once_a_second() {
+        let status = Status::new(drop);
+        let mut wait = Wait::new(&status, Duration::from_secs(60));
+        let mut polls = 0;
+        while wait.pause(&[]).await.is_ok() {
+            polls += 1;
+        }
+        assert!((60..80).contains(&polls), "{polls}");
+    }
+}

@@ -5,8 +5,8 @@ use super::{
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
-    AccessChange, Acl, Change, Client, GroupConsumer, NewTopic, OffsetAt, Operation, Pattern, Record,
-    TopicAlteration,
+    AccessChange, Acl, AclFilter, AclMode, Change, Client, GroupConsumer, NewTopic, OffsetAt, Operation,
+    Pattern, Record, TopicAlteration,
 };
 use cairn_tests::{mirror::write, waiting::eventually};
 
@@ -228,5 +228,59 @@ async fn user_that_may_not_change_acls_fails_a_cutover_and_its_dry_run() -> Resu
         }
         write(&pair.target, TOPIC, 10..11, 10).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfinished_promotion_can_open_either_side() -> Result<()> {
+    let pair = Pair::start(true).await?;
+    let Pair { source, target, .. } = &pair;
+    copy_under_acls(&pair).await?;
+    let _forgotten = member(source, TOPIC).await?;
+    for (way_out, opened, closed) in
+        [("revert old orders", source, target), ("promote old orders --force", target, source)]
+    {
+        let failure = pair.command("promote old orders --fence --timeout 1s", 1)?.errors;
+        ensure!(failure.contains("timed out"), "{failure}");
+        ensure!(write(opened, TOPIC, 10..11, 10).await.is_err(), "a side is still writable");
+        pair.command(way_out, 0)?;
+        write(opened, TOPIC, 10..11, 10).await?;
+        ensure!(write(closed, TOPIC, 11..12, 10).await.is_err(), "both sides are writable");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cleanup_of_the_source_does_not_reach_a_promoted_topic() -> Result<()> {
+    let pair = Pair::start(true).await?;
+    let Pair { source, target, .. } = &pair;
+    let access = |user: &str, topic: &str| Acl::allow(user, Operation::Read, Pattern::topic(topic));
+    copy_under_acls(&pair).await?;
+    target.admin().set_acl_mode(AclMode::Audit).await?;
+    source.admin().create_topic(NewTopic::named("other").partitions(1)).await?;
+    source.admin().create_acls(&[access("User:shop", TOPIC)]).await?;
+    let link = pair.run_link("other --acls")?;
+    link.wait_for("acls_changed", 1).await?;
+    pair.command("promote old orders", 0)?;
+    let retention_before = retention(target).await?;
+
+    source.admin().make_change(&Change::DeleteAcl(access("User:shop", TOPIC))).await?;
+    set(source, "retention.ms", "77777777777").await?;
+    commit(source, 9).await?;
+    source.admin().delete_records(TOPIC, 0, Some(8)).await?;
+    // Once these later changes of a copied topic have arrived, the link has seen the cleanup.
+    source.admin().alter_topic(TopicAlteration::of("other").config("retention.ms", "88888888")).await?;
+    source.admin().set_group_offsets(GROUP, [("other".to_owned(), 0, 0)]).await?;
+    link.wait_for("settings_changed", 1).await?;
+    link.wait_for("acl_differs", 1).await?;
+    let offsets = eventually("the group's offset in the copied topic", async || {
+        let offsets = target.admin().describe_group(GROUP).await?.offsets;
+        Ok(offsets.iter().any(|at| at.topic == "other").then_some(offsets))
+    })
+    .await?;
+    ensure!(offsets.iter().any(|at| at.topic == TOPIC && at.offset == 5), "{offsets:?}");
+    ensure!(target.admin().list_acls(AclFilter::default()).await?.acls.contains(&access("User:shop", TOPIC)));
+    assert_eq!(retention(target).await?, retention_before);
+    assert_eq!(records(target).await?.len(), 10);
     Ok(())
 }
