@@ -9,7 +9,7 @@ use crate::{
     store::Store,
 };
 use cairn_client::{
-    Client, TopicDescription,
+    AdminError, Client, TopicDescription,
     link::{Link, LinkedTopic},
 };
 use cairn_link_state::{Binding, Change, Cutover, Definition, Entry, LINK_SCOPE, Phase, is_fence_acl};
@@ -21,6 +21,7 @@ use tokio::time::sleep;
 
 const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DELETION_POLLS_MAX: usize = 50;
+const UNUSED_TOPIC_ID: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 
 /// A topic's name and a partition number.
 pub(crate) type PartitionKey = (String, u32);
@@ -148,6 +149,16 @@ impl Context {
             sleep(DELETION_POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Fails if the user may not make a topic of the target read-only. Changes nothing.
+    pub(crate) async fn check_linking(&self, name: &str) -> Result<(), LinkError> {
+        // The broker checks the permissions before it rejects this id.
+        match Box::pin(self.link.link_topic(name, UNUSED_TOPIC_ID)).await {
+            Err(AdminError::UnknownTopic { .. }) => Ok(()),
+            Err(AdminError::Refused { code, .. }) if code != "NOT_AUTHORIZED" => Ok(()),
+            checked => checked.map(drop).on(self.target.side),
+        }
     }
 
     /// Returns a copy's cutover. Commands add and delete the ACLs of its fence with their own rights, so this omits any ACL

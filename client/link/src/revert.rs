@@ -75,6 +75,7 @@ pub(crate) async fn run(handover: &Handover<'_>, options: &RevertOptions) -> Res
                     continue;
                 }
                 copy?;
+                context.check_linking(topic).await?;
                 Box::pin(correct_ends(context, &binding, &mut cutover, linked.get(topic))).await?;
                 promoted.push(Promoted { binding, cutover });
             }

@@ -59,7 +59,16 @@ impl Store {
 
     /// Creates the state topic, unless it exists.
     pub(crate) async fn create(&self) -> Result<(), LinkError> {
-        let new = NewTopic::named(&self.topic).partitions(1);
+        self.create_as(NewTopic::named(&self.topic)).await
+    }
+
+    /// Fails if [`create`](Self::create) would fail. Changes nothing.
+    pub(crate) async fn check_creation(&self) -> Result<(), LinkError> {
+        self.create_as(NewTopic::named(&self.topic).validate_only()).await
+    }
+
+    async fn create_as(&self, new: NewTopic) -> Result<(), LinkError> {
+        let new = new.partitions(1);
         let new = SETTINGS.iter().fold(new, |new, (key, value)| new.config(*key, *value));
         match Box::pin(self.client.admin().create_topic(new)).await {
             Ok(_) | Err(AdminError::TopicExists { .. }) => Ok(()),

@@ -284,3 +284,27 @@ async fn cleanup_of_the_source_does_not_reach_a_promoted_topic() -> Result<()> {
     assert_eq!(records(target).await?.len(), 10);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_permission_to_link_a_topic_fails_a_revert_and_its_dry_run() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    promote_fenced(&pair).await?;
+    enforce_open_acls(target).await?;
+    for (client, operation, topic) in [
+        (target, Operation::Delete, TOPIC),
+        (source, Operation::Delete, TOPIC),
+        (source, Operation::Create, "cairn-link-old-revert"),
+    ] {
+        let denial = Acl::deny("User:*", operation, Pattern::topic(topic));
+        // `Create` on the cluster allows creating any topic.
+        let denials = [denial, Acl::deny("User:*", Operation::Create, Pattern::cluster())];
+        client.admin().create_acls(&denials).await?;
+        expect_rejection(&pair, "revert old orders", "not authorized")?;
+        for denial in denials {
+            client.admin().make_change(&Change::DeleteAcl(denial)).await?;
+        }
+    }
+    pair.wait_for_state("promoted").await?;
+    pair.command("revert old orders", 0).map(drop)
+}

@@ -68,12 +68,16 @@ pub(super) async fn run(
     let context = handover.context;
     let reversal = Reversal { context, handover, source, back: reversed(context, source), options };
     match reversal.back.load(&context.target).await {
-        Ok(()) | Err(LinkError::UnknownLink(_)) => {}
+        Ok(()) => {}
+        Err(LinkError::UnknownLink(_)) => reversal.back.store.check_creation().await?,
         Err(error) => return Err(error),
     }
     let mut plans = Vec::new();
     for topic in topics {
         let plan = Box::pin(reversal.plan(topic)).await?;
+        if plan.start != Start::Ready {
+            reversal.back.check_linking(&topic.binding.topic).await?;
+        }
         report.notes.extend(Box::pin(reversal.check_losses(&plan.topic, plan.start)).await?);
         plans.push(plan);
     }
