@@ -11,7 +11,7 @@ use crate::{
     commands::cluster::up::{
         broker::{Broker, Program},
         data::DataDirectory,
-        ports::Ports,
+        ports::{Ports, Reservation},
         wait_until_ready,
     },
     support::{failure::Failure, output::Output},
@@ -46,6 +46,7 @@ pub(super) struct LocalCluster {
     brokers: Vec<Broker>,
     network: Network,
     ports: Ports,
+    _reservation: Reservation,
     output: Output,
     may_corrupt: bool,
     /// Present if the run includes a fault of the store.
@@ -63,7 +64,7 @@ impl LocalCluster {
             return Err(Failure::failed("--local needs Linux, because the broker runs only there"));
         }
         let program = args.broker_program.clone().map_or_else(Program::find, |path| Ok(Program(path)))?;
-        let ports = Ports::find_free_with_relays(rand::random_range(BASE_PORTS), BROKERS)?;
+        let (ports, reservation) = Ports::find_free_with_relays(rand::random_range(BASE_PORTS), BROKERS)?;
         let data = DataDirectory::create_new("cairn-chaos")?;
         let may_corrupt = args.fault.is_empty() || args.fault.contains(&Fault::Corrupt);
         let mut flags = if may_corrupt { SCRUB_FLAGS.to_vec() } else { Vec::new() };
@@ -82,8 +83,18 @@ impl LocalCluster {
             let start = || Broker::start(&program, &ports, number, data.path(), &flags);
             brokers.push(network.attach(number, || start().map(|mut broker| (broker.process.id(), broker)))?);
         }
-        let cluster =
-            Self { brokers, network, ports, output, may_corrupt, store, active: None, segment: None, data };
+        let cluster = Self {
+            brokers,
+            network,
+            ports,
+            _reservation: reservation,
+            output,
+            may_corrupt,
+            store,
+            active: None,
+            segment: None,
+            data,
+        };
         let addresses = cluster.addresses().join(",");
         let path = cluster.data.path().display();
         output.print_note(&format!("starting brokers at {addresses}, with data and logs in {path}"));

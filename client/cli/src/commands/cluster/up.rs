@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
     let program = Program::find()?;
     // A reused data directory stores its brokers' addresses, so the ports must not change.
     let may_shift = args.base_port.is_none() && args.data_dir.is_none();
-    let ports = Ports::find_free(args.base_port, args.brokers, may_shift)?;
+    let (ports, _reservation) = Ports::find_free(args.base_port, args.brokers, may_shift)?;
     let data = DataDirectory::at(args.data_dir.as_deref())?;
     // A cluster that was secure once enforces ACLs, so it stays secure.
     let is_secure = args.secure || Secured::path(data.path()).exists();

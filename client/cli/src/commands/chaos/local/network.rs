@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn connection_gets_the_link_of_the_process_that_opened_it() {
-        let network = Network::new(Ports::find_free_with_relays(29_000, 3).unwrap(), 3);
+        let network = Network::new(Ports::find_free_with_relays(29_000, 3).unwrap().0, 3);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let router = ToBroker { number: 2, shared: Arc::clone(&network.shared) };

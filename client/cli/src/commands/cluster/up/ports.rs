@@ -1,7 +1,14 @@
 //! Assigns ports to brokers. The first broker gets the default ports, and each further broker's ports are 10 higher.
+//!
+//! A TCP port must be free for its broker to bind it, so checking it reserves nothing. The command therefore also binds the UDP port
+//! with the same number, as a lock against other runs. The kernel releases that lock when the process exits.
 
 use crate::support::failure::Failure;
-use std::net::{Ipv4Addr, TcpListener};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    net::{Ipv4Addr, TcpListener, UdpSocket},
+};
 
 const BASE_DEFAULT: u16 = 9092;
 const STEP: u16 = 10;
@@ -23,35 +30,59 @@ pub(crate) struct Ports {
     has_relays: bool,
 }
 
+/// Keeps other runs from choosing the same ports until it is dropped, also while a broker is down.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    _locks: Vec<UdpSocket>,
+}
+
 impl Ports {
     /// Finds a range in which every port is free. Tries the requested range first, then higher ones if `may_shift` is set.
-    pub(crate) fn find_free(base: Option<u16>, brokers: u16, may_shift: bool) -> Result<Self, Failure> {
+    pub(crate) fn find_free(
+        base: Option<u16>,
+        brokers: u16,
+        may_shift: bool,
+    ) -> Result<(Self, Reservation), Failure> {
         Self { base: base.unwrap_or(BASE_DEFAULT), brokers, has_relays: false }.or_higher(may_shift)
     }
 
     /// Finds a free range at or above `base` that also has a port for a relay before each broker's internal listener.
-    pub(crate) fn find_free_with_relays(base: u16, brokers: u16) -> Result<Self, Failure> {
+    pub(crate) fn find_free_with_relays(base: u16, brokers: u16) -> Result<(Self, Reservation), Failure> {
         Self { base, brokers, has_relays: true }.or_higher(true)
     }
 
-    fn or_higher(self, may_shift: bool) -> Result<Self, Failure> {
-        let Err(taken) = self.check() else { return Ok(self) };
+    fn or_higher(self, may_shift: bool) -> Result<(Self, Reservation), Failure> {
+        let taken = match self.reserve() {
+            Ok(reservation) => return Ok((self, reservation)),
+            Err(taken) => taken,
+        };
         let candidates = (1..ATTEMPTS)
             .map(|attempt| Self { base: self.base.saturating_add(attempt * RANGE_STEP), ..self });
-        let mut candidates = candidates.filter(|ports| may_shift && ports.check().is_ok());
-        candidates.next().ok_or_else(|| {
+        let free = candidates.filter(|_| may_shift).find_map(|ports| Some((ports, ports.reserve().ok()?)));
+        free.ok_or_else(|| {
             Failure::failed(format!("port {taken} is in use"))
                 .advise("stop the process that uses it, or choose other ports with --base-port PORT")
                 .detail("port", taken)
         })
     }
 
-    /// Fails with the first port that is in use.
-    fn check(self) -> Result<(), u16> {
+    /// Fails with the first port that is reserved or in use.
+    fn reserve(self) -> Result<Reservation, u16> {
         let offsets = [0, GRPC, INTERNAL, HTTP, self.advertised_offset()];
         let ports = (1..=self.brokers).flat_map(|number| offsets.map(|offset| self.port(number, offset)));
-        let is_taken = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err();
-        ports.into_iter().find(is_taken).map_or(Ok(()), Err)
+        let mut locks = Vec::new();
+        for port in ports.collect::<BTreeSet<_>>() {
+            // The lock comes first, so that the check cannot take a port that another run's broker is about to bind.
+            match UdpSocket::bind((Ipv4Addr::LOCALHOST, port)) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(port),
+                // A host that forbids UDP can still run one cluster.
+                lock => locks.extend(lock.ok()),
+            }
+            if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_err() {
+                return Err(port);
+            }
+        }
+        Ok(Reservation { _locks: locks })
     }
 
     fn port(self, number: u16, offset: u16) -> u16 {
@@ -119,6 +150,14 @@ mod tests {
         assert_eq!(ports.quorum(), "1@127.0.0.1:9096,2@127.0.0.1:9106,3@127.0.0.1:9116");
         assert_eq!(Ports { brokers: 2, ..ports }.quorum(), "1@127.0.0.1:9096");
         assert_eq!(Ports { brokers: 2, has_relays: true, ..ports }.quorum(), "1@127.0.0.1:9097");
+    }
+
+    #[test]
+    fn reserved_ports_are_not_chosen_again_before_a_broker_binds_them() {
+        let (first, _reservation) = Ports::find_free(Some(11_300), 2, true).unwrap();
+        for base in [first.base, first.base + STEP] {
+            assert!(Ports::find_free(Some(base), 1, true).unwrap().0.base >= base + RANGE_STEP);
+        }
     }
 
     #[test]
