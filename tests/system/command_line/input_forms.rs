@@ -13,6 +13,8 @@ fn files_from_text_editors_give_the_same_records() -> Result<()> {
     for (topic, input, expected) in [
         ("blank", "k1:v1\n\nk2:NULL\n\n", clean),
         ("crlf", "k1:v1\r\nk2:NULL\r\n\r\n", clean),
+        ("spaces", "k1:v1\n \t\nk2:NULL\n", clean),
+        ("cr", "k1:v1\rk2:NULL\r\r", clean),
         ("bom", "\u{feff}k1:v1\nk2:NULL", clean),
         ("only-bom", "\u{feff}", ""),
         ("raw", "\u{feff}k1:v1\r\nk2:NULL\r\n", "\u{feff}k1=v1\r 3\nk2=NULL\r 5\n"),

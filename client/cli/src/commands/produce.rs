@@ -69,9 +69,10 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         InputFormat::Lines | InputFormat::Json => Framing::Lines(bytes_max),
         InputFormat::Whole => Framing::Whole(bytes_max),
     };
-    let input = Input::open(args.file.as_deref(), framing)?;
+    let input = Input::open(args.file.as_deref(), framing, (!args.raw).then_some(session.output))?;
     if let Some(expected_offset) = args.expect_offset {
-        let reader = conditional::Reader::new(args, args.parser().encoders(encoders), batch_bytes_max);
+        let reader =
+            conditional::Reader::new(args, args.parser().encoders(encoders), batch_bytes_max, session.output);
         let records = session.unless_interrupted(reader.read(input, framing)).await?;
         return Box::pin(conditional::append(args, session, expected_offset, records, started)).await;
     }
@@ -195,9 +196,8 @@ impl Run {
         let Some(text) = &mut self.text else { return Ok(Some(line)) };
         let number = self.tally.lines_sent + 1;
         let line = text.clean(line, has_newline).map_err(|error| StopReason::BadLine { number, error })?;
-        if number == 1 && text.is_crlf() {
-            self.output
-                .print_note("note: the input has CRLF line endings, which are removed; --raw keeps the CR");
+        if let Some(note) = text.note_on(&line, number) {
+            self.output.print_note(&note);
         }
         if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.tally.lines_sent = number;

@@ -38,7 +38,7 @@ pub(crate) struct ProduceArgs {
     /// Use this key for every record
     #[arg(short, long, value_name = "TEXT", conflicts_with = "key_delimiter")]
     key: Option<String>,
-    /// Split each line into key and value at the first C; empty lines are skipped, and any other line without C is an error
+    /// Split each line into key and value at the first C; blank lines are skipped, and any other line without C is an error
     #[arg(short = 'K', long, value_name = "C", value_parser = delimiter)]
     key_delimiter: Option<Bytes>,
     /// Add this header to every record; may be repeated

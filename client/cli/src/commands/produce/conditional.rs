@@ -8,7 +8,7 @@ use super::{
     text::TextFilter,
 };
 use crate::support::{
-    exit::Exit, failure::Failure, lines::Lines, session::Session, table, values::DurationArg,
+    exit::Exit, failure::Failure, lines::Lines, output::Output, session::Session, table, values::DurationArg,
 };
 use bytes::Bytes;
 use cairn_checker::stopwatch::Stopwatch;
@@ -51,6 +51,7 @@ pub(super) struct Reader {
     parser: LineParser,
     /// `None` with `--raw`.
     text: Option<TextFilter>,
+    output: Output,
     records: Vec<(u64, Record)>,
     lines: u64,
     /// What remains of the limit for one batch.
@@ -58,9 +59,9 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(args: &ProduceArgs, parser: LineParser, bytes_max: usize) -> Self {
+    pub(super) fn new(args: &ProduceArgs, parser: LineParser, bytes_max: usize, output: Output) -> Self {
         let text = (!args.raw).then(TextFilter::default);
-        Self { parser, text, records: Vec::new(), lines: 0, bytes_left: bytes_max }
+        Self { parser, text, output, records: Vec::new(), lines: 0, bytes_left: bytes_max }
     }
 
     /// Stops as soon as the input cannot fit in one batch.
@@ -86,7 +87,13 @@ impl Reader {
 
     fn push_line(&mut self, line: Bytes, has_newline: bool) -> Result<(), Failure> {
         let Some(text) = &mut self.text else { return self.push(line) };
-        let line = text.clean(line, has_newline).map_err(|error| self.failure(error))?;
+        let line = match text.clean(line, has_newline) {
+            Ok(line) => line,
+            Err(error) => return Err(self.failure(error)),
+        };
+        if let Some(note) = text.note_on(&line, self.lines + 1) {
+            self.output.print_note(&note);
+        }
         if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.lines += 1;
             return Ok(());

@@ -79,7 +79,9 @@ impl LineParser {
     /// Returns whether the line is blank although lines have a structure, so that it cannot be a record.
     pub(super) fn is_blank(&self, line: &Bytes) -> bool {
         if self.json.is_some() || self.key_delimiter.is_some() {
-            return line.is_empty();
+            // The delimiter may be white space itself.
+            return line.trim_ascii().is_empty()
+                && (self.json.is_some() || self.split(line.clone()).is_err());
         }
         self.encoders.value.is_some()
             && line.trim_ascii().is_empty()
