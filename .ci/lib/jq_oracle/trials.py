@@ -97,6 +97,16 @@ class Generator:
         drawn = [self.random.choices(FILTERS, k=arity) for _ in range(8)]
         for filters in [[one] for one in FILTERS] if arity == 1 else [["(1, 2)"] * arity, ['("a", "b")'] * arity, *drawn]:
             yield from self.sample(f"{name}({'; '.join(filters)})", 8, ARGUMENTS)
+        yield from self.generator_arguments(name, arity)
+
+    def generator_arguments(self, name: str, arity: int) -> Iterator[Trial]:
+        """Passes several values or none for each argument, alone and beside other generators. Values of one type make the call succeed."""
+        counts = ["0", "1", "2", "3"]
+        others = ["$c", "($c, $b, $a)", ".[]?"] if arity > 1 else [""]
+        for position, generator, other in itertools.product(range(arity), ["($a, $b)", "empty"], others):
+            call = f"{name}({'; '.join(generator if index == position else other for index in range(arity))})"
+            for inputs, pool in [(counts, counts), (ARRAYS, counts), (ARRAYS, ARRAYS), (TEXTS, TEXTS[:5]), (TEXTS, strings("g", "i", "%d")), (OBJECTS, PATHS)]:
+                yield from self.sample(call, 1 if generator == "empty" else 4, inputs, pool, pool, pool)
 
     def operators(self) -> Iterator[Trial]:
         for operator in OPERATORS:

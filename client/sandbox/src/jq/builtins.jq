@@ -16,7 +16,9 @@ def range($from; $to; $step): if $step == 0 then empty else _jaq_range($from; $t
 def _count: if . < 0 then error("a count must not be negative") end;
 def limit($count; source):
   if $count | _count | isnumber then _jaq_limit($count; source) else source | error("a count must be a number") end;
-def skip($count; source): _jaq_skip($count | _count | if isnumber then floor end; source);
+def skip($count; source):
+  if $count | _count | isnumber then _jaq_skip($count | floor; source) else source | error("a count must be a number") end;
+def nth($index; source): first(skip($index; source));
 def combinations:
   if length == 0 then [] else .[1:] as $others | .[0][] | [.] + ($others | combinations) end;
 def combinations(count): . as $choices | [range(count) | $choices] | combinations;
