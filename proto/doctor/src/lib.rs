@@ -8,6 +8,7 @@
 
 mod effect;
 mod finding;
+mod group_role;
 mod link_reader;
 mod links;
 mod pool_reader;
@@ -22,6 +23,7 @@ mod summary;
 
 pub use effect::Effect;
 pub use finding::{Affected, Finding, FindingId, Severity, broker_list, worst};
+pub use group_role::GroupRole;
 pub use link_reader::LinkReader;
 pub use links::LinkReport;
 pub use pool_reader::{PoolReader, decryption_request};

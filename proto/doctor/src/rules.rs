@@ -118,6 +118,7 @@ pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
     }
     let mut all: Vec<Finding> = RULES.iter().flat_map(|rule| rule(snapshot)).collect();
     functions::adapt_group_findings(snapshot, &mut all);
+    groups::mark_internal(&mut all);
     saturation::adapt_advice(&mut all);
     all.extend(partitions::quorum_lost(snapshot, &all));
     all.extend(partitions::unexplained(snapshot, &all));

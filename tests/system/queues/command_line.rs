@@ -69,9 +69,16 @@ async fn queue_is_consumed_described_redriven_reset_and_deleted() -> Result<()> 
         assert_eq!(counts, json!([[count, 0]]));
     }
     assert_eq!(
-        cairn.fields("group list --lag", &["group", "kind", "lag_records"])?,
-        json!([[GROUP, "queue", 3], ["workers.redrive", "native", 0]])
+        cairn.fields("group list --lag", &["group", "kind", "lag_records", "internal"])?,
+        json!([[GROUP, "queue", 3, false], ["workers.redrive", "native", 0, true]])
     );
+    assert!(cairn.run("group list", 0)?.text()?.contains("internal: the position of a queue's redrives"));
+    let notes = cairn.run("group delete workers.redrive", 0)?.errors;
+    assert!(notes.contains("repeats their jobs"), "{notes}");
+    for (_, restore) in notes.lines().filter_map(|line| line.split_once("run: cairn ")) {
+        cairn.run(restore, 0)?;
+    }
+    assert_eq!(cairn.fields("queue redrive workers", &["redriven"])?, json!([[0]]));
     assert_eq!(
         cairn.fields(
             "consume jobs --queue workers -e --encoding text",

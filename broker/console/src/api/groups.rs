@@ -6,12 +6,15 @@ use crate::{
     methods::{DELETE_GROUP, DESCRIBE_GROUP, GET_LAG, LIST_GROUPS, LIST_TOPIC_GROUPS},
     paging::{ListQuery, Page, SortKey, sort, sorts_by},
     problem::Result,
+    safety::NOTE_HEADER,
 };
 use axum::{
     Json,
     extract::{Path, Query},
     http::StatusCode,
+    response::{AppendHeaders, IntoResponse as _, Response},
 };
+use cairn_doctor::GroupRole;
 use cairn_proto::{internal_v1 as internal, v1};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +41,8 @@ pub(crate) struct GroupSummary {
     /// Empty, Stable, Reconciling, PreparingRebalance or CompletingRebalance.
     pub(crate) state: String,
     pub(crate) members: u32,
+    /// Whether one of Cairn's tools keeps its position in the group, which is then in use even without members.
+    pub(crate) internal: bool,
     pub(crate) coordinator: u32,
     /// The unread offsets in all partitions that the caller may describe. Null if a leader did not respond.
     pub(crate) lag: Option<u64>,
@@ -49,6 +54,8 @@ pub(crate) struct GroupSummary {
 pub(crate) struct Group {
     pub(crate) name: String,
     pub(crate) state: String,
+    /// Whether one of Cairn's tools keeps its position in the group.
+    pub(crate) internal: bool,
     /// The assignor.
     pub(crate) protocol: Option<String>,
     pub(crate) coordinator: u32,
@@ -86,7 +93,16 @@ fn summaries(responses: Vec<(u32, v1::ListGroupsResponse)>) -> Vec<GroupSummary>
     let mut groups = Vec::new();
     for (coordinator, response) in responses {
         for v1::GroupSummary { group, state, members, .. } in response.groups {
-            groups.push(GroupSummary { name: group, state, members, coordinator, lag: None, lag_ms: None });
+            let internal = GroupRole::of(&group).is_some();
+            groups.push(GroupSummary {
+                name: group,
+                state,
+                members,
+                internal,
+                coordinator,
+                lag: None,
+                lag_ms: None,
+            });
         }
     }
     groups
@@ -189,6 +205,7 @@ pub(crate) async fn describe_group(caller: Caller, Path(name): Path<String>) -> 
     let described = caller.describe_group(&name).await?;
     let summary = described.summary.unwrap_or_default();
     Ok(Json(Group {
+        internal: GroupRole::of(&name).is_some(),
         name,
         state: summary.state,
         protocol: non_empty(summary.protocol),
@@ -198,10 +215,14 @@ pub(crate) async fn describe_group(caller: Caller, Path(name): Path<String>) -> 
 }
 
 /// Delete a group that has no members
+///
+/// For an internal group, the header `Cairn-Note` says what the deletion costs.
 #[utoipa::path(delete, path = "/groups/{group}",
     responses((status = 204, description = "The group and its offsets were deleted.")))]
-pub(super) async fn delete_group(caller: Caller, Path(group): Path<String>) -> Result<StatusCode> {
+pub(super) async fn delete_group(caller: Caller, Path(group): Path<String>) -> Result<Response> {
     caller.require_groups()?;
     caller.call_coordinator(&group, DELETE_GROUP, v1::DeleteGroupRequest { group: group.clone() }).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let note = GroupRole::of(&group)
+        .map(|role| (NOTE_HEADER, format!("the group stored {role}: {}", role.deletion_cost())));
+    Ok((StatusCode::NO_CONTENT, AppendHeaders(note)).into_response())
 }

@@ -25,6 +25,7 @@ use crate::{
 };
 use axum::extract::{Path, Query};
 use cairn_access::Operation;
+use cairn_doctor::GroupRole;
 use cairn_values::format::duration;
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -114,12 +115,9 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
         .needs(&caller, Need::group(Operation::Delete, name))
         .next("/console/groups")
         .done("The group was deleted.");
-    let delete = delete.confirmed(
-        "Delete group",
-        "Delete this group",
-        name,
-        "Its committed offsets are deleted permanently.",
-    );
+    let warning = GroupRole::of(name).map(GroupRole::warning);
+    let cost = warning.as_deref().unwrap_or("Its committed offsets are deleted permanently.");
+    let delete = delete.confirmed("Delete group", "Delete this group", name, cost);
     let columns = [
         Text("Partition"),
         Extra(&Text("Owner")),
@@ -130,6 +128,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     ];
     let body = html! {
         (heading(name, html! { a href="/console/groups" { "All groups" } " · coordinated by broker " (group.coordinator) }, delete))
+        @if let Some(warning) = &warning { p.notice.neutral { (warning) } }
         (findings(&caller, About::Group, name))
         div #totals data-live {
             @if outage_of(&observed, OFFSETS_TOPIC).is_some() {

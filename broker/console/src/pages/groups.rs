@@ -75,6 +75,7 @@ fn row(caller: &Caller, group: &GroupSummary, stalls: &Stalls) -> Markup {
     html! {
         td.wide {
             (group_link(&group.name)) @if stalls.has_group(&group.name) { " " (badge(Tone::Warning, "stuck")) }
+            @if group.internal { " " (badge(Tone::Neutral, "internal")) }
             p.narrow { (state(&group.state)) }
         }
         td.extra { (state(&group.state)) }

@@ -1,5 +1,6 @@
 //! `cairn group`: lists, describes and deletes consumer groups and queues, and resets or deletes their offsets.
 
+mod delete;
 mod delete_offsets;
 mod describe;
 pub(crate) mod describe_queue;
@@ -13,10 +14,8 @@ use crate::support::{
     table::{Align, Table},
 };
 use cairn_client::{GroupError, GroupLag};
-use cairn_values::text::printable;
 use clap::Subcommand;
 use reset::ResetArgs;
-use serde_json::json;
 use summary::Row;
 
 /// Subcommands of `group`.
@@ -54,12 +53,7 @@ pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(),
             Err(GroupError::OtherKind { .. }) => describe_queue::run(name, session).await,
             group => describe::run(&group?, session).await,
         },
-        GroupCommand::Delete { name } => {
-            session.client.admin().delete_group(name).await?;
-            session.output.print(&json!({ "group": name, "deleted": true }), || {
-                format!("deleted group '{}'\n", printable(name))
-            })
-        }
+        GroupCommand::Delete { name } => delete::run(name, session).await,
         GroupCommand::ResetOffsets(args) => reset::run(args, session).await,
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(args, session).await,
     }
@@ -118,11 +112,13 @@ fn list_text(groups: &[(Row, Option<u64>)], with_lag: bool) -> String {
         ("MEMBERS", Align::Right),
     ];
     columns.extend(with_lag.then_some(("LAG", Align::Right)));
+    columns.push(("", Align::Left));
     let mut table = Table::new(&columns);
     for (group, lag) in groups {
         let cells = [group.name.clone(), group.kind.into(), group.state.clone(), group.members.to_string()];
         let lag = with_lag.then(|| lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()));
-        table.row(cells.into_iter().chain(lag));
+        let note = group.role.map(|role| format!("internal: {role}")).unwrap_or_default();
+        table.row(cells.into_iter().chain(lag).chain([note]));
     }
     table.render()
 }

@@ -233,8 +233,6 @@ pub(super) fn without_workers(snapshot: &Snapshot) -> Vec<Finding> {
     snapshot.pools.keys().filter_map(finding).collect()
 }
 
-const REDRIVE_ADVICE: &str = "The group is the position of a function's redrives. Run `cairn function redrive`, or raise the topic's retention. Delete the group only if the function is deleted too.";
-
 /// Removes the findings about a function's group that the function's state explains, and adapts the advice of the others.
 pub(super) fn adapt_group_findings(snapshot: &Snapshot, findings: &mut Vec<Finding>) {
     use FindingId as Id;
@@ -244,9 +242,7 @@ pub(super) fn adapt_group_findings(snapshot: &Snapshot, findings: &mut Vec<Findi
     findings.retain_mut(|finding| {
         let Some(name) = &finding.group else { return true };
         let Some(function) = by_group.get(name) else {
-            if is_redrive_group(name) {
-                finding.advice = REDRIVE_ADVICE.into();
-            } else if is_function_group(name) && !snapshot.unexamined_pools.is_empty() && !super::tables::has_group(snapshot, name) {
+            if is_function_group(name) && !is_redrive_group(name) && !snapshot.unexamined_pools.is_empty() && !super::tables::has_group(snapshot, name) {
                 finding.advice = UNEXAMINED_ADVICE.into();
             }
             return true;

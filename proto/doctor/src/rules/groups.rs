@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     finding::{Affected, Finding, FindingId},
+    group_role::GroupRole,
     series::float,
     snapshot::Snapshot,
 };
@@ -109,6 +110,38 @@ pub(super) fn with_progress(
     finding.group(&group.name).evidence(partitions.iter().map(describe)).impact(format!("{waiting} waiting"))
 }
 
+/// Advises to delete an unused group, unless one of Cairn's tools owns it.
+fn advice_without_consumers(group: &GroupReport, advice: &str) -> String {
+    let advice = match GroupRole::of(&group.name) {
+        None => return format!("{advice} Delete the group if it is no longer used."),
+        Some(GroupRole::QueueRedrives) => "Run `cairn queue redrive`, or raise the topic's retention.",
+        Some(GroupRole::FunctionRedrives) => "Run `cairn function redrive`, or raise the topic's retention.",
+        Some(_) => advice,
+    };
+    advice.to_owned()
+}
+
+/// Says in each finding about an internal group what the group is for.
+pub(super) fn mark_internal(findings: &mut [Finding]) {
+    use FindingId as Id;
+    for finding in findings {
+        if matches!(
+            finding.id,
+            Id::ConsumerGone
+                | Id::ConsumerSlow
+                | Id::ConsumerStalled
+                | Id::RebalanceStorm
+                | Id::RetentionRisk
+        ) && let Some(role) = finding.group.as_deref().and_then(GroupRole::of)
+        {
+            finding.evidence.push(format!(
+                "the group is internal and stores {role}; without it, {}",
+                role.deletion_cost()
+            ));
+        }
+    }
+}
+
 pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
     let traffic = recent_traffic(snapshot);
     // Consumers that assign partitions to themselves are never members, so their groups have no age.
@@ -119,10 +152,24 @@ pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |group: &GroupReport| {
         let age = ages.get(&group.name).copied().filter(|age| group.members == 0 && GONE_MS.contains(age))?;
         let growing: Vec<_> = group.lagging.iter().filter(is_growing).collect();
-        (!growing.is_empty()).then(|| {
-            let finding = Finding::new(FindingId::ConsumerGone, format!("group {:?} has no consumers, and its lag grows", group.name))
-                .evidence([format!("a member was last seen {} ago", format::duration(age))])
-                .remedy("Start its consumers; they continue at the committed offsets. Delete the group if it is no longer used.", describe_command(group));
+        // A redrive is a member only while it runs, and new letters wait for the next one.
+        let is_redrive = matches!(
+            GroupRole::of(&group.name),
+            Some(GroupRole::QueueRedrives | GroupRole::FunctionRedrives)
+        );
+        (!growing.is_empty() && !is_redrive).then(|| {
+            let finding = Finding::new(
+                FindingId::ConsumerGone,
+                format!("group {:?} has no consumers, and its lag grows", group.name),
+            )
+            .evidence([format!("a member was last seen {} ago", format::duration(age))])
+            .remedy(
+                advice_without_consumers(
+                    group,
+                    "Start its consumers; they continue at the committed offsets.",
+                ),
+                describe_command(group),
+            );
             with_progress(finding, group, &growing, &traffic)
         })
     };
@@ -228,15 +275,21 @@ pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |group: &GroupReport| {
         let risks: Vec<String> = group.lagging.iter().filter_map(risk).collect();
         (!risks.is_empty()).then(|| {
-            Finding::new(FindingId::RetentionRisk, format!("group {:?} is about to lose unread records to retention", group.name))
-                .group(&group.name)
-                .impact(format!("the group will skip records in {}", counted(risks.len() as u64, "partition")))
-                .evidence(risks)
-                .evidence([format!("it has {} and is not catching up", counted(group.members.into(), "member"))])
-                .remedy(
-                    "Raise the topic's retention, then start, fix or add consumers. Delete the group if it is no longer used.",
-                    describe_command(group),
-                )
+            Finding::new(
+                FindingId::RetentionRisk,
+                format!("group {:?} is about to lose unread records to retention", group.name),
+            )
+            .group(&group.name)
+            .impact(format!("the group will skip records in {}", counted(risks.len() as u64, "partition")))
+            .evidence(risks)
+            .evidence([format!("it has {} and is not catching up", counted(group.members.into(), "member"))])
+            .remedy(
+                advice_without_consumers(
+                    group,
+                    "Raise the topic's retention, then start, fix or add consumers.",
+                ),
+                describe_command(group),
+            )
         })
     };
     let queues = queues::as_groups(snapshot);

@@ -7,6 +7,7 @@ use crate::support::{
     table::{Align, Table},
 };
 use cairn_client::{GroupDescription, GroupOffset};
+use cairn_doctor::GroupRole;
 use cairn_values::text::{operand, printable};
 use clap::Args;
 use serde_json::json;
@@ -54,6 +55,10 @@ pub(super) async fn run(args: &DeleteOffsetsArgs, session: &Session) -> Result<(
         }
     } else if !offsets.is_empty() {
         session.output.print(&(), || text(args, &offsets))?;
+    }
+    if let Some(role) = GroupRole::of(&args.name).filter(|_| !offsets.is_empty()) {
+        let cost = role.deletion_cost();
+        session.output.print_note(&format!("note: these offsets are {role}; without them, {cost}"));
     }
     kept.first().map_or(Ok(()), |(topic, _)| Err(subscribed(&args.name, topic)))
 }

@@ -34,6 +34,9 @@ fn text(group: &GroupDescription, lags: &[GroupLag]) -> String {
         summary.epoch,
         group.coordinator,
     );
+    if let Some(role) = Row::from(summary).role {
+        text.push_str(&format!("internal: it stores {role}\n"));
+    }
     if !group.members.is_empty() {
         text.push('\n');
         text.push_str(&members(&group.members));

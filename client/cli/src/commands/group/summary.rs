@@ -1,6 +1,7 @@
 //! The fields that both `group list` and `group describe` print.
 
 use cairn_client::{GroupKind, GroupSummary, QueueSummary};
+use cairn_doctor::GroupRole;
 use serde_json::{Value, json};
 
 /// The assignor that brokers report for a group whose members all use the native protocol.
@@ -18,6 +19,8 @@ pub(super) struct Row {
     epoch: i32,
     protocol: String,
     pub(super) members: u32,
+    /// Set if one of Cairn's tools owns the group.
+    pub(super) role: Option<GroupRole>,
 }
 
 impl From<&GroupSummary> for Row {
@@ -30,14 +33,23 @@ impl From<&GroupSummary> for Row {
         // An empty group has no assignor, and brokers do not remember the protocol of its last members.
         let kind =
             if kind == GroupKind::Native && protocol != NATIVE_ASSIGNOR { "consumer" } else { json_kind };
-        Self { name, kind, json_kind, state, epoch, protocol, members }
+        Self { role: GroupRole::of(&name), name, kind, json_kind, state, epoch, protocol, members }
     }
 }
 
 impl From<&QueueSummary> for Row {
     fn from(queue: &QueueSummary) -> Self {
         let QueueSummary { name, state, epoch, members, .. } = queue.clone();
-        Self { name, kind: "queue", json_kind: "queue", state, epoch, protocol: String::new(), members }
+        Self {
+            name,
+            kind: "queue",
+            json_kind: "queue",
+            state,
+            epoch,
+            protocol: String::new(),
+            members,
+            role: None,
+        }
     }
 }
 
@@ -51,6 +63,7 @@ impl Row {
             "epoch": self.epoch,
             "protocol": self.protocol,
             "members": self.members,
+            "internal": self.role.is_some(),
         })
     }
 }

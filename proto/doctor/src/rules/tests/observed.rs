@@ -185,6 +185,20 @@ fn slow_and_departed_consumers_are_not_called_stalled() {
 }
 
 #[test]
+fn group_of_a_redrive_is_not_reported_as_abandoned() {
+    let findings = check(&["retention-risk"], |cluster| {
+        let name = "workers.redrive".to_owned();
+        cluster.lag(|lag| lag.oldest_unread_age_ms = Some(3_000_000));
+        cluster.report(2).groups[0].members = 0;
+        cluster.report(2).groups[0].name.clone_from(&name);
+        cluster.health(2).groups =
+            vec![v1::GroupPresence { name, last_member_age_ms: Some(40_000), ..Default::default() }];
+    });
+    assert_eq!(findings[0].advice, "Run `cairn queue redrive`, or raise the topic's retention.");
+    assert!(findings[0].evidence.iter().any(|line| line.contains("the group is internal")));
+}
+
+#[test]
 fn denial_must_repeat_and_its_command_grants_only_one_name() {
     let deny = |seconds, seconds_since_last, name: &str| {
         let denied = Some(v1::DeniedOperation {

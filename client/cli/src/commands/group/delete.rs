@@ -1,0 +1,42 @@
+//! `cairn group delete`. Deleting an internal group has a cost, so the command asks on a terminal. In a script it deletes the group,
+//! and prints the cost and the commands that restore the offsets.
+
+use crate::support::{failure::Failure, prompt, session::Session};
+use cairn_client::{GroupError, GroupOffset};
+use cairn_doctor::GroupRole;
+use cairn_values::text::{operand_with, printable, shell_word};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(super) async fn run(name: &str, session: &Session) -> Result<(), Failure> {
+    let admin = session.client.admin();
+    let mut notes = BTreeSet::new();
+    if let Some(role) = GroupRole::of(name) {
+        let offsets = match admin.describe_group(name).await {
+            Ok(group) => Some(group.offsets),
+            Err(GroupError::Unknown { .. } | GroupError::OtherKind { .. }) => None,
+            // The deletion reports an error that also applies to it.
+            Err(_) => Some(Vec::new()),
+        };
+        if let Some(offsets) = offsets {
+            let question = format!("{}\nDelete group '{}'? [y/N] ", role.warning(), printable(name));
+            if prompt::is_interactive() && !session.output.is_json() && !prompt::confirm(question).await {
+                return Err(Failure::failed("the group was not deleted"));
+            }
+            notes.insert(format!("the group stored {role}: {}", role.deletion_cost()));
+            notes.extend(offsets.iter().map(|entry| restore_note(name, entry)));
+        }
+    }
+    admin.delete_group(name).await?;
+    session.output.print_with_notes(json!({ "group": name, "deleted": true }), &notes, || {
+        format!("deleted group '{}'\n", printable(name))
+    })
+}
+
+fn restore_note(group: &str, entry: &GroupOffset) -> String {
+    let GroupOffset { topic, partition, offset, metadata, .. } = entry;
+    // A reset cannot store the list of unsent letters, so it must not pass them.
+    let offset = cairn_proto::dead_letter::unsent_offsets(metadata).fold(*offset, i64::min);
+    let options = format!("--topic={} --partition {partition} --to {offset}", shell_word(topic));
+    format!("to restore its offset, run: cairn group reset-offsets {}", operand_with(group, &options))
+}
