@@ -139,3 +139,21 @@ test("deploy, pause, correct and resume a function, and redrive its dead letters
   await inspect("function-redriven");
   assert.deepEqual(await outputs(), ["5", "0"]);
 });
+
+test("a mistake stays in its dialog, and an existing name needs confirmation", async () => {
+  const code = async () => (await cluster.api("GET functions/default/sum")).code.jq;
+  await open("functions/default/sum");
+  await fillDialog(page, "Deploy version", { Code: "select(.total" });
+  await see("invalid jq expression");
+
+  const fields = { Name: "sum", Input: "carts", Output: "totals", Code: ".total + 1" };
+  await open("functions");
+  page.once("dialog", (question) => question.dismiss());
+  await fillDialog(page, "Deploy function", fields);
+  await see("already has a function sum");
+  assert.equal(await code(), ".total // 0");
+  await open("functions");
+  page.once("dialog", (question) => question.accept());
+  await submit("Deploy function", fields);
+  assert.equal(await code(), ".total + 1");
+});

@@ -2,6 +2,7 @@
 //! several workers, redrives, and tables.
 
 mod halts;
+mod mistakes;
 mod outcomes;
 mod positions;
 mod redrive;

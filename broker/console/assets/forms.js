@@ -56,7 +56,7 @@ const builders = {
     const body = Object.fromEntries(texts.map((name) => [name, field(name).replaceAll("\r\n", "\n")]));
     const env = pairs(field("env"));
     const to = field("to").match(/[^,\s]+/g) ?? [];
-    return JSON.stringify({ ...body, to, env: env.length > 0 ? Object.fromEntries(env) : undefined });
+    return JSON.stringify({ ...body, to, replace: !field("new"), env: env.length > 0 ? Object.fromEntries(env) : undefined });
   },
 };
 
@@ -95,10 +95,10 @@ export function toast(message) {
 
 /**
  * @param {HTMLFormElement} form
- * @param {boolean} allowsDataLoss Whether the user has confirmed the deletion that the broker reported.
+ * @param {object} [consent] The fields with which the request confirms a loss that the broker has reported.
  * @returns {Promise<void>}
  */
-async function send(form, allowsDataLoss = false) {
+async function send(form, consent) {
   const { api = "", method, body, builder, next, done = "" } = form.dataset;
   const data = new FormData(form);
   /** @type {Field} */
@@ -111,14 +111,17 @@ async function send(form, allowsDataLoss = false) {
     throw new Error("The text does not match.");
   }
   let json = body ?? (form.querySelector("[name]") && (builder ? builders[builder](field) : JSON.stringify(collect(form, field))));
-  if (json && allowsDataLoss) json = JSON.stringify({ ...JSON.parse(json), allow_data_loss: true });
+  if (json && consent) json = JSON.stringify({ ...JSON.parse(json), ...consent });
   const request = fetch(expand(api), { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
   const response = await request.catch(() => {
     throw new Error("The broker did not respond. The change may or may not have been made.");
   });
   const result = await response.json().catch(() => null);
   const deletion = response.ok ? undefined : result?.detail?.match(/^the change would delete (.*)\. Nothing was changed/)?.[1];
-  if (deletion && !allowsDataLoss && confirm(`Permanently delete ${deletion}?`)) return send(form, true);
+  if (deletion && !consent && confirm(`Permanently delete ${deletion}?`)) return send(form, { allow_data_loss: true });
+  if (result?.error === "FUNCTION_EXISTS" && confirm(`Replace the existing function ${field("name")}? Its current code is not kept.`)) {
+    return send(form, { replace: true });
+  }
   // The schema registry's errors have a `message`.
   if (!response.ok) throw new Error(result?.detail ?? result?.message ?? `The request failed with status ${response.status}.`);
   // A drain that cannot work does not start, but its status is 200.

@@ -7,18 +7,15 @@ mod codec;
 mod link;
 mod matches;
 mod number;
-mod parse;
 mod path;
 mod program;
 mod read;
 mod regex;
 mod rewrite;
-mod scanner;
 mod strings;
 #[cfg(test)]
 mod tests;
 mod time;
-mod tree;
 mod value;
 mod write;
 
@@ -29,11 +26,11 @@ use crate::{
     spec::{Input, Spec},
 };
 use bytes::Bytes;
+use cairn_jq::parse::Precedence;
 use cairn_pool::Jq;
 use cairn_proto::record::schema_id::Part;
 use codec::Codec;
 use jaq_json::{Num, Val};
-use parse::Precedence;
 use program::{Program, Variables};
 
 /// A variable's name, and how to compute it from the record and its decoded value.
@@ -74,8 +71,7 @@ impl<'a> Engine<'a> {
         let is_used = |(name, _): &Variable| sources.iter().flatten().any(|source| source.contains(name));
         let variables: Vec<_> = VARIABLES.into_iter().filter(is_used).collect();
         let names: Vec<_> = ["$ENV"].into_iter().chain(variables.iter().map(|(name, _)| *name)).collect();
-        // A worker of release 0.1.1 runs such a definition too, and all workers must compute the same (decision 084).
-        let precedence = if code.numbers_as_strings { Precedence::Jaq } else { Precedence::Jq };
+        let precedence = Precedence::of(code);
         let compile = |flag: &str, source: &str| {
             Program::compile(source, precedence, &names, log)
                 .map_err(|error| format!("invalid {flag} expression: {error}"))

@@ -107,9 +107,6 @@ async fn any_broker_deploys_pauses_resumes_and_redrives_like_the_commands() -> R
     let _worker = site.worker("")?;
     site.expect("out", [1]).await?;
     site.read("f-dead-letters", 1).await?;
-    // No input is waiting, so only the worker's check can find the mistake.
-    first.ok(&put, &version("select(")).await?;
-    site.wait_for("f", "/state", "failing").await?;
 
     second.ok(&format!("PUT {FUNCTION}/pause"), "").await?;
     site.wait_until_empty("f").await?;

@@ -1,6 +1,9 @@
-//! Deploys a jq function. It stores what `cairn function deploy` would store, but cannot check the code: brokers run none.
+//! Deploys a jq function. It stores what `cairn function deploy` would store.
 
-use super::offsets::{NewOffset, OffsetsChange};
+use super::{
+    deploy_check::check_code,
+    offsets::{NewOffset, OffsetsChange},
+};
 use crate::{
     body::JsonBody,
     caller::{Caller, topic_id_text},
@@ -13,6 +16,7 @@ use crate::{
 use axum::{
     Json,
     extract::Path,
+    http::StatusCode,
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_pool::{
@@ -58,6 +62,8 @@ pub(super) struct NewFunction {
     /// Where a new function starts: `beginning`, `end`, an offset, `-N`, a time or an age. The default is `end`, unless its group
     /// already has offsets.
     start: Option<String>,
+    /// With `false`, the request fails with 409 if the pool has a different function of this name. The default is `true`.
+    replace: Option<bool>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -110,6 +116,11 @@ impl NewFunction {
         }
         spec.validate().map_err(Problem::invalid)?;
         pool.check_deployment(name, &spec).map_err(Problem::conflict)?;
+        if self.replace == Some(false) && current.as_ref().is_some_and(|current| current.spec != spec) {
+            let detail =
+                format!("the pool already has a function {name}: choose another name, or replace it");
+            return Err(Problem::of_status(StatusCode::CONFLICT, "FUNCTION_EXISTS", detail));
+        }
         Ok((spec, current))
     }
 }
@@ -128,6 +139,9 @@ impl Deployment {
         // The change checks again. These checks keep a rejected deployment from creating topics.
         let state = self.caller.read_pool(&self.pool, None, Pool::clone).await?;
         let (spec, current) = self.request.plan(&self.name, &state)?;
+        if current.as_ref().is_none_or(|current| current.spec != spec) {
+            Box::pin(check_code(&self.caller, &spec, current.is_none())).await?;
+        }
         let input = self.describe(&spec.input).await?;
         for output in &spec.outputs {
             if self.describe(output).await?.topic.is_some_and(|topic| topic.internal) {
@@ -297,8 +311,8 @@ fn setting<'a>(topic: &'a v1::DescribeTopicResponse, name: &str) -> Option<&'a s
 
 /// Deploy a jq function
 ///
-/// Creates the function, or replaces it with a new version. The input and output topics must exist. The broker does not check the
-/// code: a function whose code does not compile keeps its position, and its state becomes `failing`.
+/// Creates the function, or replaces it with a new version. The input and output topics must exist. Code that does not compile
+/// gets 400 and changes nothing. So does a new version whose outputs' schema does not exist.
 #[utoipa::path(put, path = "/functions/{pool}/{function}", request_body = NewFunction,
     responses((status = 200, description = "The function is stored.", body = Deployed)))]
 pub(super) async fn deploy_function(
@@ -361,6 +375,7 @@ mod tests {
             (request("other", "."), "f", &pool, 409),
             (request("in", "."), "f", &module, 409),
             (request("in", " "), "g", &pool, 400),
+            (NewFunction { replace: Some(false), ..request("in", ".id") }, "f", &pool, 409),
         ] {
             assert_eq!(request.plan(name, pool).unwrap_err().status, status, "{request:?}");
         }

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod consume;
 pub(crate) mod deliveries;
 mod deploy;
+mod deploy_check;
 mod document;
 pub(crate) mod events;
 pub(crate) mod function_actions;

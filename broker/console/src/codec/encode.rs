@@ -7,6 +7,7 @@ use crate::{
     methods::GET_SCHEMA_VERSION,
     problem::{Problem, Result},
 };
+use cairn_jq::selector::Selector;
 use cairn_proto::{
     record::schema_id::{Guid, Part, SchemaId, move_to_header},
     schemas::LATEST,
@@ -76,9 +77,29 @@ async fn fetch(caller: &Caller, choice: &SchemaChoice, own_subject: String) -> R
         }
         SchemaChoice::Latest(subject) => subject.clone(),
     };
+    fetch_version(caller, subject, LATEST).await
+}
+
+/// Returns the schema that a function would encode with. `own_subject` is that of the output topic's values.
+pub(crate) async fn fetch_schema(
+    caller: &Caller,
+    selector: &Selector,
+    own_subject: String,
+) -> Result<v2::Schema> {
+    let source = match selector {
+        Selector::Id(id) => fetch(caller, &SchemaChoice::Id(*id), own_subject).await?,
+        Selector::Latest => fetch_version(caller, own_subject, LATEST).await?,
+        Selector::Version(subject, version) => {
+            fetch_version(caller, subject.clone(), version.unwrap_or(LATEST)).await?
+        }
+    };
+    Ok(source.schema)
+}
+
+async fn fetch_version(caller: &Caller, subject: String, version: i32) -> Result<Source> {
     let request = v2::GetSchemaVersionRequest {
         subject,
-        version: LATEST,
+        version,
         with_dependencies: true,
         search_contexts: true,
         ..Default::default()

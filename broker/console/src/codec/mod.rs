@@ -7,7 +7,7 @@ mod decode;
 mod encode;
 
 pub(crate) use decode::{Decoded, DecodedRecord, Decoder};
-pub(crate) use encode::{Encoding, SchemaChoice, encode};
+pub(crate) use encode::{Encoding, SchemaChoice, encode, fetch_schema};
 
 use crate::{
     caller::{Caller, off_thread},
@@ -80,7 +80,7 @@ fn qualified(parent: &str, schema: &v2::Schema) -> v1::Schema {
     v1::Schema { format: schema.format.clone(), text: schema.text.clone(), references }
 }
 
-/// Runs work on a schema off the async workers. The work keeps its slot even if the request is cancelled.
+/// Runs work on a schema or a jq expression off the async workers. The work keeps its slot even if the request is cancelled.
 pub(crate) async fn run<T: Send + 'static>(
     caller: &Caller,
     work: impl FnOnce() -> T + Send + 'static,

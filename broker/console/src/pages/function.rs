@@ -74,7 +74,7 @@ fn notices(caller: &Caller, function: &FunctionSummary) -> Markup {
             p.notice.warning { "The pool has no worker. Start one with " code { "cairn function worker --pool " (function.pool) } "." }
         }
         @if function.state == FunctionState::Starting {
-            p.notice.neutral { "No worker has started this version yet. If its code does not compile, the error appears here." }
+            p.notice.neutral { "No worker has started this version yet." }
         }
         @if let Some(error) = &function.error {
             div.notice.(tone.class()) {

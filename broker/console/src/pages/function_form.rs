@@ -27,6 +27,7 @@ pub(super) fn new_function(caller: &Caller) -> Markup {
             label { span { "Pool" } input name="pool" value=(DEFAULT_POOL) required autocomplete="off"; }
         }
         div.pair { (field("Input topic", "from", Kind::Required, "")) (field("Start at", "start", Kind::Text, "end")) }
+        input type="hidden" name="new" value="true";
         (version_fields(&[], &FunctionCode::default(), "", ""))
     };
     let deploy = action("{pool}/{name}", "/console/functions/{pool}/{name}".into());
@@ -64,7 +65,6 @@ fn version_fields(outputs: &[String], code: &FunctionCode, on_error: &str, empty
             span { "Code in jq" }
             textarea name="jq" rows="5" spellcheck="false" required placeholder="select(.amount > 100)" { (code.jq.as_deref().unwrap_or_default()) }
         }
-        p.muted { "A worker checks the code after the deployment. If it does not compile, the function keeps its position and waits." }
         div.pair {
             (text("Key expression", "key", code.key.as_deref(), "the input's key"))
             (text("Route expression", "route", code.route.as_deref(), "every output topic"))

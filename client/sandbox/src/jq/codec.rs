@@ -79,12 +79,10 @@ pub(super) struct Codec {
 impl Codec {
     pub(super) fn new(code: &Jq, start: &Start, host: &mut Host) -> Result<Self, String> {
         let message = code.message.clone();
-        let target = match code.schema.as_deref() {
-            None if message.is_some() => return Err("a message type needs a schema for the outputs".into()),
+        let target = match cairn_jq::selector::of_outputs(code)? {
+            None if code.schema.is_some() => Target::Input,
             None => Target::Json,
-            Some("input") => Target::Input,
-            Some(text) => {
-                let selector = text.parse().map_err(|error| format!("invalid schema `{text}`: {error}"))?;
+            Some(selector) => {
                 let topics = start.spec.outputs.iter().filter(|_| start.has_registry);
                 let schemas = topics.map(|topic| output_schema(&selector, topic, message.is_some(), host));
                 Target::Schemas(schemas.collect::<Result<_, _>>()?)

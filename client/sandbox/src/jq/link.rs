@@ -4,7 +4,10 @@
 
 use super::{
     builtins::{self, Data},
-    parse, rewrite,
+    rewrite,
+};
+use cairn_jq::{
+    parse,
     tree::{self, Node, Signature},
 };
 use jaq_core::{

@@ -3,10 +3,10 @@
 use super::{
     builtins::{self, Data, Globals, State},
     link,
-    parse::{self, Precedence},
     value::Value,
 };
 use crate::outbox::Outbox;
+use cairn_jq::parse::{self, Precedence};
 use jaq_core::{
     Compiler, Ctx, Exn, Filter, Vars,
     compile::Undefined,
@@ -41,8 +41,7 @@ impl<'a> Program<'a> {
         log: &'a Outbox,
     ) -> Result<Self, String> {
         let arena = Arena::default();
-        let mut body =
-            parse::expression(source.strip_prefix('\u{feff}').unwrap_or(source), precedence, &arena)?;
+        let mut body = parse::expression(source, precedence, &arena)?;
         let mut linked = link::link(&mut body, &arena)?;
         linked.definitions.push(Def { name: MAIN, args: Vec::new(), body });
         let modules = Loader::new(linked.definitions).load(&arena, File { code: MAIN, path: () });

@@ -3,7 +3,7 @@
 //! Most rules concern terms with no result or several. They leave a term alone if it has exactly one, which keeps common
 //! expressions fast.
 
-use super::tree::{self, Node, binary, bind, call, pipe, step};
+use cairn_jq::tree::{self, Node, binary, bind, call, pipe, step};
 use jaq_core::{
     load::{
         lex::StrPart,

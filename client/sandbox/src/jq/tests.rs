@@ -1,10 +1,12 @@
 //! Tests jq functions in real children, and the JSON parser against `serde_json`.
 
-use super::{link, parse, read, write};
+use super::{link, read, write};
 use crate::{Code, Error, Input, Jq, Outcome, Output, testing};
 use cairn_client::Header;
+use cairn_jq::{parse, tree::Signature};
 use jaq_core::load::{Arena, parse::Def};
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 
 fn jq(expression: &str) -> Jq {
     Jq { expression: expression.into(), ..Jq::default() }
@@ -182,16 +184,21 @@ fn extensions_of_earlier_releases_keep_working() {
     );
 }
 
-#[test]
-fn every_definition_of_jaq_and_of_cairn_compiles() {
-    let arena = Arena::default();
+fn all_definitions(arena: &Arena) -> Vec<Def<&str>> {
     let own = include_str!("builtins.jq")
         .split("\ndef ")
         .skip(1)
-        .map(|text| parse::definition(text, &arena).unwrap());
+        .map(|text| parse::definition(text, arena).unwrap());
     let mut definitions: Vec<Def<&str>> =
         jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect();
     definitions.extend(own);
+    definitions
+}
+
+#[test]
+fn every_definition_of_jaq_and_of_cairn_compiles() {
+    let arena = Arena::default();
+    let definitions = all_definitions(&arena);
     let call = |definition: &Def<&str>| match definition.args.len() {
         0 => definition.name.to_owned(),
         count => format!("{}({})", definition.name, vec!["."; count].join(";")),
@@ -290,5 +297,73 @@ proptest! {
         });
         let is_valid = serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
         prop_assert_eq!(ours, is_valid.then(|| serde_json::from_str(&text).ok()), "{}", text);
+    }
+}
+
+#[test]
+fn each_value_of_an_argument_has_its_result() {
+    assert_results(
+        r#"
+        nth(5, 7; range(10)) => 5,7
+        [nth(empty; 1)] => []
+        nth(1, -1; 4, 5) => 5,"error"
+        [4, 5] | path(nth(1, 0; .[])) => [1],[0]
+        "#,
+    );
+}
+
+#[test]
+fn check_of_the_brokers_knows_the_same_builtins_and_variables() {
+    let arena = Arena::default();
+    let definitions = all_definitions(&arena).into_iter();
+    let natives = super::builtins::natives().chain(jaq_core::funs()).chain(jaq_std::funs());
+    let all =
+        definitions.map(|one| (one.name, one.args.len())).chain(natives.map(|one| (one.0, one.1.len())));
+    let public: BTreeSet<_> = all.filter(|(name, _)| !name.starts_with(['_', '!'])).collect();
+    let listed: BTreeSet<_> = cairn_jq::builtins().collect();
+    let differences: Vec<_> = public.symmetric_difference(&listed).collect();
+    assert!(differences.is_empty(), "update {differences:?} in proto/jq/src/builtins.txt");
+    let call =
+        |(name, arity): Signature| format!("{name}({})", vec!["."; arity].join("; ")).replace("()", "");
+    let calls: Vec<_> = listed.into_iter().map(call).collect();
+    run(jq(&calls.join(", ")), Vec::new()).unwrap();
+    assert_eq!(cairn_jq::VARIABLES[1..], super::VARIABLES.map(|(name, _)| name));
+}
+
+#[test]
+fn check_of_the_brokers_agrees_with_the_compiler_on_scopes() {
+    for expression in [
+        "\u{feff}$ENV, $key, $__loc__, @csv \"\\(.)\"",
+        "$keys",
+        "@cvs \"a\"",
+        "select(.; .)",
+        "{$a}",
+        ". as [$a, {b: $b, $c}] | {$a, $b, $c}",
+        "(. as $a | $a), $a",
+        "$a as $a | .",
+        ". as {a: $a, ($a): $b} | .",
+        ". as [$a] ?// {($a): $b} | $a, $b",
+        "reduce .[] as $a (0; $a)",
+        "reduce .[] as $a ($a; 0)",
+        "reduce .[] as $a (0; 1; 2)",
+        "foreach .[] as $a (0; $a; $a)",
+        "foreach .[] as $a (0)",
+        "label $a | break $a",
+        "label $a | $a",
+        ". as $a | break $a",
+        "def f: f; def g: f; g",
+        "def f: g; def g: 1; f",
+        "(def f: 1; f), f",
+        "def f(g; $a): g, a, $a; f(1; 2)",
+        "def f(g): $g; 1",
+        "def f(g): 1; g",
+        "(def map(f): 1; 1), map(.)",
+        "def @x: 1; @x \"a\"",
+    ] {
+        assert_eq!(
+            cairn_jq::check(&jq(expression)).is_ok(),
+            run(jq(expression), Vec::new()).is_ok(),
+            "{expression}"
+        );
     }
 }

@@ -11,36 +11,39 @@ use jaq_core::{
 };
 
 /// A term whose names and literals borrow from the source.
-pub(super) type Node<'s> = Term<&'s str>;
+pub type Node<'s> = Term<&'s str>;
 
-pub(super) fn call(name: &str) -> Node<'_> {
+/// Builds a call without arguments.
+pub fn call(name: &str) -> Node<'_> {
     Term::Call(name, Vec::new())
 }
 
-pub(super) fn string(text: &str) -> Node<'_> {
+pub(crate) fn string(text: &str) -> Node<'_> {
     Term::Str(None, vec![StrPart::Str(text)])
 }
 
-pub(super) fn binary<'s>(left: Node<'s>, operator: BinaryOp<&'s str>, right: Node<'s>) -> Node<'s> {
+/// Builds `left OPERATOR right`.
+pub fn binary<'s>(left: Node<'s>, operator: BinaryOp<&'s str>, right: Node<'s>) -> Node<'s> {
     Term::BinOp(left.into(), operator, right.into())
 }
 
-pub(super) fn pipe<'s>(left: Node<'s>, right: Node<'s>) -> Node<'s> {
+/// Builds `left | right`.
+pub fn pipe<'s>(left: Node<'s>, right: Node<'s>) -> Node<'s> {
     binary(left, BinaryOp::Pipe(None), right)
 }
 
 /// Builds `source as $name | body`.
-pub(super) fn bind<'s>(source: Node<'s>, name: &'s str, body: Node<'s>) -> Node<'s> {
+pub fn bind<'s>(source: Node<'s>, name: &'s str, body: Node<'s>) -> Node<'s> {
     binary(source, BinaryOp::Pipe(Some(Pattern::Var(name))), body)
 }
 
 /// Builds `base[part]`.
-pub(super) fn step<'s>(base: Node<'s>, part: Part<Node<'s>>, optional: Opt) -> Node<'s> {
+pub fn step<'s>(base: Node<'s>, part: Part<Node<'s>>, optional: Opt) -> Node<'s> {
     Term::Path(base.into(), Path(vec![(part, optional)]))
 }
 
 /// Returns the terms that are directly inside a term.
-pub(super) fn children<'a, 's>(node: &'a mut Node<'s>) -> Vec<&'a mut Node<'s>> {
+pub fn children<'a, 's>(node: &'a mut Node<'s>) -> Vec<&'a mut Node<'s>> {
     match node {
         Term::Id | Term::Recurse | Term::Num(_) | Term::Break(_) | Term::Var(_) | Term::Arr(None) => {
             Vec::new()
@@ -77,14 +80,14 @@ pub(super) fn children<'a, 's>(node: &'a mut Node<'s>) -> Vec<&'a mut Node<'s>> 
 }
 
 /// Returns the index of a step, or the bounds of its slice.
-pub(super) fn indexes<'a, 's>(part: &'a mut Part<Node<'s>>) -> Vec<&'a mut Node<'s>> {
+pub fn indexes<'a, 's>(part: &'a mut Part<Node<'s>>) -> Vec<&'a mut Node<'s>> {
     match part {
         Part::Index(index) => vec![index],
         Part::Range(from, to) => from.iter_mut().chain(to).collect(),
     }
 }
 
-fn pattern_keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Node<'s>> {
+pub(crate) fn pattern_keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Node<'s>> {
     match pattern {
         Pattern::Var(_) => Vec::new(),
         Pattern::Arr(items) => items.iter_mut().flat_map(pattern_keys).collect(),
@@ -95,19 +98,24 @@ fn pattern_keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Node<'
 }
 
 /// Returns the names of the variables that a pattern binds.
-pub(super) fn variables<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut &'s str> {
-    match pattern {
-        Pattern::Var(name) => vec![name],
-        Pattern::Arr(items) => items.iter_mut().flat_map(variables).collect(),
-        Pattern::Obj(fields) => fields.iter_mut().flat_map(|(_, inner)| variables(inner)).collect(),
+pub(crate) fn variables<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut &'s str> {
+    let mut found = Vec::new();
+    let mut pending = vec![pattern];
+    while let Some(pattern) = pending.pop() {
+        match pattern {
+            Pattern::Var(name) => found.push(name),
+            Pattern::Arr(items) => pending.extend(items.iter_mut().rev()),
+            Pattern::Obj(fields) => pending.extend(fields.iter_mut().rev().map(|(_, inner)| inner)),
+        }
     }
+    found
 }
 
 /// A filter's name and its number of arguments.
-pub(super) type Signature<'s> = (&'s str, usize);
+pub type Signature<'s> = (&'s str, usize);
 
 /// Returns every call in a term.
-pub(super) fn calls<'s>(node: &mut Node<'s>) -> Vec<Signature<'s>> {
+pub fn calls<'s>(node: &mut Node<'s>) -> Vec<Signature<'s>> {
     let mut found = Vec::new();
     let mut pending = vec![node];
     while let Some(node) = pending.pop() {

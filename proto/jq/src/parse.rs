@@ -3,10 +3,11 @@
 //! jaq's own parser lacks some forms, and gives `%` and `//` another precedence. This one also accepts everything that jaq's
 //! does, such as `1 < 2 == true` and `def @name`, because deployed functions may use it.
 
-use super::{
+use crate::{
     scanner::Scanner,
     tree::{self, Node, binary, bind, call, pipe, step, string},
 };
+use cairn_pool::Jq;
 use jaq_core::{
     load::{
         Arena,
@@ -16,8 +17,10 @@ use jaq_core::{
     ops::{Cmp, Math},
     path::{Opt, Part},
 };
+use std::collections::HashSet;
 
-type Parsed<T> = Result<T, String>;
+/// The error is a message for the user.
+pub type Parsed<T> = Result<T, String>;
 
 /// Each operator with jq's precedence. A symbol comes before those that are its prefix.
 const OPERATORS: [(&str, u8, BinaryOp<&str>); 22] = [
@@ -48,36 +51,100 @@ const OPERATORS: [(&str, u8, BinaryOp<&str>); 22] = [
 /// Operators up to this precedence associate to the right.
 const RIGHT_ASSOCIATIVE_MAX: u8 = 2;
 
+/// The greatest height of a [`bounded`] tree. It also limits the parser's recursion.
+const HEIGHT_MAX: usize = 4096;
+/// The greatest size of a [`bounded`] tree. Only the copies that `?//` makes can reach it within a function's 64 KiB.
+const SIZE_MAX: usize = 300_000;
+/// What a level of a pattern adds to the height. Each level visits all variables below it, so patterns must stay shallow.
+const PATTERN_HEIGHT: usize = 64;
+
 /// How tightly `//` and `%` bind.
 #[derive(Clone, Copy)]
-pub(super) enum Precedence {
+pub enum Precedence {
+    /// As in jq.
     Jq,
     /// As in release 0.1.1: `//` binds more tightly than the assignments, and `%` more tightly than `*` and `/`.
     Jaq,
 }
 
-/// Parses a whole expression. `arena` stores the literals that are not in the source.
-pub(super) fn expression<'s>(source: &'s str, precedence: Precedence, arena: &'s Arena) -> Parsed<Node<'s>> {
-    let mut parser = Parser { input: Scanner::new(source), precedence, arena };
-    if ["import", "include", "module"].iter().any(|keyword| parser.input.skip(keyword)) {
-        return Err("a function cannot load modules; copy their definitions into the expression".into());
+impl Precedence {
+    /// A worker of release 0.1.1 also runs a definition whose numbers are strings, and all workers must compute the same (decision 084).
+    #[must_use]
+    pub fn of(code: &Jq) -> Self {
+        if code.numbers_as_strings { Self::Jaq } else { Self::Jq }
     }
-    let body = parser.term()?;
-    if parser.input.peek().is_empty() { Ok(body) } else { Err(parser.input.error("an operator or the end")) }
+}
+
+/// Parses a whole expression. `arena` stores the literals that are not in the source.
+pub fn expression<'s>(source: &'s str, precedence: Precedence, arena: &'s Arena) -> Parsed<Node<'s>> {
+    Parser::new(source, precedence, arena).expression()
+}
+
+/// Like [`expression`], for a process that must survive any text. Returns `None` if the tree would be too high or too large.
+pub(crate) fn bounded<'s>(
+    source: &'s str,
+    precedence: Precedence,
+    arena: &'s Arena,
+) -> Option<Parsed<Node<'s>>> {
+    let mut parser = Parser { is_bounded: true, ..Parser::new(source, precedence, arena) };
+    let parsed = parser.expression();
+    (!parser.exceeds_limits()).then_some(parsed)
 }
 
 /// Parses the definition that `source` starts with, after its keyword `def`.
-pub(super) fn definition<'s>(source: &'s str, arena: &'s Arena) -> Parsed<Def<&'s str>> {
-    Parser { input: Scanner::new(source), precedence: Precedence::Jq, arena }.definition()
+pub fn definition<'s>(source: &'s str, arena: &'s Arena) -> Parsed<Def<&'s str>> {
+    Parser::new(source, Precedence::Jq, arena).definition()
 }
 
 struct Parser<'s> {
     input: Scanner<'s>,
     precedence: Precedence,
     arena: &'s Arena,
+    is_bounded: bool,
+    /// The number of levels above the current term.
+    depth: usize,
+    /// `depth` plus the height of what the current level has parsed so far.
+    height: usize,
+    /// Estimates the number of nodes.
+    size: usize,
 }
 
 impl<'s> Parser<'s> {
+    fn new(source: &'s str, precedence: Precedence, arena: &'s Arena) -> Self {
+        let input = Scanner::new(source.strip_prefix('\u{feff}').unwrap_or(source));
+        Self { input, precedence, arena, is_bounded: false, depth: 0, height: 0, size: 0 }
+    }
+
+    fn expression(&mut self) -> Parsed<Node<'s>> {
+        if ["import", "include", "module"].iter().any(|keyword| self.input.skip(keyword)) {
+            return Err("a function cannot load modules; copy their definitions into the expression".into());
+        }
+        let body = self.term()?;
+        if self.input.peek().is_empty() { Ok(body) } else { Err(self.input.error("an operator or the end")) }
+    }
+
+    fn exceeds_limits(&self) -> bool {
+        self.is_bounded && (self.height > HEIGHT_MAX || self.size > SIZE_MAX)
+    }
+
+    /// Records that the current level puts `levels` nodes above what it has parsed.
+    fn grow(&mut self, levels: usize) -> Parsed<()> {
+        self.height += levels;
+        self.size = self.size.saturating_add(1);
+        if self.exceeds_limits() { Err("the expression is too complex".into()) } else { Ok(()) }
+    }
+
+    /// Parses a part that lies `levels` deeper. Every recursion of the parser passes through here.
+    fn nested<T>(&mut self, levels: usize, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        let outer_height = std::mem::replace(&mut self.height, self.depth);
+        self.depth += levels;
+        self.grow(levels)?;
+        let parsed = parse(self)?;
+        self.depth -= levels;
+        self.height = self.height.max(outer_height);
+        Ok(parsed)
+    }
+
     fn term(&mut self) -> Parsed<Node<'s>> {
         self.pipeline(true)
     }
@@ -90,11 +157,14 @@ impl<'s> Parser<'s> {
 
     /// In an object's value, a comma ends the pipeline.
     fn pipeline(&mut self, has_commas: bool) -> Parsed<Node<'s>> {
-        let mut left = self.binding(has_commas)?;
-        while has_commas && self.input.skip(",") {
-            left = binary(left, BinaryOp::Comma, self.binding(has_commas)?);
-        }
-        Ok(if self.input.skip("|") { pipe(left, self.pipeline(has_commas)?) } else { left })
+        self.nested(1, |parser| {
+            let mut left = parser.binding(has_commas)?;
+            while has_commas && parser.input.skip(",") {
+                left = binary(left, BinaryOp::Comma, parser.binding(has_commas)?);
+                parser.grow(1)?;
+            }
+            Ok(if parser.input.skip("|") { pipe(left, parser.pipeline(has_commas)?) } else { left })
+        })
     }
 
     fn binding(&mut self, has_commas: bool) -> Parsed<Node<'s>> {
@@ -109,15 +179,25 @@ impl<'s> Parser<'s> {
             last = self.pattern()?;
         }
         self.input.expect("|")?;
+        let size_before = self.size;
         let body = self.pipeline(has_commas)?;
         if fallible.is_empty() {
             return Ok(binary(source, BinaryOp::Pipe(Some(last)), body));
         }
-        Ok(bind(source, "$!source", alternatives(fallible, last, &body)))
+        let names: Vec<_> =
+            fallible.iter_mut().chain([&mut last]).flat_map(tree::variables).map(|name| *name).collect();
+        // Each pattern gets a copy of the body.
+        self.size = self.size.saturating_add((self.size - size_before).saturating_mul(fallible.len()));
+        self.grow(names.len() + 2 * fallible.len())?;
+        Ok(bind(source, "$!source", alternatives(fallible, last, names, &body)))
     }
 
     /// Parses operands that are joined by operators of at least the given precedence.
     fn operation(&mut self, precedence_min: u8) -> Parsed<Node<'s>> {
+        self.nested(1, |parser| parser.operators(precedence_min))
+    }
+
+    fn operators(&mut self, precedence_min: u8) -> Parsed<Node<'s>> {
         let mut left = self.operand()?;
         loop {
             self.input.peek();
@@ -137,11 +217,16 @@ impl<'s> Parser<'s> {
             self.input = ahead;
             let right = self.operation(precedence + u8::from(precedence > RIGHT_ASSOCIATIVE_MAX))?;
             left = binary(left, operator.clone(), right);
+            self.grow(1)?;
         }
     }
 
     /// Parses a primary term with its suffixes. A `?` directly after an index covers only that index.
     fn operand(&mut self) -> Parsed<Node<'s>> {
+        self.nested(1, Self::suffixed)
+    }
+
+    fn suffixed(&mut self) -> Parsed<Node<'s>> {
         let mut term = self.primary()?;
         loop {
             if let Some(part) = self.suffix()? {
@@ -151,6 +236,7 @@ impl<'s> Parser<'s> {
             } else {
                 return Ok(term);
             }
+            self.grow(1)?;
         }
     }
 
@@ -288,6 +374,7 @@ impl<'s> Parser<'s> {
     fn list<T>(&mut self, item: fn(&mut Self) -> Parsed<T>, separator: &str, end: &str) -> Parsed<Vec<T>> {
         let mut items = vec![item(self)?];
         while self.input.skip(separator) {
+            self.grow(0)?;
             items.push(item(self)?);
         }
         self.input.expect(end)?;
@@ -299,6 +386,7 @@ impl<'s> Parser<'s> {
         let mut fields = Vec::new();
         while !self.input.skip("}") {
             fields.push(field(self)?);
+            self.grow(0)?;
             if !self.input.skip(",") {
                 self.input.expect("}")?;
                 break;
@@ -339,6 +427,7 @@ impl<'s> Parser<'s> {
         let mut parts = Vec::new();
         loop {
             parts.extend(Some(self.input.plain_text()).filter(|text| !text.is_empty()).map(StrPart::Str));
+            self.grow(0)?;
             if self.input.skip("\"") {
                 return Ok(Term::Str(format, parts));
             } else if self.input.skip("\\(") {
@@ -350,6 +439,10 @@ impl<'s> Parser<'s> {
     }
 
     fn pattern(&mut self) -> Parsed<Pattern<&'s str>> {
+        self.nested(PATTERN_HEIGHT, Self::pattern_level)
+    }
+
+    fn pattern_level(&mut self) -> Parsed<Pattern<&'s str>> {
         if self.input.skip("[") {
             return Ok(Pattern::Arr(self.list(Self::pattern, ",", "]")?));
         }
@@ -358,10 +451,10 @@ impl<'s> Parser<'s> {
         }
         let mut fields: Vec<_> = self.fields(Self::pattern_field)?.into_iter().flatten().collect();
         // If several fields bind one variable, jq uses the first and jaq the last.
-        let mut bound = Vec::new();
+        let mut bound: HashSet<&str> = HashSet::new();
         for (_, pattern) in &mut fields {
             let (repeated, new): (Vec<_>, _) =
-                tree::variables(pattern).into_iter().partition(|name| bound.contains(&**name));
+                tree::variables(pattern).into_iter().partition(|name| bound.contains(**name));
             repeated.into_iter().for_each(|name| *name = "$!unused");
             bound.extend(new.into_iter().map(|name| *name));
         }
@@ -381,14 +474,13 @@ impl<'s> Parser<'s> {
     }
 }
 
-/// Expands `$!source as first ?// last | body`. An error moves on to the next pattern, and the variables of the others are null.
+/// Expands `$!source as first ?// last | body`. An error moves on to the next pattern, and the other `names` are null.
 fn alternatives<'s>(
-    mut fallible: Vec<Pattern<&'s str>>,
-    mut last: Pattern<&'s str>,
+    fallible: Vec<Pattern<&'s str>>,
+    last: Pattern<&'s str>,
+    names: Vec<&'s str>,
     body: &Node<'s>,
 ) -> Node<'s> {
-    let names: Vec<_> =
-        fallible.iter_mut().chain([&mut last]).flat_map(tree::variables).map(|name| *name).collect();
     let attempt = |pattern| binary(Term::Var("$!source"), BinaryOp::Pipe(Some(pattern)), body.clone());
     let attempts = fallible.into_iter().rev().fold(attempt(last), |next, pattern| {
         Term::TryCatch(attempt(pattern).into(), Some(pipe(Term::Var("$!input"), next).into()))

@@ -2,7 +2,7 @@
 
 /// A position in an expression.
 #[derive(Clone, Copy)]
-pub(super) struct Scanner<'s> {
+pub(crate) struct Scanner<'s> {
     source: &'s str,
     rest: &'s str,
 }
@@ -21,7 +21,7 @@ fn after_digits(text: &str) -> Option<&str> {
 }
 
 impl<'s> Scanner<'s> {
-    pub(super) fn new(source: &'s str) -> Self {
+    pub(crate) fn new(source: &'s str) -> Self {
         Self { source, rest: source }
     }
 
@@ -33,7 +33,7 @@ impl<'s> Scanner<'s> {
     }
 
     /// Skips whitespace and comments, and returns the remaining text. An unescaped backslash continues a comment on the next line.
-    pub(super) fn peek(&mut self) -> &'s str {
+    pub(crate) fn peek(&mut self) -> &'s str {
         self.rest = self.rest.trim_start();
         while self.rest.starts_with('#') {
             loop {
@@ -50,25 +50,25 @@ impl<'s> Scanner<'s> {
     }
 
     /// Consumes a symbol or a whole keyword if it is next.
-    pub(super) fn skip(&mut self, token: &str) -> bool {
+    pub(crate) fn skip(&mut self, token: &str) -> bool {
         let is_complete =
             |rest: &&str| !token.starts_with(is_name_start) || after_name(rest).len() == rest.len();
         self.peek().strip_prefix(token).filter(is_complete).map(|rest| self.rest = rest).is_some()
     }
 
     /// Consumes a token that must be next.
-    pub(super) fn expect(&mut self, token: &str) -> Result<(), String> {
+    pub(crate) fn expect(&mut self, token: &str) -> Result<(), String> {
         if self.skip(token) { Ok(()) } else { Err(self.error(&format!("`{token}`"))) }
     }
 
     /// Consumes a name that directly follows `prefix`, and returns both.
-    pub(super) fn name(&mut self, prefix: &str) -> Option<&'s str> {
+    pub(crate) fn name(&mut self, prefix: &str) -> Option<&'s str> {
         let name = self.peek().strip_prefix(prefix).filter(|name| name.starts_with(is_name_start))?;
         Some(self.advance(after_name(name)))
     }
 
     /// Consumes a number without a sign, such as `1`, `1.`, `.5` or `1e-3`.
-    pub(super) fn number(&mut self) -> Option<&'s str> {
+    pub(crate) fn number(&mut self) -> Option<&'s str> {
         let text = self.peek();
         let mantissa_end = match after_digits(text) {
             Some(rest) => rest.strip_prefix('.').map_or(rest, |rest| after_digits(rest).unwrap_or(rest)),
@@ -80,12 +80,12 @@ impl<'s> Scanner<'s> {
     }
 
     /// Inside a string, consumes the text before the next quote or backslash.
-    pub(super) fn plain_text(&mut self) -> &'s str {
+    pub(crate) fn plain_text(&mut self) -> &'s str {
         self.advance(self.rest.trim_start_matches(|character| !matches!(character, '"' | '\\')))
     }
 
     /// Inside a string, consumes one escape sequence, or two that form a surrogate pair.
-    pub(super) fn escape(&mut self) -> Result<char, String> {
+    pub(crate) fn escape(&mut self) -> Result<char, String> {
         let Some(escaped) = self.rest.strip_prefix('\\') else { return Err(self.error("a closing quote")) };
         let simple = "\"\\/bfnrt".chars().zip("\"\\/\u{8}\u{c}\n\r\t".chars());
         for (letter, character) in simple {
@@ -109,12 +109,12 @@ impl<'s> Scanner<'s> {
     }
 
     /// Returns the number of the current line, from 1.
-    pub(super) fn line(&self) -> usize {
-        self.passed().split('\n').count()
+    pub(crate) fn line(&self) -> usize {
+        self.passed().bytes().filter(|byte| *byte == b'\n').count() + 1
     }
 
     /// Returns the message for a syntax error at the current position.
-    pub(super) fn error(&self, expected: &str) -> String {
+    pub(crate) fn error(&self, expected: &str) -> String {
         if self.rest.is_empty() {
             return format!("expected {expected} at the end");
         }
