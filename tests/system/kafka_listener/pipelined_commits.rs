@@ -71,3 +71,29 @@ async fn pipelined_commits_share_syncs_and_apply_in_order() -> Result<()> {
     ensure!(syncs < COMMITS * 2 / 3, "{COMMITS} commits took {syncs} syncs");
     server.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn audit_log_has_the_rewind_of_a_commit_in_flight() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("audit.jsonl");
+    let flag = format!("--audit-log={}", file.display());
+    let mut server = TestServer::start_with(&["--offsets-topic-partitions=1", &flag]).await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    eventually("a loaded coordinator", async || {
+        let response = server.connect().await?.call(VERSION, &commit(-1, 10)).await?;
+        Ok(response.topics[0].partitions[0].error_code.is_none().then_some(()))
+    })
+    .await?;
+
+    let mut requests = BytesMut::new();
+    for (number, offset) in (1..).zip([500, 10]) {
+        requests.put(request_frame(number, None, VERSION, &commit(-1, offset))?);
+    }
+    server.kafka.send_bytes(&requests).await?;
+    eventually("the rewind is in the audit log", async || {
+        let lines = std::fs::read_to_string(&file)?;
+        Ok(lines.split_once("read/0 to 500").filter(|parts| parts.1.contains("read/0 to 10")).map(drop))
+    })
+    .await?;
+    server.stop().await
+}

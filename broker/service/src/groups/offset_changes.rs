@@ -10,10 +10,12 @@ use cairn_coordinator::{
     CommittedOffsets, DeletedOffsets,
     groups::{MemberRef, PartitionKey},
 };
-use std::collections::BTreeSet;
+use futures_util::future::Either;
+use std::{collections::BTreeSet, future::ready};
 
 impl Groups {
-    /// Submits a commit to the log, where it precedes all later ones. The result completes when the offsets are durable.
+    /// Submits a commit to the log, where it precedes all later ones. The result completes when the offsets are durable. An
+    /// audited commit is complete when this returns.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -27,15 +29,18 @@ impl Groups {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
         let audit = self.audit_commit(context, group, member, &offsets);
         let commit = self.coordinator.commit(&context.client(), group, member, offsets);
-        Ok(async move {
+        let is_audited = audit.is_some();
+        let durable = async move {
             let committed =
                 self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
             let committed = committed.unwrap_or_else(|| Err(timeout_error()));
             if let Some(audit) = audit {
                 audit.finish(&committed, false);
             }
-            Ok(committed?)
-        })
+            committed.map_err(GroupCallError::from)
+        };
+        // The audit compares a commit with the durable offsets, so it would miss the rewind of a commit that is still in flight.
+        Ok(if is_audited { Either::Left(ready(durable.await)) } else { Either::Right(durable) })
     }
 
     /// Sets the offsets of an empty group. They are durable when this returns.
