@@ -145,9 +145,11 @@ async fn first_response_after_a_kill_has_the_new_leader() -> Result<bool> {
     ensure!(metadata.brokers.iter().any(|broker| broker.node_id == leader), "{metadata:?}");
     if entry.leader_id != leader {
         // An admin client sends this request before it lists the groups of every broker.
-        let brokers_only = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let brokers = connection.call(12, &brokers_only).await?.brokers;
-        ensure!(brokers.iter().all(|broker| broker.node_id != leader), "{brokers:?}");
+        for topics in [Some(Vec::new()), None] {
+            let brokers =
+                connection.call(12, &MetadataRequest { topics, ..Default::default() }).await?.brokers;
+            ensure!(brokers.iter().all(|broker| broker.node_id != leader), "{brokers:?}");
+        }
         let failed_over = Instant::now();
         while connection.call(12, &metadata_request("t")).await?.brokers.len() > 2 {
             ensure!(failed_over.elapsed() < Duration::from_secs(15), "broker {leader} is still listed");

@@ -6,7 +6,7 @@
 //! successor.
 //!
 //! If a response names the new leader but omits the old one, librdkafka switches only at its next refresh, a second later. A
-//! leader that has just died therefore stays listed, but only in responses with one of its replicas. Admin clients request no
+//! leader that has just died therefore stays listed, but only for requests that name one of its topics. Admin clients name no
 //! topics before they call every broker, and wait for a dead one until they time out.
 //!
 //! After a controlled shutdown a broker stays listed only briefly, because sarama keeps returning to a listed follower.
@@ -58,11 +58,10 @@ pub(super) async fn handle(
     let broker = &call.shared.broker;
     broker.partitions().await_failover().await;
     let may_create = request.allow_auto_topic_creation && call.shared.options.auto_create_topics;
-    let mut topics = match &request.topics {
-        Some(requested) if call.version > 0 || !requested.is_empty() => {
-            requested_topics(call, requested, may_create).await?
-        }
-        _ => all_topics(&call.view()?),
+    let named = request.topics.as_ref().filter(|requested| call.version > 0 || !requested.is_empty());
+    let mut topics = match named {
+        Some(requested) => requested_topics(call, requested, may_create).await?,
+        None => all_topics(&call.view()?),
     };
     let view = call.view()?;
     if request.include_topic_authorized_operations {
@@ -76,7 +75,11 @@ pub(super) async fn handle(
     }
     let mut lost = broker.partitions().recently_lost_leaders();
     // librdkafka and franz-go give up their requests to a broker once it is not listed.
-    lost.retain(|id| !call.shared.frozen_brokers.contains(*id) && has_replica(&topics, broker_number(*id)));
+    lost.retain(|id| {
+        !call.shared.frozen_brokers.contains(*id)
+            && named.is_some()
+            && has_replica(&topics, broker_number(*id))
+    });
     let mut listed: Vec<_> = kafka_brokers_with(&view, &lost).collect();
     if listed.is_empty() {
         // After an empty list, librdkafka can drop all its brokers and never reconnect.
