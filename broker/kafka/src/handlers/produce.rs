@@ -24,16 +24,12 @@ use cairn_proto::{
     },
     record::{BatchError, BatchHeader, Compression},
 };
-use cairn_replication::{
-    Acks, ProduceError, ProduceRequest, Produced, TransactionRejection, TransactionalWriter,
-};
+use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use cairn_service::{Access, Broker, Context, PendingBatches, TopicAccessError};
 use std::{sync::Arc, time::Duration};
 
 /// The first version that allows zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
-/// The first version that knows `TRANSACTION_ABORTABLE`.
-const ABORTABLE_SINCE: i16 = 11;
 /// The first version in which a batch adds its partition to the transaction (KIP-890).
 const REGISTERS_SINCE: i16 = 12;
 
@@ -150,11 +146,6 @@ impl PendingProduce {
         let mut encode = |(index, outcome): (i32, Result<TopicPartition, ApiError>)| {
             let response = match outcome {
                 Ok(partition) => match outcomes.next().flatten() {
-                    Some(Err(error @ ProduceError::Transaction(TransactionRejection::NotRegistered)))
-                        if self.reply_header.version >= ABORTABLE_SINCE =>
-                    {
-                        not_appended(index, ErrorCode::TRANSACTION_ABORTABLE, &error)
-                    }
                     Some(Err(error)) => {
                         broker.partitions().record_invalid_batch(&self.context, partition.topic, &error);
                         let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
