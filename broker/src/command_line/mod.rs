@@ -17,7 +17,7 @@ mod signals;
 pub use exit_code::Exit;
 
 use crate::{
-    config::{Config, ConfigError, LogFormat, Resolved, Sources},
+    config::{Config, ConfigError, LogFormat, Notices, Resolved, Sources},
     node::{Node, NodeFailure},
     telemetry::{
         self,
@@ -58,7 +58,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .collect();
-    let (resolved, warnings) = match resolve(parsed.config_file.as_deref(), environment, parsed.flags) {
+    let (resolved, notices) = match resolve(parsed.config_file.as_deref(), environment, parsed.flags) {
         Ok(resolved) => resolved,
         Err(error) => {
             match early_printer() {
@@ -71,7 +71,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     if parsed.print_config {
-        for warning in &warnings {
+        for warning in &notices.warnings {
             banner::print_error(warning);
         }
         banner::print(&resolved.to_toml());
@@ -80,7 +80,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     match parsed.health_check {
         Some(probe) => print_result(health_check::run(&resolved.config, probe)).into(),
         None if parsed.set_advertised => print_result(advertised::send(&resolved)).into(),
-        None => serve(&resolved, &warnings).into(),
+        None => serve(&resolved, &notices).into(),
     }
 }
 
@@ -98,27 +98,27 @@ fn print_result(result: Result<String, String>) -> Exit {
     }
 }
 
-/// Reads the configuration file, if there is one, and merges all sources. Also returns the warnings to log.
+/// Reads the configuration file, if there is one, and merges all sources. Also returns the notices to log.
 fn resolve(
     config_file: Option<&str>,
     environment: Vec<(String, String)>,
     flags: Vec<(String, String)>,
-) -> Result<(Resolved, Vec<String>), ConfigError> {
+) -> Result<(Resolved, Notices), ConfigError> {
     let file = match config_file {
         None => None,
         Some(path) => Some((path.to_owned(), paths::read_config(path)?)),
     };
-    let (mut resolved, warnings) = Resolved::with_warnings(&Sources { file, environment, flags })?;
+    let (mut resolved, notices) = Resolved::with_notices(&Sources { file, environment, flags })?;
     for path in resolved.config.paths_mut() {
         *path = paths::expand_home(path);
     }
     let extra = resolved.config.extra_directories().into_iter();
     let extra: Vec<_> = extra.map(|path| paths::expand_home(&path).display().to_string()).collect();
     resolved.config.extra_data_dirs = extra.join(",");
-    Ok((resolved, warnings))
+    Ok((resolved, notices))
 }
 
-fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
+fn serve(resolved: &Resolved, notices: &Notices) -> Exit {
     let config = &resolved.config;
     let printer = printer(config);
     if printer.format == Format::Json {
@@ -128,8 +128,11 @@ fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
         banner::print_fatal(printer, &problem);
         return Exit::Usage;
     }
-    for warning in warnings {
+    for warning in &notices.warnings {
         tracing::warn!("{warning}");
+    }
+    if let Some(applied) = &notices.applied {
+        tracing::info!("{applied}");
     }
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()

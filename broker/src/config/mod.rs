@@ -52,17 +52,26 @@ pub struct Resolved {
     pub origins: BTreeMap<&'static str, Origin>,
 }
 
+/// What the broker logs about its environment variables at startup.
+#[derive(Debug)]
+pub(crate) struct Notices {
+    /// Name the variables that the broker ignores or adjusts.
+    pub(crate) warnings: Vec<String>,
+    /// Names Kafka's variables that apply.
+    pub(crate) applied: Option<String>,
+}
+
 impl Resolved {
     /// Merges the sources.
     ///
     /// # Errors
     /// Returns the first error in any source, or a conflict between values.
     pub fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
-        Self::with_warnings(&sources).map(|(resolved, _)| resolved)
+        Self::with_notices(&sources).map(|(resolved, _)| resolved)
     }
 
-    /// Merges the sources, and also returns the warnings about ignored environment variables.
-    pub(crate) fn with_warnings(sources: &Sources) -> Result<(Self, Vec<String>), ConfigError> {
+    /// Merges the sources, and also returns the notices about environment variables.
+    pub(crate) fn with_notices(sources: &Sources) -> Result<(Self, Notices), ConfigError> {
         Self::on_host(sources, Machine::detect(), &host_name::get())
     }
 
@@ -70,7 +79,7 @@ impl Resolved {
         sources: &Sources,
         machine: &Machine,
         host_name: &str,
-    ) -> Result<(Self, Vec<String>), ConfigError> {
+    ) -> Result<(Self, Notices), ConfigError> {
         let own = own_settings(sources)?;
         let is_on = |setting: &&sources::Setting| setting.value == Value::Switch(true);
         let mut settings = defaults(machine);
@@ -84,7 +93,7 @@ impl Resolved {
         };
         let mut values = BTreeMap::new();
         let mut origins = BTreeMap::new();
-        for setting in settings.into_iter().chain(kafka.settings) {
+        for setting in settings.into_iter().chain(kafka.settings.iter().cloned()) {
             values.insert(setting.key.name, setting.value);
             origins.insert(setting.key.name, setting.origin);
         }
@@ -104,9 +113,10 @@ impl Resolved {
                 machine::compaction_memory_per_directory(config.compaction_memory_bytes, directories);
         }
         config.check()?;
+        kafka.check_ports(&config)?;
         let mut warnings = sources::environment_warnings(&sources.environment);
-        warnings.extend(kafka.warning);
-        Ok((Self { config, origins }, warnings))
+        warnings.extend(kafka.warnings);
+        Ok((Self { config, origins }, Notices { warnings, applied: kafka.applied }))
     }
 
     /// Renders a TOML file that reproduces this configuration.

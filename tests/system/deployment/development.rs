@@ -25,7 +25,8 @@ fn kafka_variables_apply_in_development_mode_and_are_otherwise_named() -> Result
         let output = broker.output();
         let is_dev = dev == "true";
         ensure!(output.contains(r#""relaxed":"group-initial-rebalance-delay-ms=0 "#) == is_dev, "{output}");
-        ensure!(output.contains("KAFKA_NUM_PARTITIONS") != is_dev, "{output}");
+        ensure!(output.contains("applying Kafka's variables KAFKA_NUM_PARTITIONS") == is_dev, "{output}");
+        ensure!(output.contains("ignoring Kafka's variables KAFKA_NUM_PARTITIONS") != is_dev, "{output}");
         ensure!(output.contains("KAFKA_SSL_KEY_PASSWORD") && !output.contains("hunter2"), "{output}");
         stop_cleanly(broker)?;
     }

@@ -1,7 +1,10 @@
 //! Works out the listeners for clients from Kafka's four settings for listeners. Does no I/O.
 
 use super::{ConfigError, Properties, Variable};
-use crate::config::addresses;
+use crate::{
+    config::{Config, Key, addresses},
+    service::ListenerKind,
+};
 use cairn_metadata::DEFAULT_LISTENER;
 
 const BOUND: &str = "listeners";
@@ -9,6 +12,9 @@ const ADVERTISED: &str = "advertised.listeners";
 pub(super) const PROTOCOLS: &str = "listener.security.protocol.map";
 pub(super) const CONTROLLERS: &str = "controller.listener.names";
 pub(super) const NAMES: &[&str] = &[BOUND, ADVERTISED, PROTOCOLS, CONTROLLERS];
+
+pub(super) const LOOPBACK: &str = "127.0.0.1";
+const WILDCARDS: [&str; 3] = ["", "0.0.0.0", "[::]"];
 
 const PLAINTEXT: &str = "PLAINTEXT";
 const SECURE_PROTOCOLS: [&str; 3] = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
@@ -27,6 +33,8 @@ pub(super) struct Endpoints<'a> {
     /// The listener on Kafka's usual port, or else the first.
     pub(super) default: Endpoint,
     pub(super) others: Vec<Endpoint>,
+    /// The names of the listeners that are neither advertised nor a controller's.
+    pub(super) unadvertised: Vec<String>,
     pub(super) bound_by: Variable<'a>,
     pub(super) advertised_by: Variable<'a>,
 }
@@ -41,9 +49,11 @@ struct Entry<'a> {
 }
 
 /// Returns the advertised listeners, without the controllers'. Returns `None` if no variable lists any listeners.
+/// Without Kafka's `listeners`, each one binds `default_host`.
 pub(super) fn translate<'a>(
     properties: &Properties<'a>,
     host_name: &str,
+    default_host: &str,
 ) -> Result<Option<Endpoints<'a>>, ConfigError> {
     let bound_by = properties.get(BOUND).copied();
     let Some(advertised_by) = properties.get(ADVERTISED).copied().or(bound_by) else {
@@ -55,9 +65,11 @@ pub(super) fn translate<'a>(
     };
     let bound = bound_by.map(parse).transpose()?;
     let controllers = properties.get(CONTROLLERS).map_or("", |variable| variable.value);
-    let mut endpoints = Vec::new();
+    let is_controller =
+        |name: &str| items(controllers).any(|controller| controller.eq_ignore_ascii_case(name));
+    let mut endpoints: Vec<Endpoint> = Vec::new();
     for Entry { name, host, port } in parse(advertised_by)? {
-        if items(controllers).any(|controller| controller.eq_ignore_ascii_case(&name)) {
+        if is_controller(&name) {
             continue;
         }
         require_plain_text(&name, properties, advertised_by)?;
@@ -68,15 +80,21 @@ pub(super) fn translate<'a>(
                 })?;
                 format!("{}:{}", entry.host, entry.port)
             }
-            // Confluent's image then listens on every interface, at the advertised port.
-            None => format!(":{port}"),
+            None => format!("{default_host}:{port}"),
         };
-        let host = if ["", "0.0.0.0", "[::]"].contains(&host) { host_name } else { host };
+        let host = if WILDCARDS.contains(&host) { host_name } else { host };
         endpoints.push(Endpoint { name: name.to_lowercase(), address, advertised: format!("{host}:{port}") });
     }
     if endpoints.is_empty() {
         return Err(advertised_by.error("no listener is for clients; Cairn needs no separate controller"));
     }
+    let is_served = |name: &str| endpoints.iter().any(|endpoint| endpoint.name.eq_ignore_ascii_case(name));
+    let unadvertised: Vec<String> = bound
+        .unwrap_or_default()
+        .into_iter()
+        .map(|entry| entry.name)
+        .filter(|name| !is_controller(name.as_str()) && !is_served(name.as_str()))
+        .collect();
     let usual_port = format!(":{}", addresses::default_port("listen-kafka"));
     let default = endpoints
         .iter()
@@ -86,9 +104,36 @@ pub(super) fn translate<'a>(
     Ok(Some(Endpoints {
         default,
         others: endpoints,
+        unadvertised,
         bound_by: bound_by.unwrap_or(advertised_by),
         advertised_by,
     }))
+}
+
+/// The key of the gRPC, HTTP or internal listener that also binds `address`, as its environment variable.
+pub(super) fn colliding_variable(address: &str, config: &Config) -> Option<String> {
+    let mut others = vec![("listen-internal", String::from(config.listen_internal.clone()))];
+    for listener in config.client_listeners().unwrap_or_default() {
+        if listener.policy.kind != ListenerKind::Kafka {
+            others.push((listener.key, listener.policy.address));
+        }
+    }
+    let (key, _) = others.into_iter().find(|(_, other)| overlap(address, other))?;
+    Key::named(key).map(Key::variable)
+}
+
+/// Whether two `HOST:PORT` addresses cannot both be bound, as far as their text shows.
+fn overlap(first: &str, second: &str) -> bool {
+    let (Some((host, port)), Some((other_host, other_port))) =
+        (first.rsplit_once(':'), second.rsplit_once(':'))
+    else {
+        return false;
+    };
+    let hosts = [host, other_host];
+    let share_host = host == other_host
+        || hosts.iter().any(|name| WILDCARDS.contains(name))
+        || hosts.iter().all(|name| ["localhost", LOOPBACK].contains(name));
+    share_host && port == other_port && port != "0"
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {

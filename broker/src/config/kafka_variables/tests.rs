@@ -1,17 +1,20 @@
 //! Tests the translation through the resolution of a whole configuration.
 
 use crate::{
-    config::{Config, ConfigError, Machine, Resolved, Sources},
+    config::{Config, ConfigError, Machine, Notices, Resolved, Sources},
     service::ListenerKind,
 };
 
 /// Resolves `NAME=VALUE` words, on a host named `box`.
-fn resolve(variables: &str) -> Result<(Config, Vec<String>), ConfigError> {
+fn resolve_with_notices(variables: &str) -> Result<(Resolved, Notices), ConfigError> {
     let pairs = variables.split_whitespace().filter_map(|word| word.split_once('='));
     let environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let sources = Sources { environment, ..Sources::default() };
-    let (resolved, warnings) = Resolved::on_host(&sources, Machine::detect(), "box")?;
-    Ok((resolved.config, warnings))
+    Resolved::on_host(&sources, Machine::detect(), "box")
+}
+
+fn resolve(variables: &str) -> Result<(Config, Vec<String>), ConfigError> {
+    resolve_with_notices(variables).map(|(resolved, notices)| (resolved.config, notices.warnings))
 }
 
 fn in_dev(variables: &str) -> (Config, Vec<String>) {
@@ -97,7 +100,7 @@ fn own_settings_win_and_lists_are_merged() {
          KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT \
          CAIRN_ADVERTISE_KAFKA=own CAIRN_LISTENERS=kafka://:4?name=c&advertise=own",
     );
-    assert_eq!(listeners, ["default [::]:1 own:1", "b [::]:2 b:2", "c [::]:4 own:4"]);
+    assert_eq!(listeners, ["default 127.0.0.1:1 own:1", "b 127.0.0.1:2 b:2", "c [::]:4 own:4"]);
 }
 
 #[test]
@@ -113,11 +116,74 @@ fn advertised_listeners_are_served_and_the_one_on_9092_is_the_default() {
 
 #[test]
 fn missing_addresses_are_completed() {
-    assert_eq!(kafka_listeners("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://host:1"), ["default [::]:1 host:1"]);
+    assert_eq!(
+        kafka_listeners("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://host:1"),
+        ["default 127.0.0.1:1 host:1"]
+    );
     assert_eq!(kafka_listeners("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:1"), ["default 0.0.0.0:1 box:1"]);
     let both_spellings =
         "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://:2 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1";
-    assert_eq!(kafka_listeners(both_spellings), ["default [::]:2 box:2"]);
+    assert_eq!(kafka_listeners(both_spellings), ["default 127.0.0.1:2 box:2"]);
+}
+
+#[test]
+fn applied_variables_are_named_without_their_values() {
+    let variables = "KAFKA_LOG_RETENTION_MS=1000 KAFKA_LOG_RETENTION_BYTES=7 KAFKA_LOG_DIRS=/kafka";
+    let applied =
+        |dev: bool| resolve_with_notices(&format!("CAIRN_DEV={dev} {variables}")).unwrap().1.applied;
+    let expected = "applying Kafka's variables KAFKA_LOG_RETENTION_BYTES, KAFKA_LOG_RETENTION_MS";
+    assert_eq!(applied(true).as_deref(), Some(expected));
+    assert_eq!(applied(false), None);
+}
+
+#[test]
+fn numbers_that_kafka_accepts_are_clamped_and_named() {
+    let cases = [
+        ("KAFKA_BROKER_ID", "-1", ""),
+        ("KAFKA_SOCKET_REQUEST_MAX_BYTES", "2147483647", "CAIRN_KAFKA_REQUEST_BYTES_MAX=1GiB"),
+        ("KAFKA_CONNECTIONS_MAX_IDLE_MS", "-1", "CAIRN_KAFKA_IDLE_TIMEOUT_MS=86400000"),
+        ("KAFKA_GROUP_MAX_SIZE", "2147483647", "CAIRN_GROUP_MEMBERS_MAX=1000000"),
+        ("KAFKA_LOG_SEGMENT_BYTES", "1024", "CAIRN_TOPIC_DEFAULTS=segment.bytes=65536"),
+        ("KAFKA_LOG_RETENTION_MS", "-2", "CAIRN_TOPIC_DEFAULTS=retention.ms=-1"),
+    ];
+    for (name, value, equivalent) in cases {
+        let (config, warnings) = in_dev(&format!("{name}={value}"));
+        assert_eq!(config, in_dev(equivalent).0, "{name}");
+        assert!(warnings.len() == 1 && warnings[0].contains(name), "{warnings:?}");
+    }
+}
+
+#[test]
+fn listener_on_a_port_of_cairn_names_both_variables() {
+    for (port, other) in
+        [(9095, "CAIRN_LISTEN_GRPC"), (9096, "CAIRN_LISTEN_INTERNAL"), (9644, "CAIRN_LISTEN_HTTP")]
+    {
+        let variables = format!("CAIRN_DEV=true KAFKA_LISTENERS=PLAINTEXT://:{port}");
+        let message = resolve(&variables).unwrap_err().to_string();
+        assert!(message.contains("KAFKA_LISTENERS") && message.contains(other), "{message}");
+        resolve(&format!("{variables} {other}=127.0.0.1:1")).unwrap();
+    }
+    in_dev("KAFKA_LISTENERS=PLAINTEXT://127.0.0.2:9095");
+    in_dev("KAFKA_LISTENERS=PLAINTEXT://:0 CAIRN_LISTEN_GRPC=127.0.0.1:0");
+}
+
+#[test]
+fn listener_that_is_not_advertised_is_named() {
+    let (_, warnings) = in_dev(
+        "KAFKA_LISTENERS=PLAINTEXT://:1,EXTRA://:2,C://:3 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1 \
+         KAFKA_CONTROLLER_LISTENER_NAMES=C",
+    );
+    let expected = "Kafka's variable KAFKA_LISTENERS: ignoring the listeners that are not advertised: EXTRA";
+    assert_eq!(warnings, [expected]);
+}
+
+#[test]
+fn listener_that_is_only_advertised_binds_all_addresses_in_the_images() {
+    let variables = "KAFKA_ADVERTISED_LISTENERS=A://a:9092,B://b:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
+    for image in ["CAIRN_LISTEN_KAFKA=:9092", "CAIRN_LISTEN_GRPC=:9095"] {
+        let listeners = kafka_listeners(&format!("{image} {variables}"));
+        assert_eq!(listeners, ["default [::]:9092 a:9092", "b [::]:2 b:2"]);
+    }
 }
 
 #[test]
