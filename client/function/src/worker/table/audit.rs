@@ -23,6 +23,7 @@ pub(super) async fn repeat(task: &Task<'_>) -> Infallible {
             };
             task.set_damage(damage.map(failure));
         }
+        task.mark_audited();
         sleep(audit.pause).await;
     }
 }

@@ -288,7 +288,7 @@ impl<'a> Session<'a> {
         let append = self
             .finish_files()?
             .with_partitioning(requested_partitioning(&task.definition.spec))
-            .with_expiry(!task.is_damaged());
+            .with_expiry(task.may_expire());
         loop {
             let time_ms = commit_time_ms(task).await;
             let failure = match Box::pin(self.table.commit(&append, time_ms)).await {

@@ -35,6 +35,7 @@ struct Health {
     wait: Option<Failure>,
     /// What the last audit has found. The writer continues, and another would find the same.
     damage: Option<Failure>,
+    is_audited: bool,
     /// The fault that the status shows.
     shown: Option<Failure>,
     /// The times of the first and the latest fault since the table last had none.
@@ -42,6 +43,11 @@ struct Health {
 }
 
 impl Health {
+    /// Whether a commit may expire snapshots. A new writer waits for its first audit, because its predecessor may have found a fork.
+    fn allows_expiry(&self) -> bool {
+        self.is_audited && self.damage.is_none()
+    }
+
     fn fault(&self) -> Option<&Failure> {
         self.failure.as_ref().or(self.outage.as_ref()).or(self.stall.as_ref())
     }
@@ -209,8 +215,13 @@ impl<'a> Task<'a> {
         self.show(&mut health);
     }
 
-    pub(super) fn is_damaged(&self) -> bool {
-        self.health.lock().damage.is_some()
+    /// Records that an audit has ended, with or without a result.
+    pub(super) fn mark_audited(&self) {
+        self.health.lock().is_audited = true;
+    }
+
+    pub(super) fn may_expire(&self) -> bool {
+        self.health.lock().allows_expiry()
     }
 
     /// Shows why all partitions wait, unless there is a fault, until the result is dropped.
@@ -276,6 +287,16 @@ impl Drop for ShownWait<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expiry_needs_an_audit_that_found_no_damage() {
+        let mut health = Health::default();
+        assert!(!health.allows_expiry());
+        health.is_audited = true;
+        assert!(health.allows_expiry());
+        health.damage = Some(Failure::new(Cause::Environment, String::new()));
+        assert!(!health.allows_expiry());
+    }
 
     #[test]
     fn writer_resigns_only_after_repeated_faults_that_another_worker_may_not_have() {
