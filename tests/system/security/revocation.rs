@@ -44,10 +44,13 @@ async fn alter_credentials(
     }
 }
 
-fn deletion(names: &[&str]) -> AlterUserScramCredentialsRequest {
-    let deletions = names
-        .iter()
-        .map(|name| ScramCredentialDeletion { name: (*name).into(), mechanism: ScramSha512.code() });
+fn deletion(names: &[&str], mechanisms: &[Mechanism]) -> AlterUserScramCredentialsRequest {
+    let deletions = names.iter().flat_map(|name| {
+        mechanisms.iter().map(move |mechanism| ScramCredentialDeletion {
+            name: (*name).into(),
+            mechanism: mechanism.code(),
+        })
+    });
     AlterUserScramCredentialsRequest { deletions: deletions.collect(), ..Default::default() }
 }
 
@@ -85,8 +88,22 @@ async fn only_replacing_or_deleting_a_mechanism_revokes_the_password_for_all() -
         let login = sasl::scram(&mut secured.kafka().await?, mechanism, USER, password).await?;
         assert_eq!(login.error_code, ErrorCode::NONE, "{mechanism}");
     }
+    Ok(())
+}
 
-    assert_eq!(alter_credentials(&secured, deletion(&[USER])).await?, [ErrorCode::NONE]);
+#[tokio::test]
+async fn deleting_one_mechanism_keeps_the_other() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    assert_eq!(alter_credentials(&secured, deletion(&[USER], &[ScramSha256])).await?, [ErrorCode::NONE]);
+    for (mechanism, expected) in
+        [(ScramSha256, ErrorCode::SASL_AUTHENTICATION_FAILED), (ScramSha512, ErrorCode::NONE)]
+    {
+        let login = sasl::scram(&mut secured.kafka().await?, mechanism, USER, PASSWORD).await?;
+        assert_eq!(login.error_code, expected, "{mechanism}");
+    }
+    secured.user_client().await?;
+
+    assert_eq!(alter_credentials(&secured, deletion(&[USER], &[ScramSha512])).await?, [ErrorCode::NONE]);
     assert!(secured.user_client().await.is_err());
     Ok(())
 }
@@ -185,7 +202,7 @@ async fn last_administrator_is_removed_only_by_force() -> Result<()> {
     secured.admin.create_acls(&[Acl::allow("User:gone", Operation::Alter, Pattern::cluster())]).await?;
     assert_eq!(code(secured.admin.delete_user("admin").await), "INVALID_REQUEST");
     secured.grant(&[(Operation::Alter, Pattern::cluster())]).await?;
-    let both = alter_credentials(&secured, deletion(&["admin", USER])).await?;
+    let both = alter_credentials(&secured, deletion(&["admin", USER], &[ScramSha256, ScramSha512])).await?;
     assert_eq!(both, [ErrorCode::NONE, ErrorCode::INVALID_REQUEST]);
 
     let last = secured.user_client().await?.admin();

@@ -1,8 +1,8 @@
 //! `DescribeUserScramCredentials` and `AlterUserScramCredentials`. All changes of one user succeed or fail together.
 //!
-//! A change that only adds a mechanism keeps the user's other verifier. One that replaces or deletes a verifier removes the other
-//! too, because the broker cannot tell whether that belongs to the revoked password. Setting the stored verifier again, as a retry
-//! does, replaces nothing.
+//! Adding or deleting a mechanism keeps the user's other verifier. Replacing a verifier removes the other one, which would
+//! otherwise keep the old password working: users that Cairn creates have both, and the broker cannot tell whether two verifiers
+//! belong to one password. Setting the stored verifier again, as a retry does, replaces nothing.
 
 use super::{Call, acls::outcome_fields, create_topics::CONCURRENCY};
 use crate::error_code::{ApiError, api_error};
@@ -111,7 +111,8 @@ fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<S
     let is_stored = |mechanism: Mechanism| stored.iter().any(|credential| credential.mechanism == mechanism);
     let mut set = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut revokes = false;
+    let mut remove = Vec::new();
+    let mut is_replacement = false;
     for (code, new) in changes {
         let mechanism = Mechanism::from_code(code)
             .ok_or_else(|| (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "unknown mechanism".into()))?;
@@ -130,10 +131,10 @@ fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<S
                     &new.salted_password.0,
                 );
                 credential.check().map_err(unacceptable)?;
-                revokes |= is_stored(mechanism) && !stored.contains(&credential);
+                is_replacement |= is_stored(mechanism) && !stored.contains(&credential);
                 set.push(credential);
             }
-            None if is_stored(mechanism) => revokes = true,
+            None if is_stored(mechanism) => remove.push(mechanism),
             None => {
                 return Err((
                     ErrorCode::RESOURCE_NOT_FOUND,
@@ -142,6 +143,8 @@ fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<S
             }
         }
     }
-    let remove = if revokes { Mechanism::ALL.to_vec() } else { Vec::new() };
+    if is_replacement {
+        remove = Mechanism::ALL.to_vec();
+    }
     Ok(SecurityChange::AlterUser { name: name.to_owned(), set, remove })
 }
