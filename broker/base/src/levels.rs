@@ -94,6 +94,8 @@ pub enum Feature {
     ComparedLogs,
     /// Deletion and expiry by age follow the clocks of a majority.
     AgreedTime,
+    /// Every leader accepts batches up to Kafka's default `max.message.bytes`, so clients may fill them to that size.
+    KafkaBatchSize,
     /// A log that is behind its backup takes the backup's records.
     BackupCatchUp,
     /// The cost of checking who owns the store does not grow with the number of earlier claims.
@@ -142,6 +144,7 @@ impl Feature {
             Self::MetadataFormat6
             | Self::ComparedLogs
             | Self::AgreedTime
+            | Self::KafkaBatchSize
             | Self::BackupCatchUp
             | Self::BoundedClaims => 5,
         })

@@ -2,6 +2,7 @@
 
 use super::{TOPIC, TestServer};
 use anyhow::{Result, ensure};
+use cairn_client::{Client, NewTopic, ProduceError, Record};
 use cairn_proto::{
     record::BatchOptions,
     v1::{AlterTopicRequest, ErrorCode, admin_client::AdminClient},
@@ -9,6 +10,8 @@ use cairn_proto::{
 use cairn_tests::wire::{batch, produce, produce_request};
 
 const MIB: usize = 1 << 20;
+/// Kafka's default `max.message.bytes`.
+const DEFAULT_BATCH_BYTES_MAX: usize = 1_048_588;
 /// Allowance for the batch header and the record header.
 const FRAMING_BYTES: usize = 100;
 
@@ -20,9 +23,11 @@ async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
         let batch = batch(BatchOptions::default(), &[&vec![7; value_bytes]])?;
         produce(&server.channel, produce_request(1, server.topic_id.clone(), batch.into())).await
     };
-    let largest = send(MIB - FRAMING_BYTES).await?;
+    let framing_bytes =
+        batch(BatchOptions::default(), &[&vec![7; MIB - FRAMING_BYTES]])?.len() - (MIB - FRAMING_BYTES);
+    let largest = send(DEFAULT_BATCH_BYTES_MAX - framing_bytes).await?;
     ensure!(largest.error() == ErrorCode::None, "{largest:?}");
-    let too_large = send(MIB).await?;
+    let too_large = send(DEFAULT_BATCH_BYTES_MAX - framing_bytes + 1).await?;
     ensure!(too_large.error() == ErrorCode::BatchTooLarge, "{too_large:?}");
     ensure!(too_large.message.contains("(max.message.bytes)"), "{too_large:?}");
 
@@ -42,4 +47,32 @@ async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
     let largest = send(max - FRAMING_BYTES).await?;
     ensure!(largest.error() == ErrorCode::None, "{largest:?}");
     server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_get_the_default_batch_limit_that_older_leaders_accept() -> Result<()> {
+    for (level, default_bytes) in [("4", MIB), ("5", DEFAULT_BATCH_BYTES_MAX)] {
+        let fixture = crate::fixture()?;
+        let broker = fixture.broker().argument("--feature-level-max").argument(level).start()?;
+        let client = Client::connect(broker.grpc_address()).await?;
+        let own = NewTopic::named("own").config("max.message.bytes", DEFAULT_BATCH_BYTES_MAX.to_string());
+        client.admin().create_topic(own).await?;
+        client.admin().create_topic(NewTopic::named("default")).await?;
+        let producer = client.producer().build().await?;
+        for (topic, expected) in [("default", default_bytes), ("own", DEFAULT_BATCH_BYTES_MAX)] {
+            let configs = client.admin().describe_topic(topic).await?.configs;
+            let described = configs.iter().find(|config| config.name == "max.message.bytes");
+            assert_eq!(
+                described.map(|config| config.value.clone()),
+                Some(expected.to_string()),
+                "level {level}"
+            );
+            let error = producer.send_and_wait(Record::to(topic).value(vec![7; 2 * MIB])).await.err();
+            assert!(
+                matches!(error, Some(ProduceError::RecordTooLarge { limit_bytes, .. }) if limit_bytes == expected),
+                "level {level}, topic {topic}: {error:?}"
+            );
+        }
+    }
+    Ok(())
 }

@@ -198,7 +198,7 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
             ("default.replication.factor", "1", DEFAULT_SOURCE),
             ("offsets.topic.replication.factor", "1", DEFAULT_SOURCE),
             ("log.retention.ms", "604800000", DEFAULT_SOURCE),
-            ("message.max.bytes", "1048576", DEFAULT_SOURCE),
+            ("message.max.bytes", "1048588", DEFAULT_SOURCE),
             ("broker.id", "1", DEFAULT_SOURCE),
             ("journal-ring-bytes-max", "8388608", BROKER_SOURCE),
         ] {

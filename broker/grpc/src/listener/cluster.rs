@@ -111,7 +111,7 @@ fn response(update: MetadataUpdate, listener: &str) -> v1::WatchResponse {
         metadata_index: update.image.index.get(),
         cluster_id: cluster_id(&update.image),
         brokers: update.brokers.iter().map(|(id, record)| endpoint(*id, record, listener)).collect(),
-        topics: update.topics.iter().map(|topic| routing(topic)).collect(),
+        topics: update.topics.iter().map(|topic| routing(topic, update.image.feature_level)).collect(),
         missing: update.missing,
         denied: update.denied.into_iter().collect(),
     }
@@ -132,7 +132,7 @@ fn endpoint(id: BrokerId, record: &BrokerRecord, listener: &str) -> v1::BrokerEn
     }
 }
 
-pub(super) fn routing(topic: &Topic) -> v1::TopicRouting {
+pub(super) fn routing(topic: &Topic, level: FeatureLevel) -> v1::TopicRouting {
     let partition = |(index, record): (cairn_base::ids::PartitionIndex, &cairn_metadata::PartitionRecord)| {
         v1::PartitionRouting {
             partition: index.get(),
@@ -145,13 +145,8 @@ pub(super) fn routing(topic: &Topic) -> v1::TopicRouting {
         name: topic.name.clone(),
         topic_id: topic.id.as_bytes().to_vec().into(),
         partitions: topic.numbered().map(partition).collect(),
-        max_message_bytes: max_message_bytes(topic),
+        max_message_bytes: saturating_u32(topic.batch_bytes_max(level)),
     }
-}
-
-/// The stored settings were validated when they were set.
-fn max_message_bytes(topic: &Topic) -> u32 {
-    topic.config().map_or(0, |config| saturating_u32(config.max_message_bytes))
 }
 
 /// Builds the status response for one caller. Every client calls `Status` to connect, so one that may not describe the cluster

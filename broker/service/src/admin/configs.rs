@@ -107,6 +107,7 @@ pub(super) fn describe_setting(
     own: &Values,
     defaults: &TopicDefaults,
     replicas: u32,
+    level: FeatureLevel,
 ) -> Option<DescribedConfig> {
     let synonym = |(source, value): (Source, &str)| {
         let (name, value) = match (source, value.parse::<u32>()) {
@@ -115,6 +116,7 @@ pub(super) fn describe_setting(
             (Source::BuiltIn, Ok(min_isr)) if setting.name == MIN_INSYNC_REPLICAS => {
                 (setting.broker_name, min_isr.min(replicas).to_string())
             }
+            (Source::BuiltIn, _) => (setting.broker_name, setting.reported_default(level).to_owned()),
             _ => (setting.broker_name, value.to_owned()),
         };
         let source = match source {
@@ -143,7 +145,7 @@ fn describe_all(
     level: FeatureLevel,
 ) -> Vec<DescribedConfig> {
     let known = topic_config::SETTINGS.iter().filter(|setting| setting.exists_at(level));
-    known.filter_map(|setting| describe_setting(setting, own, defaults, replicas)).collect()
+    known.filter_map(|setting| describe_setting(setting, own, defaults, replicas, level)).collect()
 }
 
 /// The type of a topic's setting.

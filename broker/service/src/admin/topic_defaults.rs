@@ -28,7 +28,13 @@ pub(super) fn describe_defaults(image: &ClusterState, replicas: u32) -> Vec<(&'s
     let known = topic_config::SETTINGS.iter().filter(|setting| setting.exists_at(image.feature_level));
     known
         .filter_map(|setting| {
-            let described = describe_setting(setting, &Values::new(), &image.topic_defaults, replicas)?;
+            let described = describe_setting(
+                setting,
+                &Values::new(),
+                &image.topic_defaults,
+                replicas,
+                image.feature_level,
+            )?;
             Some((setting.name, DescribedConfig { name: setting.broker_name?, ..described }))
         })
         .collect()

@@ -128,7 +128,7 @@ pub const SETTINGS: &[Setting] = &[
     released(SEGMENT_MS, long_from(1), WEEK_MS,
         "An append starts a new segment if the oldest record of the active segment is older than this, in milliseconds.")
         .broker("log.roll.ms"),
-    new(MAX_MESSAGE_BYTES, int_from(0), "1048576",
+    new(MAX_MESSAGE_BYTES, int_from(0), "1048588",
         "The largest record batch that is accepted, in bytes as sent; a value above the broker's own limit means that limit.")
         .broker("message.max.bytes").at_level_one(Number { min: 1024, max: 8 << 20 }),
     released(MIN_INSYNC_REPLICAS, int_from(1), "2",

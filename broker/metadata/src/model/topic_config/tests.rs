@@ -14,7 +14,7 @@ fn defaults_are_valid() {
     assert_eq!(config.retention_ms, Some(604_800_000));
     assert_eq!(config.retention_bytes, None);
     assert_eq!(config.segment_bytes, 256 << 20);
-    assert_eq!(config.max_message_bytes, 1 << 20);
+    assert_eq!(config.max_message_bytes, 1_048_588);
     assert_eq!(config.min_insync_replicas, 2);
     assert_eq!(config.timestamp_after_max_ms, 3_600_000);
     assert_eq!(config.timestamp_before_max_ms, None);
