@@ -52,6 +52,43 @@ async fn new_producer_cannot_skip_its_first_batch_after_records_were_deleted() -
     server.stop().await
 }
 
+/// Sends one record that exceeds the topic's limit.
+async fn send_too_large(server: &mut TestServer, producer_id: i64, base_sequence: i32) -> Result<()> {
+    let options = BatchOptions { producer_id, producer_epoch: 0, base_sequence, ..BatchOptions::default() };
+    let batch = wire::batch(options, &[&vec![7; 1 << 20]])?;
+    let response = server.kafka.produce(PRODUCE, TOPIC, batch.into()).await?;
+    expect_code(response.error_code, ErrorCode::MESSAGE_TOO_LARGE, &format!("sequence {base_sequence}"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_producer_continues_after_its_first_batches_are_rejected_permanently() -> Result<()> {
+    let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
+    let out_of_order = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+
+    // aiokafka never sends a rejected sequence again.
+    let skipping = new_producer(&mut server).await?;
+    send_too_large(&mut server, skipping, 0).await?;
+    send_too_large(&mut server, skipping, 1).await?;
+    send(&mut server, skipping, &[(2, retry), (3, out_of_order), (2, ErrorCode::NONE), (3, ErrorCode::NONE)])
+        .await?;
+
+    // Java's client loses both responses once, and then sends a smaller batch in place of the rejected one.
+    let splitting = new_producer(&mut server).await?;
+    for _ in 0..2 {
+        send_too_large(&mut server, splitting, 0).await?;
+        send(&mut server, splitting, &[(1, retry)]).await?;
+    }
+    send(&mut server, splitting, &[(0, ErrorCode::NONE), (1, ErrorCode::NONE)]).await?;
+
+    // The leader has never seen batch 0, so the producer may still send it.
+    let delayed = new_producer(&mut server).await?;
+    send_too_large(&mut server, delayed, 1).await?;
+    send(&mut server, delayed, &[(2, out_of_order), (2, out_of_order), (0, ErrorCode::NONE)]).await?;
+    server.stop().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_continue_in_order_when_their_topic_is_recreated() -> Result<()> {
     let mut server = TestServer::start().await?;

@@ -66,7 +66,7 @@ pub(crate) struct ProduceJob {
 impl ProduceJob {
     pub(crate) fn reject(self, error: ProduceError) {
         if let Ok(header) = BatchHeader::parse(&self.request.batch) {
-            self.partition.record_rejection(&header);
+            self.partition.record_rejection(&header, &error);
         }
         (self.done)(Err(error));
     }

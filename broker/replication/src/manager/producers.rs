@@ -29,13 +29,11 @@ impl Replicas {
             return Ok(None);
         }
         admit().map(Some).map_err(|error| {
+            let error = ProduceError::OverBudget(error);
             // Otherwise the producer's second batch could be appended without its first.
-            partition.record_rejection(&header);
+            partition.record_rejection(&header, &error);
             // A former leader must send the client to its successor.
-            partition
-                .admit(request.leader_epoch, request.acks)
-                .err()
-                .unwrap_or(ProduceError::OverBudget(error))
+            partition.admit(request.leader_epoch, request.acks).err().unwrap_or(error)
         })
     }
 

@@ -68,16 +68,26 @@ impl Partition {
     }
 
     pub(super) fn reject_batch(&self, accepted: Accepted, error: ProduceError) {
-        // A sequence error says nothing about which batch is the producer's oldest.
-        if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
-            self.record_rejection(accepted.batch.header());
-        }
+        self.record_rejection(accepted.batch.header(), &error);
         (accepted.done)(Err(error));
     }
 
     /// Records that a batch for this partition was not appended.
-    pub(crate) fn record_rejection(&self, batch: &BatchHeader) {
-        self.shared.record_rejection(Some(self.id), batch);
+    pub(crate) fn record_rejection(&self, batch: &BatchHeader, error: &ProduceError) {
+        match error {
+            // A sequence error says nothing about which batch is the producer's oldest.
+            ProduceError::OutOfOrderSequence { .. } => {}
+            ProduceError::Invalid(_)
+            | ProduceError::Schema(_)
+            | ProduceError::TooLarge { .. }
+            | ProduceError::BeyondJournal { .. }
+            | ProduceError::InvalidTimestamp { .. }
+            | ProduceError::TimestampTooOld(..)
+            | ProduceError::Link(_) => {
+                self.shared.rejections.lock().record_permanent(self.id, batch, self.shared.clock.now());
+            }
+            _ => self.shared.record_rejection(Some(self.id), batch),
+        }
     }
 
     fn try_append(

@@ -9,8 +9,7 @@ use cairn_storage::{Appended, Log};
 use std::sync::atomic::Ordering;
 
 impl Partition {
-    /// Appends the batch if its producer may have written here before and no earlier batch is missing. The caller holds
-    /// `appending`.
+    /// Appends the batch if the producer has no earlier batch left to send. The caller holds `appending`.
     pub(super) fn resume(
         &self,
         log: &Log,
@@ -37,9 +36,11 @@ impl Partition {
         } else if may_resume && self.may_have_written_before(log, producer_id) {
             shared.rejections.lock().resumption(self.id, header, is_only_broker, now)
         } else {
+            let rejections = shared.rejections.lock();
+            let late_start = rejections.late_start(self.id, header, now).filter(|_| may_resume);
             // librdkafka fails fatally if a batch that it has retried gets UNKNOWN_PRODUCER_ID.
-            let is_known = shared.rejections.lock().may_have_rejected_earlier(self.id, header, now);
-            return Err(out_of_order(0, is_known));
+            late_start
+                .ok_or_else(|| out_of_order(0, rejections.may_have_rejected_earlier(self.id, header, now)))?
         };
         match resumption {
             Resumption::Accept => log.append_resumed(batch, epoch).map_err(produce_error),
