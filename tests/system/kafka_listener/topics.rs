@@ -72,6 +72,7 @@ async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
     let response = server.kafka.call(7, &checked).await?;
     let result = response.topics.first().context("a result")?;
     expect_code(result.error_code, ErrorCode::NONE, "validate only")?;
+    ensure!(!result.topic_id.is_nil(), "{result:?}");
     let configs = result.configs.as_ref().context("configs")?;
     let retention = configs.iter().find(|config| config.name == "retention.ms").context("retention.ms")?;
     ensure!(retention.value.as_deref() == Some("5000") && configs.len() > 5, "{configs:?}");

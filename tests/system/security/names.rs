@@ -4,6 +4,7 @@ use super::{Secured, TOPIC, cairn};
 use anyhow::{Context as _, Result};
 use cairn_client::{Client, NewTopic, Operation, Pattern};
 use cairn_proto::kafka::{
+    ErrorCode,
     consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest},
     delete_topics::{DeleteTopicState, DeleteTopicsRequest},
     describe_groups::DescribeGroupsRequest,
@@ -117,6 +118,23 @@ async fn suggested_command_is_printable_and_a_shell_restores_its_operand() -> Re
             shown.contains("forged") && !shown.contains(['\x1b', '\u{9b}']) && !shown.contains("\nforged"),
             "{shown:?}"
         );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn denied_deletion_reports_a_missing_topic_only_to_a_user_who_may_describe_it() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    secured.grant(&[TOPIC, "missing"].map(|name| (Operation::Describe, Pattern::topic(name)))).await?;
+    let mut kafka = secured.user_kafka().await?;
+    for (name, expected) in [
+        ("missing", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        ("hidden-and-missing", ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        (TOPIC, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+    ] {
+        let request =
+            DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 30_000, ..Default::default() };
+        assert_eq!(kafka.call(5, &request).await?.responses[0].error_code, expected, "{name}");
     }
     Ok(())
 }

@@ -96,8 +96,7 @@ async fn create(
         NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
     let created = broker.admin().create_topic(context, new).await;
     let created = created.map_err(|error| (error.code(), error.to_string()))?;
-    let CreatedTopic { topic: TopicId(id), partitions, replication_factor } = created;
-    let topic_id = if validate_only { uuid::Uuid::nil() } else { id };
+    let CreatedTopic { topic: TopicId(topic_id), partitions, replication_factor } = created;
     if !broker
         .security()
         .permissions(&context.principal)

@@ -2,13 +2,14 @@
 
 use super::{Call, create_topics::CONCURRENCY};
 use crate::error_code::ToErrorCode as _;
+use cairn_access::Operation;
 use cairn_base::ids::TopicId;
 use cairn_metadata::Topic;
 use cairn_proto::kafka::{
     ErrorCode,
     delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse},
 };
-use cairn_service::{AdmissionError, ClusterView, Context};
+use cairn_service::{Access, AdmissionError, ClusterView, Context};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc};
 use uuid::Uuid;
@@ -99,11 +100,15 @@ fn split_duplicates(
 async fn delete(call: &Call, context: &Context, topic: &DeleteTopicState) -> Result<(), (ErrorCode, String)> {
     let broker = &call.shared.broker;
     match (&topic.name, topic.topic_id) {
-        (Some(name), id) if id.is_nil() => broker
-            .admin()
-            .delete_topic(context, name)
-            .await
-            .map_err(|error| (error.code(), error.to_string())),
+        (Some(name), id) if id.is_nil() => {
+            let deleted = broker.admin().delete_topic(context, name).await;
+            deleted.map_err(|error| match error.code() {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED if is_visibly_missing(call, name) => {
+                    (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "there is no such topic".into())
+                }
+                code => (code, error.to_string()),
+            })
+        }
         (None, id) if !id.is_nil() => {
             let deleted = broker.admin().delete_topic_by_id(context, TopicId(id)).await;
             deleted.map_err(|error| match error.code() {
@@ -113,4 +118,12 @@ async fn delete(call: &Call, context: &Context, topic: &DeleteTopicState) -> Res
         }
         _ => Err((ErrorCode::INVALID_REQUEST, "specify either the topic name or the topic id".into())),
     }
+}
+
+/// Whether the topic does not exist, and the client may know that.
+fn is_visibly_missing(call: &Call, name: &str) -> bool {
+    call.view().is_ok_and(|view| {
+        view.permissions.allows(Access::topic(Operation::Describe, name))
+            && view.visible_topic(name).is_none()
+    })
 }
