@@ -7,6 +7,7 @@ mod clients;
 mod group;
 mod grpc_stubs;
 mod observer;
+mod old_clients;
 mod page;
 mod records;
 mod report;

@@ -1,6 +1,6 @@
 //! Runs every method of four admin clients, each against a broker of its own. `interop/admin_calls.txt` has the expectations.
 
-use super::{adapter::Adapter, clients::clients};
+use super::{adapter::Adapter, clients::clients_among};
 use anyhow::{Result, bail, ensure};
 use cairn_tests::fixture::stop_cleanly;
 use serde::Deserialize;
@@ -22,7 +22,7 @@ fn every_admin_call_works() -> Result<()> {
     let table =
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/admin_calls.txt"))?;
     let mut failures = Vec::new();
-    for adapter in clients()?.0.iter().filter(|adapter| CLIENTS.contains(&adapter.id)) {
+    for adapter in &clients_among(&CLIENTS)? {
         let calls = run_calls(adapter)?;
         let expected = expectations(&table, adapter.id)?;
         for call in &calls {

@@ -40,7 +40,7 @@ class CheckError(Exception):
 
 
 def adapter_commands(home: Path) -> dict[str, list[str]]:
-    """Returns each adapter's command line. The ids and their order match tests/external/interop/clients.rs."""
+    """Returns the command line of each current client's adapter. The ids and their order match tests/external/interop/clients.rs."""
 
     def python(name: str) -> list[str]:
         return [f"{home}/venv/bin/python", "-B", f"{Path(__file__).parent.parent}/python/{name}_adapter.py"]

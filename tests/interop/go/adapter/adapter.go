@@ -38,6 +38,8 @@ type Arguments struct {
 	Pattern          string
 	Input            string
 	TransactionalID  string
+	// Idle is the time between connecting and creating a topic.
+	Idle time.Duration
 }
 
 // About describes an adapter's client, and lists the capabilities that it lacks, with reasons.
@@ -189,6 +191,7 @@ func parse() (string, Arguments, error) {
 	flags.StringVar(&arguments.Pattern, "pattern", "", "")
 	flags.StringVar(&arguments.Input, "input", "", "")
 	flags.StringVar(&arguments.TransactionalID, "transactional-id", "", "")
+	idleMs := flags.Int("idle-ms", 0, "")
 	if len(os.Args) < 2 {
 		return "", arguments, errors.New("no command")
 	}
@@ -196,6 +199,7 @@ func parse() (string, Arguments, error) {
 	arguments.Idempotent = *idempotent == "true"
 	arguments.ReadCommitted = *isolation == "read_committed"
 	arguments.ConsumerProtocol = *protocol == "consumer"
+	arguments.Idle = time.Duration(*idleMs) * time.Millisecond
 	return os.Args[1], arguments, err
 }
 

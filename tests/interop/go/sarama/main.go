@@ -1,9 +1,10 @@
-// The adapter of sarama.
+// The adapter of sarama. With v1_27.mod and the build tag sarama_1_27, it uses version 1.27 instead of the current one.
 package main
 
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -24,7 +25,7 @@ type client struct{}
 
 func configuration(arguments adapter.Arguments) *sarama.Config {
 	config := sarama.NewConfig()
-	config.Version = sarama.MaxVersion
+	config.Version = kafkaVersion
 	applySecurity(config, arguments.Security)
 	return config
 }
@@ -40,15 +41,17 @@ func withAdmin(arguments adapter.Arguments, use func(sarama.ClusterAdmin) error)
 
 func (client) About() adapter.About {
 	classicOnly := "it implements only the classic group protocol"
+	cannot := map[string]string{
+		"KIP-848: consume in a group":      classicOnly,
+		"KIP-848: subscribe by pattern":    classicOnly,
+		"KIP-848: migrate a classic group": classicOnly,
+	}
+	maps.Copy(cannot, lacks)
 	return adapter.About{
-		Client:   "sarama",
+		Client:   clientName,
 		Version:  adapter.VersionOf("github.com/IBM/sarama"),
 		Language: "Go",
-		Cannot: map[string]string{
-			"KIP-848: consume in a group":      classicOnly,
-			"KIP-848: subscribe by pattern":    classicOnly,
-			"KIP-848: migrate a classic group": classicOnly,
-		},
+		Cannot:   cannot,
 	}
 }
 
@@ -76,7 +79,8 @@ func (client) Metadata(_ context.Context, arguments adapter.Arguments) (adapter.
 
 func (client) Create(_ context.Context, arguments adapter.Arguments) error {
 	return withAdmin(arguments, func(admin sarama.ClusterAdmin) error {
-		detail := &sarama.TopicDetail{NumPartitions: int32(arguments.Partitions), ReplicationFactor: -1}
+		time.Sleep(arguments.Idle)
+		detail := &sarama.TopicDetail{NumPartitions: int32(arguments.Partitions), ReplicationFactor: replicationFactor}
 		return admin.CreateTopic(arguments.Topic, detail, false)
 	})
 }

@@ -1,3 +1,5 @@
+//go:build !sarama_1_27
+
 package main
 
 import (

@@ -16,16 +16,12 @@ import java.util.Optional;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
-import org.apache.kafka.clients.admin.Admin;
-import org.apache.kafka.clients.admin.GroupListing;
-import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.AdminClient;
 import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
-import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -37,11 +33,11 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.utils.AppInfoParser;
 
-/** The adapter of Kafka's Java client. It contains no expectations. */
+/** The adapter of Kafka's Java client, for both tested versions. It contains no expectations. */
 final class JavaClient {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final PrintStream OUT = System.out;
-    private static final Duration POLL = Duration.ofMillis(200);
+    static final Duration POLL = Duration.ofMillis(200);
 
     private final Map<String, String> arguments;
 
@@ -88,23 +84,23 @@ final class JavaClient {
     }
 
     /** Prints one line of the result and flushes it. */
-    private static void say(Object line) throws IOException {
+    static void say(Object line) throws IOException {
         OUT.println(JSON.writeValueAsString(line));
         OUT.flush();
     }
 
     private static void about() throws IOException {
         say(Map.of(
-            "client", "Kafka's Java client", "version", AppInfoParser.getVersion(), "language", "Java", "cannot", Map.of(),
-            "acknowledgements", List.of("accept", "release", "reject", "renew")));
+            "client", VersionSpecific.CLIENT, "version", AppInfoParser.getVersion(), "language", "Java",
+            "cannot", VersionSpecific.CANNOT, "acknowledgements", VersionSpecific.ACKNOWLEDGEMENTS));
     }
 
     private interface AdminCall<T> {
-        KafkaFuture<T> of(Admin admin) throws Exception;
+        KafkaFuture<T> of(AdminClient admin) throws Exception;
     }
 
     private <T> T withAdmin(AdminCall<T> call) throws Exception {
-        try (Admin admin = Admin.create(configuration())) {
+        try (AdminClient admin = AdminClient.create(configuration())) {
             return call.of(admin).get(30, TimeUnit.SECONDS);
         }
     }
@@ -113,15 +109,18 @@ final class JavaClient {
         int brokers = withAdmin(admin -> admin.describeCluster().nodes()).size();
         var names = withAdmin(admin -> admin.listTopics().names());
         Map<String, Integer> topics = new HashMap<>();
-        withAdmin(admin -> admin.describeTopics(names).allTopicNames())
+        withAdmin(admin -> VersionSpecific.describeTopics(admin, names))
             .forEach((name, topic) -> topics.put(name, topic.partitions().size()));
         say(Map.of("brokers", brokers, "topics", topics));
     }
 
     private void create() throws Exception {
         int partitions = Integer.parseInt(argument("partitions"));
-        NewTopic topic = new NewTopic(argument("topic"), Optional.of(partitions), Optional.empty());
-        withAdmin(admin -> admin.createTopics(List.of(topic)).all());
+        var topic = VersionSpecific.newTopic(argument("topic"), partitions);
+        withAdmin(admin -> {
+            Thread.sleep(Long.parseLong(arguments.getOrDefault("idle-ms", "0")));
+            return admin.createTopics(List.of(topic)).all();
+        });
     }
 
     private static byte[] bytes(JsonNode text) throws IOException {
@@ -132,6 +131,7 @@ final class JavaClient {
         Map<String, Object> configuration = configuration();
         configuration.put("compression.type", argument("codec"));
         configuration.put("enable.idempotence", argument("idempotent"));
+        configuration.put("acks", "all");
         configuration.put("linger.ms", 50);
         List<Future<RecordMetadata>> sent = new ArrayList<>();
         var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -207,7 +207,7 @@ final class JavaClient {
         Thread input = endOfInput();
         try (var consumer = member()) {
             if (arguments.containsKey("pattern")) {
-                consumer.subscribe(new SubscriptionPattern(argument("pattern")));
+                VersionSpecific.subscribeByPattern(consumer, argument("pattern"));
             } else {
                 consumer.subscribe(List.of(argument("topic")));
             }
@@ -242,17 +242,7 @@ final class JavaClient {
     private void share() throws Exception {
         Map<String, Object> configuration = configuration();
         configuration.put("group.id", argument("group"));
-        configuration.put("share.acknowledgement.mode", "explicit");
-        Thread input = endOfInput();
-        try (var consumer = new KafkaShareConsumer<>(configuration, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
-            consumer.subscribe(List.of(argument("topic")));
-            var member = new ShareMember(consumer);
-            while (input.isAlive()) {
-                for (var delivery : member.poll(POLL)) {
-                    say(delivery);
-                }
-            }
-        }
+        VersionSpecific.share(configuration, argument("topic"), endOfInput());
     }
 
     /** A thread that lives until standard input ends. */
@@ -279,7 +269,7 @@ final class JavaClient {
         try (var producer = new KafkaProducer<>(configuration, new ByteArraySerializer(), new ByteArraySerializer());
             var consumer = member()) {
             consumer.subscribe(List.of(argument("input")));
-            var steps = new TransactionSteps(producer, consumer, argument("topic"));
+            var steps = new TransactionSteps(producer, consumer, argument("topic"), argument("group"));
             for (String line = lines.readLine(); line != null; line = lines.readLine()) {
                 String error = null;
                 try {
@@ -293,7 +283,6 @@ final class JavaClient {
     }
 
     private void groups() throws Exception {
-        var groups = withAdmin(admin -> admin.listGroups().all());
-        say(Map.of("groups", groups.stream().map(GroupListing::groupId).toList()));
+        say(Map.of("groups", withAdmin(VersionSpecific::listGroups)));
     }
 }

@@ -15,12 +15,14 @@ final class TransactionSteps {
     private final Producer<byte[], byte[]> producer;
     private final Consumer<byte[], byte[]> consumer;
     private final String topic;
+    private final String group;
     private final Queue<ConsumerRecord<byte[], byte[]>> polled = new ArrayDeque<>();
 
-    TransactionSteps(Producer<byte[], byte[]> producer, Consumer<byte[], byte[]> consumer, String topic) {
+    TransactionSteps(Producer<byte[], byte[]> producer, Consumer<byte[], byte[]> consumer, String topic, String group) {
         this.producer = producer;
         this.consumer = consumer;
         this.topic = topic;
+        this.group = group;
     }
 
     void run(String[] words) throws Exception {
@@ -45,6 +47,6 @@ final class TransactionSteps {
         }
         var record = polled.remove();
         var partition = new TopicPartition(record.topic(), record.partition());
-        producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(record.offset() + 1)), consumer.groupMetadata());
+        VersionSpecific.sendOffsets(producer, Map.of(partition, new OffsetAndMetadata(record.offset() + 1)), consumer, group);
     }
 }
