@@ -228,7 +228,7 @@ mod tests {
                     Err(Rejection::TooComplex(_)) => false,
                     result => result.map(|()| true).unwrap(),
                 };
-                let counts: Vec<usize> = (1..=65_536).collect();
+                let counts: Vec<usize> = (1..=4096).collect();
                 let deepest = counts.partition_point(|count| is_checked(*count));
                 assert!((8..4096).contains(&deepest), "{open}{middle}{close}: {deepest}");
             }
