@@ -100,6 +100,8 @@ fn write_access(
     let mut users: BTreeSet<&str> = named.filter(|user| is_one_user(user)).collect();
     match login.filter(|login| users.contains(login)).filter(could_be_user) {
         Some(login) => users = BTreeSet::from([login]),
+        // The ACLs do not explain this user, so those of others say nothing about it.
+        None if login.is_some() => return Access::Unknown,
         None => users = users.into_iter().chain([OTHER_USER]).filter(could_be_user).collect(),
     }
     let unfenced: Vec<&Acl> = on_topic.iter().copied().filter(|acl| !fence.contains(acl)).collect();
@@ -184,6 +186,7 @@ mod tests {
     #[test]
     fn permissions_from_outside_the_acls_are_no_denial() {
         assert_eq!(fenced(vec![alter(LINK)]), [Unknown, Unknown], "a role lets the user read");
+        assert_eq!(fenced(vec![alter("User:old"), allow("User:old", Operation::Read)])[0], Unknown);
         let fence = [Acl::allow(EVERYONE, Operation::Read, Pattern::topic("orders")), fence()];
         let acls = fence.iter().cloned().collect();
         assert_eq!(write_access(Some(false), "orders", &acls, &fence, Some(LINK)), Unknown);
