@@ -1,4 +1,4 @@
-//! Prints the client library's warnings, such as why it reconnects, on standard error.
+//! Prints the warnings of the client library and of the tables' writer, such as why a client reconnects, on standard error.
 
 use crate::support::{output::Output, table::printable};
 use std::{
@@ -18,7 +18,8 @@ use tracing_subscriber::{
 /// Starts printing warnings. With JSON output it does nothing, because standard error then holds only the error object.
 pub(crate) fn show(output: Output) {
     if !output.is_json() {
-        let filter = Targets::new().with_target("cairn_client", Level::WARN);
+        let filter =
+            Targets::new().with_target("cairn_client", Level::WARN).with_target("cairn_table", Level::WARN);
         // A program that embeds the command line keeps its own subscriber.
         let _ = tracing::subscriber::set_global_default(
             tracing_subscriber::registry().with(Printer).with(filter),

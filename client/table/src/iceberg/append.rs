@@ -37,7 +37,7 @@ impl Append {
         Self { partitioning, ..self }
     }
 
-    /// With `false`, the commit expires no snapshot, and so deletes none of their files.
+    /// With `false`, the commit expires no snapshot, and so deletes none of their files. Nor does it merge manifests.
     #[must_use]
     pub fn with_expiry(self, may_expire: bool) -> Self {
         Self { may_expire, ..self }

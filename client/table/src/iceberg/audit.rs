@@ -1,9 +1,9 @@
-//! Finds damage that no commit would notice: a missing file of the current snapshot, or a [fork](super::fork) between two catalogs.
+//! Finds damage that no commit would notice: a missing or truncated file of the current snapshot, or a [fork](super::fork) between two catalogs.
 //!
-//! A listing shows a thousand files in one request, but only selects the suspects. A file is missing if a read does not find it,
-//! and the table still has its snapshot afterwards, so neither a concurrent commit nor an expiry causes a report.
+//! A listing shows a thousand files in one request, but only selects the suspects. A file is missing if a read does not find its last
+//! byte, and the table still has its snapshot afterwards, so neither a concurrent commit nor an expiry causes a report.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use cairn_objects::ErrorKind;
@@ -37,7 +37,7 @@ pub struct Audit {
 impl Audit {
     /// Checks a table, and writes nothing. A table that does not exist has no damage. Nor has one in S3 Tables, which allows no listing.
     pub async fn run(warehouse: &Warehouse, catalog: Option<&RestCatalog>, target: &str) -> Self {
-        let mut auditor = Auditor { warehouse, names: HashSet::new(), requests: 0, probes: 0 };
+        let mut auditor = Auditor { warehouse, sizes: HashMap::new(), requests: 0, probes: 0 };
         let damage = Box::pin(auditor.find_damage(catalog, target)).await;
         if let Err(error) = &damage {
             tracing::warn!("cannot check the files of the Iceberg table {target}: {error}");
@@ -50,7 +50,7 @@ impl Audit {
 struct Auditor<'a> {
     warehouse: &'a Warehouse,
     /// The listing of the table's directories.
-    names: HashSet<String>,
+    sizes: HashMap<String, u64>,
     requests: usize,
     probes: usize,
 }
@@ -71,7 +71,7 @@ impl Auditor<'_> {
         for directory in &contents.directories {
             let objects = self.warehouse.store.list(directory).await?;
             self.requests += 1 + objects.len() / NAMES_PER_REQUEST;
-            self.names.extend(objects.into_iter().map(|object| object.name));
+            self.sizes.extend(objects.into_iter().map(|object| (object.name, object.size)));
         }
         // This version follows every commit that the listing shows, unless that belongs to a fork.
         let Some(metadata) = catalog.peek().await? else { return Ok(None) };
@@ -92,7 +92,7 @@ impl Auditor<'_> {
             return Err(Error::table("its snapshot has expired during the check"));
         }
         Ok(Some(format!(
-            "the table has lost the file {}, and possibly others, so queries fail: restore the files, or use another engine to roll \
+            "the table has lost the file {} or its end, and possibly others, so queries fail: restore the files, or use another engine to roll \
              the table back to a snapshot without them or to remove them from the table",
             self.warehouse.location_of(&name)
         )))
@@ -105,7 +105,7 @@ impl Auditor<'_> {
         snapshot: &Snapshot,
     ) -> Result<Option<String>, Error> {
         if let Some(name) = contents.name_of(&snapshot.manifest_list)
-            && self.is_missing(&name).await?
+            && self.is_missing(&name, 1).await?
         {
             return Ok(Some(name));
         }
@@ -113,13 +113,13 @@ impl Auditor<'_> {
         manifests.sort_by_key(|manifest| manifest.min_sequence_number);
         for manifest in &manifests {
             if let Some(name) = contents.name_of(&manifest.location)
-                && self.is_missing(&name).await?
+                && self.is_missing(&name, manifest.length).await?
             {
                 return Ok(Some(name));
             }
             self.requests += 1;
             for entry in contents.read_entries(manifest).await? {
-                if entry.is_live && self.is_missing(&entry.name).await? {
+                if entry.is_live && self.is_missing(&entry.name, entry.size).await? {
                     return Ok(Some(entry.name));
                 }
             }
@@ -127,14 +127,16 @@ impl Auditor<'_> {
         Ok(None)
     }
 
-    async fn is_missing(&mut self, name: &str) -> Result<bool, Error> {
-        if self.names.contains(name) || self.probes == PROBES_MAX {
+    /// Whether the file is gone, or shorter than the `size` that the table has recorded.
+    async fn is_missing(&mut self, name: &str, size: i64) -> Result<bool, Error> {
+        let size = size.max(1).cast_unsigned();
+        if self.sizes.get(name).is_some_and(|listed| *listed >= size) || self.probes == PROBES_MAX {
             return Ok(false);
         }
         self.probes += 1;
-        match self.warehouse.store.get_range(name, 0..1).await {
+        match self.warehouse.store.get_range(name, size - 1..size).await {
             Ok(_) => Ok(false),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => Ok(true),
             Err(error) => Err(error.into()),
         }
     }
@@ -147,7 +149,7 @@ impl Auditor<'_> {
     ) -> Result<Option<String>, Error> {
         let log: Vec<_> =
             metadata.earlier_files().filter_map(|location| contents.name_of(location)).collect();
-        for suspect in fork::suspects(&self.names, &log) {
+        for suspect in fork::suspects(self.sizes.keys(), &log, !metadata.deletes_old_versions()) {
             let Some(child) = self.read_version(&suspect).await? else { continue };
             let parent = child.earlier_files().next_back().and_then(|location| contents.name_of(location));
             drop(child);

@@ -12,6 +12,7 @@ const DELETED: i64 = 2;
 /// A data file or a delete file in a manifest.
 pub(super) struct Entry {
     pub(super) name: String,
+    pub(super) size: i64,
     pub(super) is_live: bool,
 }
 
@@ -43,10 +44,14 @@ impl<'a> Contents<'a> {
         let mut live = 0_i64;
         let visited = Container::parse(&content).map_err(corrupt)?.for_each_of_large_file(|entry| {
             let location = entry.field(2).and_then(|file| file.bytes(100)).ok_or("an entry has no file")?;
+            let size = entry.field(2).and_then(|file| file.long(104)).unwrap_or(0);
             let is_live = entry.long(0) != Some(DELETED);
             live += i64::from(is_live);
-            entries
-                .extend(self.name_of(&String::from_utf8_lossy(location)).map(|name| Entry { name, is_live }));
+            entries.extend(self.name_of(&String::from_utf8_lossy(location)).map(|name| Entry {
+                name,
+                size,
+                is_live,
+            }));
             Ok(())
         });
         visited.map_err(corrupt)?;

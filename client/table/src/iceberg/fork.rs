@@ -3,7 +3,7 @@
 //! Both catalogs write `NUMBER-UUID.metadata.json` to one directory. An unknown file proves nothing, because a commit that loses a
 //! race can leave one too. Only a file that another one names as its predecessor was committed, so a fork shows at its second commit.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use super::metadata::Metadata;
 
@@ -11,8 +11,12 @@ use super::metadata::Metadata;
 const SUSPECTS_MAX: usize = 4;
 
 /// Returns the metadata files among `names` that may follow a commit of another catalog, the highest version first. `log` has the
-/// table's earlier metadata files, the oldest first.
-pub(super) fn suspects(names: &HashSet<String>, log: &[String]) -> Vec<String> {
+/// table's earlier metadata files, the oldest first. `keeps_old_versions` says that the table does not delete those before the log.
+pub(super) fn suspects<'a>(
+    names: impl IntoIterator<Item = &'a String>,
+    log: &[String],
+    keeps_old_versions: bool,
+) -> Vec<String> {
     let mut unknown = BTreeMap::<u64, Vec<&String>>::new();
     for name in names {
         if let Some(version) = version_of(name).filter(|_| !log.contains(name)) {
@@ -20,7 +24,7 @@ pub(super) fn suspects(names: &HashSet<String>, log: &[String]) -> Vec<String> {
         }
     }
     // A catalog may keep the versions before the log. They reach it without a gap, and only a second file of a version is odd.
-    let oldest = log.first().and_then(|name| version_of(name)).unwrap_or(0);
+    let oldest = log.first().and_then(|name| version_of(name)).filter(|_| keeps_old_versions).unwrap_or(0);
     // Version 0 is also the first that a catalog commits after one of the form `vNUMBER`.
     for version in (1..oldest).rev() {
         let Some(files) = unknown.get(&version) else { break };
@@ -52,6 +56,7 @@ fn version_of(name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::HashSet;
 
     #[test]
     fn only_consecutive_unknown_versions_are_suspects() {
@@ -59,17 +64,20 @@ mod tests {
         let log: Vec<_> = (900..1000).map(|version| name(version, "own")).collect();
         let mut names: HashSet<_> = (0..=1000).map(|version| name(version, "own")).collect();
         names.extend([name(20, "lost"), name(950, "lost")]);
-        assert!(suspects(&names, &log).is_empty());
+        assert!(suspects(&names, &log, true).is_empty());
         names.extend([name(12, "other"), name(13, "other")]);
         assert_eq!(
-            HashSet::<String>::from_iter(suspects(&names, &log)),
+            HashSet::<String>::from_iter(suspects(&names, &log, true)),
             HashSet::from([name(13, "other"), name(13, "own")])
         );
         names.retain(|name| !name.contains("own") || log.contains(name));
-        assert_eq!(suspects(&names, &log), [name(13, "other")]);
+        assert_eq!(suspects(&names, &log, true), [name(13, "other")]);
         names.extend((14..99).map(|version| name(version, "other")));
-        assert_eq!(suspects(&names, &log), [98, 97, 96, 95].map(|version| name(version, "other")));
+        assert_eq!(suspects(&names, &log, true), [98, 97, 96, 95].map(|version| name(version, "other")));
         let names = HashSet::from([name(0, "other"), name(1, "other")]);
-        assert_eq!(suspects(&names, &["t/metadata/v1.metadata.json".to_owned()]), [name(1, "other")]);
+        assert_eq!(suspects(&names, &["t/metadata/v1.metadata.json".to_owned()], true), [name(1, "other")]);
+        let names = [name(898, "other"), name(899, "other")];
+        assert!(suspects(&names, &log, true).is_empty());
+        assert_eq!(suspects(&names, &log, false), [name(899, "other")]);
     }
 }

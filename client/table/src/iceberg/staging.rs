@@ -76,7 +76,10 @@ pub(super) async fn stage(
     restore_spec_ids(&mut manifests, &change.specs);
     let groups = group_files(base, append, &change.specs, now_ms);
     let mut new_manifests: Vec<_> = groups.iter().map(|files| added_manifest(base, files, &change)).collect();
-    if let Some(merge) = merge::select(base.layout(), &manifests, change.schema_id, &change.specs, now_ms) {
+    // A merge would fail on the missing manifest of a damaged table, and stop its writer.
+    if append.may_expire
+        && let Some(merge) = merge::select(base.layout(), &manifests, change.schema_id, &change.specs, now_ms)
+    {
         manifests.retain(|manifest| !merge.inputs.contains(manifest));
         new_manifests.push(merged_manifest(warehouse, base, &merge, snapshot).await?);
     }

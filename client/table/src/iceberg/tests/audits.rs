@@ -35,6 +35,8 @@ async fn each_missing_file_of_the_current_snapshot_is_reported_until_it_is_resto
             store.delete(&object.name).await.unwrap();
             if let Some(message) = damage(&world).await {
                 assert!(message.contains(&object.name), "{message}");
+                store.put(&object.name, vec![content.slice(..0)]).await.unwrap();
+                assert_eq!(damage(&world).await, Some(message));
                 reported += 1;
             }
             store.put(&object.name, vec![content]).await.unwrap();
@@ -93,6 +95,23 @@ async fn commit_to_a_damaged_table_expires_nothing() {
     let append = append(&table, 1).with_expiry(false);
     assert_eq!(table.commit(&append, 6 * DAY_MS).await, Ok(Outcome::Committed));
     assert_eq!(world.metadata().await.snapshots.len(), 3);
+}
+
+#[tokio::test]
+async fn commits_continue_after_a_manifest_is_lost() {
+    let world = World::without_catalog();
+    let mut table = prepared(&world).await;
+    let store = &world.warehouse.store;
+    for object in store.list("t").await.unwrap() {
+        if object.name.ends_with(".avro") && !object.name.contains("snap-") {
+            store.delete(&object.name).await.unwrap();
+        }
+    }
+    assert!(damage(&world).await.is_some());
+    for _ in 0..110 {
+        let append = append(&table, 1).with_expiry(false);
+        assert_eq!(table.commit(&append, 0).await, Ok(Outcome::Committed));
+    }
 }
 
 #[tokio::test]
