@@ -162,7 +162,8 @@ test("topics sort by their usage, and hide the internal ones", async () => {
 test("groups show their lag by topic, their owners and a chart, also on a phone", async () => {
   await open("groups");
   await follow("Lag in records");
-  assert.equal((await names())[0], "audit-2");
+  // Groups with members come first.
+  assert.deepEqual((await names()).slice(0, 2), ["billing", "audit-2"]);
   await assertLagFitsPhone();
   await inspect("groups");
   await follow("audit-2");
