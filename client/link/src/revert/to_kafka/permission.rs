@@ -101,7 +101,7 @@ fn write_access(
     match login.filter(|login| users.contains(login)).filter(could_be_user) {
         Some(login) => users = BTreeSet::from([login]),
         // The ACLs do not explain this user, so those of others say nothing about it.
-        None if login.is_some() => return Access::Unknown,
+        None if login.is_some_and(|login| !could_be_user(&login)) => return Access::Unknown,
         None => users = users.into_iter().chain([OTHER_USER]).filter(could_be_user).collect(),
     }
     let unfenced: Vec<&Acl> = on_topic.iter().copied().filter(|acl| !fence.contains(acl)).collect();
