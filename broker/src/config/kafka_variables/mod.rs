@@ -251,7 +251,7 @@ impl<'a> Translator<'a> {
     }
 
     /// The host for a listener that is only advertised. The development image cannot set `listen-kafka`, which would
-    /// override Kafka's variables, so `listen-grpc` stands in for it.
+    /// override Kafka's variables, so `listen-grpc` supplies the host.
     fn default_host(&self) -> &'a str {
         ["listen-kafka", "listen-grpc"]
             .into_iter()
