@@ -136,6 +136,23 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
     clusters.link("promote old orders --fence")?;
     clusters.run("--profile target produce orders --partition 0", "c\n")?.expect_code(0)?;
     clusters.grant("`revert`")?;
+    let revert = "--profile target-link link revert old orders --source-profile source-link";
+    for (denial, error) in [
+        ("write --topic orders", "may not write these topics on the source: orders"),
+        ("write --topic cairn-link-old-revert", "may not read and write cairn-link-old-revert on the source"),
+        ("create --topic cairn-link-old-revert", "source: "),
+    ] {
+        clusters.admin("source", &format!("acl deny link --operation {denial}"))?;
+        for option in ["--dry-run", ""] {
+            let errors = clusters.run(&format!("{revert} {option}"), "")?.expect_code(1)?.errors;
+            ensure!(errors.contains(error), "{denial} {option}: {errors}");
+        }
+        clusters.admin("source", &format!("acl delete link --permission deny --operation {denial}"))?;
+    }
+    let status: Value = serde_json::from_str(&clusters.admin("target", "link status old --output json")?)?;
+    assert_eq!(status["topics"][0]["state"], "promoted");
+    let superuser = clusters.admin("target", "link revert old orders --source-profile source --dry-run")?;
+    ensure!(!superuser.contains("cannot confirm"), "{superuser}");
     clusters.link("revert old orders")?;
     assert_eq!(clusters.admin("source", "consume orders --group billing --count 2")?, "b\nc\n");
     Ok(())

@@ -67,7 +67,11 @@ impl Pair {
     }
 
     fn run_link(&self, arguments: &str) -> Result<MirrorProcess> {
-        let line = format!("link run old --refresh-interval 100ms {arguments} {}", self.from);
+        self.run_link_with_interval("100ms", arguments)
+    }
+
+    fn run_link_with_interval(&self, interval: &str, arguments: &str) -> Result<MirrorProcess> {
+        let line = format!("link run old --refresh-interval {interval} {arguments} {}", self.from);
         MirrorProcess::spawn(self.cairn.command(line.split_whitespace()))
     }
 
@@ -389,11 +393,18 @@ async fn omitted_options_keep_their_stored_values() -> Result<()> {
         .create_topic(NewTopic::named(TOPIC).partitions(1).config("segment.ms", "7777777"))
         .await?;
     write(&pair.source, TOPIC, 0..3, 10).await?;
-    let link = pair.run_link("orders --groups billing -c retention.ms=8888888 -c segment.ms=9999999")?;
+    pair.source.admin().create_topic(NewTopic::named("ordinals").partitions(1)).await?;
+    let link = pair.run_link(
+        "--regex ord.* --exclude ordi.* --groups billing -c retention.ms=8888888 -c segment.ms=9999999",
+    )?;
     pair.wait_for_equal_records().await?;
     link.kill()?;
     commit(&pair.source, 2).await?;
-    let _link = pair.run_link("orders --reset-config segment.ms")?;
+    for (options, count) in [("", 1), ("--exclude=", 2)] {
+        let plan = pair.command(&format!("run old --regex ord.* {options} --dry-run"), 0)?.json()?;
+        assert_eq!(plan["topics"].as_array().map(Vec::len), Some(count), "{plan}");
+    }
+    let _link = pair.run_link("--regex ord.* --reset-config segment.ms")?;
     eventually("the stored options", async || {
         let configs = pair.target.admin().describe_topic(TOPIC).await?.configs;
         let has = |value: &str| configs.iter().any(|entry| entry.value == value);
@@ -404,20 +415,30 @@ async fn omitted_options_keep_their_stored_values() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn omitted_acls_and_registry_are_problems_until_they_are_turned_off() -> Result<()> {
+async fn omitted_acls_regex_and_registry_are_problems_until_they_are_turned_off() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;
     enforce_open_acls(source).await?;
     target.admin().set_acl_mode(AclMode::Audit).await?;
     source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
     let registry = format!("http://{}", pair.source_broker.http_address());
-    let link = pair.run_link(&format!("orders --acls --registry {registry}"))?;
+    let link = pair.run_link_with_interval("2s", &format!("--regex ord.* --acls --registry {registry}"))?;
     link.wait_for("acls_changed", 1).await?;
     pair.wait_for_state("copying").await?;
+
+    // A second instance reports its omissions only in its own output.
+    let mut second = pair.run_link(TOPIC)?;
+    second.wait_for("problem", 3).await?;
+    assert_eq!(second.exit_code(true).await?, Some(0));
+    for record in read_all(target, "cairn-link-old").await? {
+        let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+        ensure!(!value.contains("the link had"), "{value}");
+    }
     link.kill()?;
+    source.admin().create_topic(NewTopic::named("ordinals").partitions(1)).await?;
     source.admin().create_acls(&[Acl::allow("User:late", Operation::Read, Pattern::topic(TOPIC))]).await?;
     let notes = pair.command("run old orders --dry-run", 0)?.json()?["notes"].to_string();
-    ensure!(notes.contains("--no-acls") && notes.contains("--no-registry"), "{notes}");
+    ensure!(["--no-acls", "--no-regex", "--no-registry"].iter().all(|flag| notes.contains(flag)), "{notes}");
 
     let wait_for = async |state: &str, problems: usize| {
         eventually(state, async || {
@@ -431,7 +452,9 @@ async fn omitted_acls_and_registry_are_problems_until_they_are_turned_off() -> R
         .await
     };
     let link = pair.run_link(TOPIC)?;
-    wait_for("failing", 2).await?;
+    wait_for("failing", 3).await?;
+    pair.wait_for_state("copying").await?;
+    ensure!(target.admin().describe_topic("ordinals").await.is_err(), "the state has turned --regex on");
     let failure = pair.command("promote old orders", 1)?.errors;
     ensure!(failure.contains("the link had --registry"), "{failure}");
     assert_eq!(
@@ -441,7 +464,7 @@ async fn omitted_acls_and_registry_are_problems_until_they_are_turned_off() -> R
     );
     link.kill()?;
 
-    let link = pair.run_link("orders --no-acls --no-registry")?;
+    let link = pair.run_link("orders --no-acls --no-regex --no-registry")?;
     wait_for("running", 0).await?;
     link.kill()?;
     let notes = pair.command("run old orders --dry-run", 0)?.json()?["notes"].to_string();

@@ -41,7 +41,7 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(name: &str, client: Client, status: Status) -> Self {
-        Self::on(name, CairnSource { client, side: Target }, status)
+        Self::on(name, CairnSource { client, side: Target, username: None }, status)
     }
 
     /// Creates a link whose copies are on `target`.
@@ -49,7 +49,7 @@ impl Context {
         Self {
             name: name.to_owned(),
             link: target.client.link(name),
-            store: Store::new(name, target.client.clone()),
+            store: Store::new(name, target.client.clone(), target.side),
             target,
             status,
             positions: Mutex::default(),
@@ -74,7 +74,15 @@ impl Context {
     pub(crate) fn group_pattern(&self) -> Result<Option<Regex>, LinkError> {
         let pattern = self.definition()?.groups.as_deref().map(Regex::new).transpose();
         pattern.map_err(|error| {
-            LinkError::rejected(Target, format!("the link's stored --groups is invalid: {error}"))
+            LinkError::rejected(self.target.side, format!("the link's stored --groups is invalid: {error}"))
+        })
+    }
+
+    /// Returns the pattern of the last `--exclude`, if the link exists and had one.
+    pub(crate) fn excluded_pattern(&self) -> Result<Option<Regex>, LinkError> {
+        let stored = self.store.with(|state| state.definition()?.exclude.clone());
+        stored.as_deref().map(Regex::new).transpose().map_err(|error| {
+            LinkError::rejected(self.target.side, format!("the link's stored --exclude is invalid: {error}"))
         })
     }
 
@@ -177,7 +185,7 @@ impl Context {
 
     /// Returns the target's topics that this link has or has promoted, by name.
     pub(crate) async fn linked_topics(&self) -> Result<BTreeMap<String, LinkedTopic>, LinkError> {
-        let topics = Box::pin(self.target.client.admin().linked_topics()).await.on(Target)?;
+        let topics = Box::pin(self.target.client.admin().linked_topics()).await.on(self.target.side)?;
         let own = topics.into_iter().filter(|topic| topic.link == self.name);
         Ok(own.map(|topic| (topic.name.clone(), topic)).collect())
     }
@@ -188,10 +196,10 @@ impl Context {
         let id = described.as_ref().map(|found| &found.summary.topic_id);
         if self.binding(name).is_some_and(|binding| id != Some(&binding.copy_id)) {
             let admin = self.target.client.admin();
-            let has_quorum = Box::pin(admin.sync_routes(name)).await.on(Target)?;
-            if !has_quorum || admin.routed_topic_id(name).await.on(Target)?.as_ref() != id {
+            let has_quorum = Box::pin(admin.sync_routes(name)).await.on(self.target.side)?;
+            if !has_quorum || admin.routed_topic_id(name).await.on(self.target.side)?.as_ref() != id {
                 return Err(LinkError::unavailable(
-                    Target,
+                    self.target.side,
                     format!("the brokers do not agree on {name} yet"),
                 ));
             }

@@ -9,7 +9,6 @@ use crate::{
 };
 use cairn_client::GroupError;
 use cairn_link_state::{Activity, Change, Committed, Entry, GroupSeen, OffsetSteps, Phase, SeenOffset};
-use cairn_mirror::Side::Target;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use regex_lite::Regex;
 use std::{
@@ -104,7 +103,7 @@ pub(crate) async fn copy(
     if !commits.is_empty() {
         match Box::pin(context.target.client.admin().set_group_offsets_with_metadata(group, commits)).await {
             Err(GroupError::NotEmpty { .. } | GroupError::OtherKind { .. }) => copied.is_in_use = true,
-            committed => committed.on(Target)?,
+            committed => committed.on(context.target.side)?,
         }
     }
     Ok(copied)
@@ -142,8 +141,12 @@ pub(crate) async fn sync(context: &Context, source: &dyn Source, pattern: &Regex
     let copies = stream::iter(&groups).map(|group| async move {
         let copied = async {
             let offsets = source.group_offsets(group, false).await?;
-            let late =
-                || LinkError::unavailable(Target, format!("the commit took more than {OFFSETS_AGE_MAX:?}"));
+            let late = || {
+                LinkError::unavailable(
+                    context.target.side,
+                    format!("the commit took more than {OFFSETS_AGE_MAX:?}"),
+                )
+            };
             let copied = timeout(OFFSETS_AGE_MAX, Box::pin(follow(context, group, offsets, ends))).await;
             copied.unwrap_or_else(|_| Err(late()))
         };

@@ -26,6 +26,7 @@ mod event;
 mod fence;
 mod groups;
 mod handover;
+mod heartbeat;
 mod locate;
 mod occupied;
 mod options;
@@ -92,7 +93,7 @@ impl Link {
     /// # Errors
     /// See [`LinkError`].
     pub async fn view(name: &str, target: &Client) -> Result<LinkView, LinkError> {
-        let store = Store::new(name, target.clone());
+        let store = Store::new(name, target.clone(), Side::Target);
         Box::pin(store.refresh()).await?;
         let view = store.with(|state| state.view(name, status::now_ms()));
         view.ok_or_else(|| LinkError::UnknownLink(name.to_owned()))
@@ -115,8 +116,8 @@ impl Link {
     ///
     /// # Errors
     /// The state topic cannot be written.
-    pub async fn record_exit(&self) -> Result<(), LinkError> {
-        Box::pin(run::record_exit(&self.context)).await
+    pub async fn record_exit(&self, options: &Options) -> Result<(), LinkError> {
+        Box::pin(heartbeat::record_exit(&self.context, options)).await
     }
 
     /// Lists what [`run`](Self::run) would copy, and changes nothing.

@@ -9,7 +9,6 @@ use crate::{
     verify,
 };
 use cairn_link_state::{Change, Entry, Epoch, Stop, StopCause, Verified};
-use cairn_mirror::Side::Target;
 use cairn_proto::record::BatchHeader;
 
 /// A partition whose copy is a prefix of its source.
@@ -102,7 +101,8 @@ async fn recover_epoch(
     end: i64,
 ) -> Result<bool, LinkError> {
     let name = route.name();
-    let lineage = Box::pin(context.target.client.admin().lineage(Some(name))).await.on(Target)?;
+    let lineage =
+        Box::pin(context.target.client.admin().lineage(Some(name))).await.on(context.target.side)?;
     // The first import after the restore stores its epoch.
     if lineage.is_none_or(|lineage| lineage.restored_end(partition) < end) {
         return Ok(false);

@@ -1,14 +1,18 @@
 //! The options of the link's calls, and the rules that select topics and groups. Does no I/O.
 //!
-//! The state never turns `--acls` or `--registry` on. Otherwise any writer of the state topic could make the link's user change ACLs,
-//! or import schemas from an address of the writer's choice. The state only records that the link had these options, so that an
-//! instance without them reports a problem.
+//! The state never turns `--acls`, `--regex` or `--registry` on. Otherwise any writer of the state topic could make the link's user
+//! change ACLs, copy further topics, or import schemas from an address of the writer's choice. The state only records that the link
+//! had these options, so that an instance without them reports a problem. It does keep `--exclude`, which can only select less.
 
 use cairn_link_state::{Activity, Definition, State};
 use cairn_mirror::{is_local_group, is_local_topic};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use regex_lite::Regex;
-use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    time::Duration,
+};
 
 /// What a running link copies, and how. It also continues with every topic that it already has a copy of.
 #[derive(Clone, Debug)]
@@ -17,7 +21,9 @@ pub struct Options {
     pub topics: Vec<String>,
     /// Also copies the topics that match, including those that are created later.
     pub include: Option<Regex>,
-    /// Removes topics from those that match `include`.
+    /// Whether the link has an `include`. `None` keeps the stored choice.
+    pub uses_regex: Option<bool>,
+    /// Removes topics from those that match `include`. `None` keeps the stored pattern.
     pub exclude: Option<Regex>,
     /// Whether the link imports a registry's schemas, so that `include` omits the registry's topic. `None` keeps the stored choice.
     pub imports_schemas: Option<bool>,
@@ -96,19 +102,45 @@ impl Options {
         if let Some(pattern) = &self.groups {
             definition.groups = Some(pattern.as_str().to_owned());
         }
+        if let Some(pattern) = &self.exclude {
+            definition.exclude = Some(pattern.as_str().to_owned());
+        }
+        definition.expects_regex = self.uses_regex.unwrap_or(definition.expects_regex);
         definition.expects_acls = self.copies_acls.unwrap_or(definition.expects_acls);
     }
 
-    /// Returns the activities that need an option of their own. Each has a problem if the link had that option, and this instance omits it.
+    /// Returns the options that an instance must repeat, and that this one has.
+    pub(crate) fn repeated(&self) -> BTreeSet<String> {
+        let choices = [
+            ("--acls", self.copies_acls),
+            ("--regex", self.uses_regex),
+            ("--registry", self.imports_schemas),
+        ];
+        choices
+            .into_iter()
+            .filter(|(_, choice)| *choice == Some(true))
+            .map(|(name, _)| name.to_owned())
+            .collect()
+    }
+
+    /// Returns an activity for each such option that this instance neither has nor turns off, with a problem if the link had it.
     pub(crate) fn omissions(&self, state: &State) -> Vec<(Activity, Option<&'static str>)> {
+        let definition = state.definition();
         let mut omissions = Vec::new();
         if self.copies_acls.is_none() {
-            let problem = "the link had --acls, and now copies no ACL; restart it with --acls or --no-acls";
-            let is_expected = state.definition().is_some_and(|definition| definition.expects_acls);
+            let problem =
+                "the link had --acls, and this instance copies no ACL; restart it with --acls or --no-acls";
+            let is_expected = definition.is_some_and(|definition| definition.expects_acls);
             omissions.push((Activity::CopyAcls, is_expected.then_some(problem)));
         }
+        if self.uses_regex.is_none() {
+            let problem = "the link had --regex, and this instance copies no new topic; restart it with --regex or --no-regex";
+            let is_expected = definition.is_some_and(|definition| definition.expects_regex);
+            // Earlier releases cannot read a further activity.
+            omissions.push((Activity::CheckTopic, is_expected.then_some(problem)));
+        }
         if self.imports_schemas.is_none() {
-            let problem = "the link had --registry, and now imports no schema; restart it with --registry or --no-registry";
+            let problem = "the link had --registry, and this instance imports no schema; restart it with --registry or --no-registry";
             omissions.push((Activity::CopySchemas, state.schemas_imported().map(|_| problem)));
         }
         omissions
@@ -149,6 +181,7 @@ mod tests {
             topics: vec!["named-tmp".into()],
             include: Regex::new("^.*$").ok(),
             exclude: Regex::new("^.*-tmp$").ok(),
+            uses_regex: Some(true),
             imports_schemas: None,
             settings: BTreeMap::new(),
             groups: None,

@@ -7,7 +7,6 @@ use crate::{
     report::{capped, total_distance},
 };
 use cairn_link_state::{Binding, Change, Cutover, Entry, Phase};
-use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 
 /// Returns the cutover that describes a restored copy, which `is_linked` in the metadata and ends at `restored_ends`.
@@ -46,11 +45,11 @@ pub(crate) async fn adjust(context: &Context, binding: &Binding, is_dry_run: boo
         return Ok(());
     }
     let admin = context.target.client.admin();
-    let lineage = Box::pin(admin.lineage(None)).await.on(Target)?;
+    let lineage = Box::pin(admin.lineage(None)).await.on(context.target.side)?;
     let Some(lineage) = lineage.filter(|lineage| lineage.descends_from(&stored.cluster)) else {
         return Ok(());
     };
-    let unfinished = || LinkError::unavailable(Target, "the restore has not finished");
+    let unfinished = || LinkError::unavailable(context.target.side, "the restore has not finished");
     if !lineage.is_finished {
         return Err(unfinished());
     }
@@ -61,7 +60,7 @@ pub(crate) async fn adjust(context: &Context, binding: &Binding, is_dry_run: boo
             format!("the target was restored, and the link has not adjusted the state of {name} yet");
         return Err(LinkError::blocked(reason, "start `cairn link run`, or omit --dry-run"));
     }
-    let lineage = Box::pin(admin.lineage(Some(name))).await.on(Target)?;
+    let lineage = Box::pin(admin.lineage(Some(name))).await.on(context.target.side)?;
     let lineage = lineage.filter(|lineage| lineage.is_finished).ok_or_else(unfinished)?;
     let ends: Vec<i64> =
         (0..found.partitions).map(|partition| lineage.shared_end(&stored.cluster, partition)).collect();

@@ -2,6 +2,7 @@
 //!
 //! All checks come before that phase, and a dry run makes the same ones. After it, `promote --force` opens the copy again.
 
+mod access;
 mod batches;
 mod to_cairn;
 mod to_kafka;

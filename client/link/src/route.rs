@@ -153,9 +153,11 @@ async fn create(context: &Context, topic: &Topic) -> Result<TopicDescription, Li
     let settings = settings::overridden(&topic.settings, &context.definition()?.settings);
     let new = NewTopic::named(&topic.name).partitions(topic.partitions());
     let new = settings.into_iter().fold(new, |new, (key, value)| new.config(key, value));
-    let id = context.link.create_topic(new).await.on(Target)?.topic_id;
+    let id = context.link.create_topic(new).await.on(context.target.side)?.topic_id;
     let copy = context.target.description(&topic.name).await?.filter(|copy| copy.summary.topic_id == id);
-    copy.ok_or_else(|| LinkError::unavailable(Target, format!("a broker does not know {} yet", topic.name)))
+    copy.ok_or_else(|| {
+        LinkError::unavailable(context.target.side, format!("a broker does not know {} yet", topic.name))
+    })
 }
 
 /// Records that the target's topic `copy_id` is the copy of `topic`.
@@ -211,7 +213,7 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
     let name = route.binding.topic.clone();
     if route.copy.partitions() < route.source.partitions() {
         let alteration = TopicAlteration::of(&name).partitions(route.source.partitions());
-        Box::pin(admin.alter_topic(alteration)).await.on(Target)?;
+        Box::pin(admin.alter_topic(alteration)).await.on(context.target.side)?;
         route.copy = topic_of(&copy_of(context, &route.binding).await?);
     }
     if is_reversed(context) {
@@ -222,7 +224,7 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
     if !changes.is_empty() {
         // The copy follows its source, also where a reset shortens the retention.
         let change = SettingsChange::topic(alteration(&name, &changes)).allow_data_loss(true);
-        Box::pin(admin.change_settings(change)).await.on(Target)?;
+        Box::pin(admin.change_settings(change)).await.on(context.target.side)?;
         context.status.report(Event::SettingsChanged { topic: name, settings: changes });
     }
     if route.binding.settings != wanted {

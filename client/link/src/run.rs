@@ -6,15 +6,14 @@ use crate::{
     copier::{self, Limits, Routes},
     error::LinkError,
     event::Event,
-    groups,
+    groups, heartbeat,
     options::Options,
     report::{Report, total_distance},
     schemas::{self, SchemaImporter},
     source::{Bound, Source, bounds, cairn::topic_of},
-    status::{millis, now_ms},
     watcher::{Watcher, selection},
 };
-use cairn_link_state::{Activity, Change, Definition, Entry, Heartbeat, LINK_SCOPE, Phase};
+use cairn_link_state::{Activity, Definition, Phase};
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -22,8 +21,6 @@ use tokio::{
 };
 
 const STARTUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The problems share one record, so their names and reasons are limited to this size.
-const PROBLEMS_BYTES_MAX: usize = 64 * 1024;
 
 pub(crate) async fn run(
     context: &Context,
@@ -47,13 +44,8 @@ pub(crate) async fn run(
     let heartbeats = async {
         // Before the first refresh, a heartbeat would present the stored lag as current.
         refreshed.notified().await;
-        repeat(context, Activity::StoreStatus, interval, async || {
-            for (activity, problem) in context.store.with(|state| options.omissions(state)) {
-                context.status.set_problem(activity, "", problem.map(str::to_owned));
-            }
-            heartbeat(context, millis(interval), false).await
-        })
-        .await
+        repeat(context, Activity::StoreStatus, interval, async || heartbeat::beat(context, options).await)
+            .await
     };
     let groups = async {
         sleep(interval).await;
@@ -137,6 +129,8 @@ async fn start(context: &Context, source: &dyn Source, options: &Options) -> Res
         groups: None,
         settings: BTreeMap::new(),
         expects_acls: false,
+        expects_regex: false,
+        exclude: None,
     });
     options.update(&mut definition);
     context.define(source, definition).await?;
@@ -198,28 +192,6 @@ async fn replace(
     context.forget(&binding).await?;
     context.status.report(Event::Replaced { topic: topic.to_owned() });
     Ok(())
-}
-
-async fn heartbeat(context: &Context, interval_ms: u64, has_exited: bool) -> Result<(), LinkError> {
-    let mut problems = context.status.problems();
-    let count = problems.len();
-    let mut bytes = 0;
-    problems.retain(|problem| {
-        bytes += problem.name.len() + problem.reason.len();
-        bytes <= PROBLEMS_BYTES_MAX
-    });
-    let omitted_problems = count - problems.len();
-    let acl_differences = context.acls.lock().describe_differences();
-    let heartbeat =
-        Heartbeat { time_ms: now_ms(), interval_ms, has_exited, problems, omitted_problems, acl_differences };
-    context.store.write(vec![Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat))]).await
-}
-
-pub(crate) async fn record_exit(context: &Context) -> Result<(), LinkError> {
-    match context.store.with(|state| state.heartbeat().map(|last| last.interval_ms)) {
-        Some(interval_ms) => heartbeat(context, interval_ms, true).await,
-        None => Ok(()),
-    }
 }
 
 /// Reports what the link would do with each topic, and how many offsets it would copy.

@@ -103,6 +103,8 @@ mod tests {
             groups: None,
             settings: BTreeMap::new(),
             expects_acls: false,
+            expects_regex: false,
+            exclude: None,
         };
         let heartbeat = Heartbeat {
             time_ms: 0,
@@ -111,6 +113,7 @@ mod tests {
             problems,
             omitted_problems: 0,
             acl_differences: Vec::new(),
+            options: std::collections::BTreeSet::new(),
         };
         let mut state = State::default();
         state.apply(Change::set(LINK_SCOPE, Entry::Link(definition)));

@@ -36,16 +36,16 @@ impl Origin {
         Self(Cluster::Kafka(KafkaSource { client }))
     }
 
-    /// A Cairn cluster.
-    pub fn cairn(client: cairn_client::Client) -> Self {
-        Self(Cluster::Cairn(CairnSource { client, side: Side::Source }))
+    /// A Cairn cluster. `username` is the client's, if it logs in with a password.
+    pub fn cairn(client: cairn_client::Client, username: Option<String>) -> Self {
+        Self(Cluster::Cairn(CairnSource { client, side: Side::Source, username }))
     }
 
     /// Returns the source for a cutover, which must not read the ends of a deposed leader.
     pub(crate) fn confirming_leaders(&self) -> Self {
         match &self.0 {
             Cluster::Kafka(source) => Self::kafka(source.client.confirming_leaders()),
-            Cluster::Cairn(source) => Self::cairn(source.client.clone()),
+            Cluster::Cairn(source) => Self::cairn(source.client.clone(), source.username.clone()),
         }
     }
 

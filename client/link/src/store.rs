@@ -6,7 +6,7 @@ use cairn_client::{
     single_record::next_run,
 };
 use cairn_link_state::{Change, State, state_topic};
-use cairn_mirror::Side::Target;
+use cairn_mirror::Side;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::{
@@ -31,6 +31,8 @@ pub(crate) struct Store {
     link: String,
     topic: String,
     client: Client,
+    /// The cluster that errors name. A revert keeps a state of its own on the source.
+    side: Side,
     state: Mutex<State>,
     /// Is at the end of `state`. Without a consumer, the next refresh reads the whole topic.
     reader: AsyncMutex<Option<Consumer>>,
@@ -40,11 +42,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(link: &str, client: Client) -> Self {
+    pub(crate) fn new(link: &str, client: Client, side: Side) -> Self {
         Self {
             link: link.to_owned(),
             topic: state_topic(link),
             client,
+            side,
             state: Mutex::default(),
             reader: AsyncMutex::new(None),
             producer: OnceCell::new(),
@@ -72,7 +75,7 @@ impl Store {
         let new = SETTINGS.iter().fold(new, |new, (key, value)| new.config(*key, *value));
         match Box::pin(self.client.admin().create_topic(new)).await {
             Ok(_) | Err(AdminError::TopicExists { .. }) => Ok(()),
-            Err(error) => Err(error).on(Target),
+            Err(error) => Err(error).on(self.side),
         }
     }
 
@@ -86,16 +89,16 @@ impl Store {
         let admin = self.client.admin();
         let ends = match Box::pin(admin.list_offsets(&self.topic, &[0], OffsetAt::Latest)).await {
             Err(AdminError::UnknownTopic { .. }) => return Err(LinkError::UnknownLink(self.link.clone())),
-            ends => ends.on(Target)?,
+            ends => ends.on(self.side)?,
         };
-        Ok(only(ends, Target)?.offset.unwrap_or(0))
+        Ok(only(ends, self.side)?.offset.unwrap_or(0))
     }
 
     async fn read_to(&self, end: i64) -> Result<(), LinkError> {
         let mut reader = self.reader.lock().await;
         let Some(consumer) = reader.as_mut() else {
             let builder = self.client.consumer().assign(&self.topic, [0]).from(StartAt::Beginning);
-            let mut consumer = builder.buffer_bytes(READ_BUFFER_BYTES).build().await.on(Target)?;
+            let mut consumer = builder.buffer_bytes(READ_BUFFER_BYTES).build().await.on(self.side)?;
             let loaded = Mutex::default();
             self.read(&mut consumer, end, &loaded).await?;
             *self.state.lock() = loaded.into_inner();
@@ -111,13 +114,13 @@ impl Store {
 
     async fn read(&self, consumer: &mut Consumer, end: i64, state: &Mutex<State>) -> Result<(), LinkError> {
         while consumer.position(&self.topic, 0) < Some(end) {
-            for record in next_run(consumer).await.on(Target)? {
-                let record = record.on(Target)?;
+            for record in next_run(consumer).await.on(self.side)? {
+                let record = record.on(self.side)?;
                 let key = record.key.as_deref().unwrap_or_default();
                 let applied = state.lock().apply_record(key, record.value.as_deref());
                 applied.map_err(|error| {
                     let reason = format!("cannot read offset {} of {}: {error}", record.offset, self.topic);
-                    LinkError::rejected(Target, reason)
+                    LinkError::rejected(self.side, reason)
                 })?;
             }
         }
@@ -151,10 +154,12 @@ impl Store {
             let records = changes.into_iter().map(|change| self.record(change));
             let mut append = self.client.append_at(end, records).timeout(WRITE_TIMEOUT);
             match Box::pin(append.send()).await {
-                Ok(delivered) => return Box::pin(self.read_to(only(delivered, Target)?.offset + 1)).await,
+                Ok(delivered) => return Box::pin(self.read_to(only(delivered, self.side)?.offset + 1)).await,
                 Err(AppendError::Conflict { .. }) if Instant::now() < deadline => {}
-                Err(AppendError::Failed(error)) => return Err(error).on(Target),
-                Err(error) => return Err(LinkError::unavailable(Target, format!("{}: {error}", self.topic))),
+                Err(AppendError::Failed(error)) => return Err(error).on(self.side),
+                Err(error) => {
+                    return Err(LinkError::unavailable(self.side, format!("{}: {error}", self.topic)));
+                }
             }
         }
     }
@@ -171,14 +176,14 @@ impl Store {
     /// Returns the offset after the last change.
     async fn send(&self, changes: Vec<Change>) -> Result<i64, LinkError> {
         let build = || self.client.producer().delivery_timeout(WRITE_TIMEOUT).build();
-        let producer = self.producer.get_or_try_init(build).await.on(Target)?;
+        let producer = self.producer.get_or_try_init(build).await.on(self.side)?;
         let mut deliveries = Vec::new();
         for change in changes {
-            deliveries.push(producer.send(self.record(change)).await.on(Target)?);
+            deliveries.push(producer.send(self.record(change)).await.on(self.side)?);
         }
         let mut end = 0;
         for delivery in deliveries {
-            end = delivery.await.on(Target)?.offset + 1;
+            end = delivery.await.on(self.side)?.offset + 1;
         }
         Ok(end)
     }

@@ -15,7 +15,6 @@ use crate::{
 };
 use cairn_client::{GroupError, OffsetAt, link::LinkedTopic};
 use cairn_link_state::{Binding, Change, Cutover, Entry, LINK_SCOPE, Phase, State};
-use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
@@ -165,9 +164,11 @@ pub(crate) async fn unlink(
 /// Makes a copy accept producers.
 async fn open(context: &Context, binding: &Binding, is_forced: bool) -> Result<LinkedTopic, LinkError> {
     if is_forced && binding.topic == SCHEMAS_TOPIC {
-        Box::pin(context.target.client.schemas().adopt_accepting_data_loss()).await.on(Target)?;
+        Box::pin(context.target.client.schemas().adopt_accepting_data_loss())
+            .await
+            .on(context.target.side)?;
     }
-    Box::pin(context.link.promote(&binding.topic, &binding.copy_id)).await.on(Target)
+    Box::pin(context.link.promote(&binding.topic, &binding.copy_id)).await.on(context.target.side)
 }
 
 /// Returns the ends at the last refresh. The imports ended there or later.
@@ -220,9 +221,9 @@ pub(crate) async fn imported_ends(
     let admin = context.target.client.admin();
     let partitions: Vec<u32> = (0..promoted.partitions).collect();
     let at = OffsetAt::EpochEnd(promoted.leader_epoch.saturating_sub(1).max(0));
-    let ends = admin.list_offsets(&promoted.name, &partitions, at).await.on(Target)?;
+    let ends = admin.list_offsets(&promoted.name, &partitions, at).await.on(context.target.side)?;
     let mut ends: Vec<i64> = ends.into_iter().map(|end| end.offset.unwrap_or(0)).collect();
-    let lineage = Box::pin(admin.lineage(Some(promoted.name.as_str()))).await.on(Target)?;
+    let lineage = Box::pin(admin.lineage(Some(promoted.name.as_str()))).await.on(context.target.side)?;
     // For restored records without their epochs the lookup returns the log start, so the state may know better.
     if let Some(lineage) = lineage.filter(|lineage| !lineage.keeps_epochs) {
         let copied = stored_ends(context, binding);
@@ -259,7 +260,7 @@ async fn cap_groups(context: &Context, binding: &Binding, ends: &[i64]) -> Resul
             .await
         {
             Err(GroupError::NotEmpty { .. } | GroupError::OtherKind { .. }) => {}
-            committed => committed.on(Target)?,
+            committed => committed.on(context.target.side)?,
         }
     }
     Ok(())

@@ -72,6 +72,10 @@ pub(crate) async fn selection(
     source: &dyn Source,
     options: &Options,
 ) -> Result<BTreeMap<String, bool>, LinkError> {
+    let mut options = options.clone();
+    if options.include.is_some() && options.exclude.is_none() {
+        options.exclude = context.excluded_pattern()?;
+    }
     let listed = source.topic_names().await?;
     let mut names: BTreeMap<String, bool> =
         context.store.with(|state| state.bindings().map(|binding| (binding.topic.clone(), false)).collect());
@@ -143,7 +147,8 @@ impl<'a> Watcher<'a> {
         }
         self.routes.retain(|name, _| selection.contains_key(name));
         for activity in [Activity::CheckTopic, Activity::SourceWritten] {
-            context.status.retain_problems(activity, |name| selection.contains_key(name));
+            // The problem without a name reports an omitted `--regex`.
+            context.status.retain_problems(activity, |name| name.is_empty() || selection.contains_key(name));
         }
         context.status.update(|snapshot| snapshot.caught_up_ms = snapshot.caught_up_ms.max(caught_up_ms));
         context.store.write(changes).await

@@ -3,7 +3,10 @@
 use crate::{Cutover, Loss, Problem, Returned, Stop, Verified};
 use cairn_access::Acl;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The version of the values. A reader ignores unknown fields, so a field that is safe to ignore needs no new version.
 pub(crate) const FORMAT: u32 = 1;
@@ -128,6 +131,12 @@ pub struct Definition {
     /// Whether the link was started with `--acls`. An instance without that option reports it, and copies no ACL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expects_acls: bool,
+    /// Whether the link was started with `--regex`. An instance without that option reports it, and selects only named topics.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_regex: bool,
+    /// The regular expression of the last `--exclude`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclude: Option<String>,
 }
 
 /// The status that a running link writes at every refresh, also while the source is unreachable.
@@ -146,6 +155,9 @@ pub struct Heartbeat {
     /// Describes the ACLs that the link leaves on only one cluster. The last line of a long list counts the rest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acl_differences: Vec<String>,
+    /// Which of `--acls`, `--regex` and `--registry` the instance has.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub options: BTreeSet<String>,
 }
 
 /// Ties a source topic to its copy, which has the same name.

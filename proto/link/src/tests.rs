@@ -40,6 +40,7 @@ fn with_problem(mut state: State, activity: Activity, name: &str) -> State {
         problems,
         omitted_problems: 0,
         acl_differences: Vec::new(),
+        options: std::collections::BTreeSet::new(),
     };
     state.apply(Change::set(LINK_SCOPE, Entry::Heartbeat(heartbeat)));
     state

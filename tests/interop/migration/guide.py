@@ -207,7 +207,7 @@ class Migration:
 
     def lose_kafka(self) -> None:
         self.link.kill()
-        self.link.start("orders", "--replace=orders", "--no-acls", FAST_REFRESH)
+        self.link.start("orders", "--replace=orders", "--no-acls", "--no-regex", FAST_REFRESH)
         self.link.wait_until_copied(self.kafka.clients, ["orders"])
         records = self.kafka.clients.read("orders")
         self.kafka.kill(1)

@@ -21,6 +21,7 @@ fn options() -> Options {
         topics: Vec::new(),
         include: Regex::new("^.*$").ok(),
         exclude: None,
+        uses_regex: None,
         imports_schemas: None,
         settings: BTreeMap::new(),
         groups: None,

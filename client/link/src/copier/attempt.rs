@@ -11,7 +11,6 @@ use crate::{
 };
 use cairn_client::link::{Import, Partition};
 use cairn_link_state::{Change, Entry, Stop, StopCause};
-use cairn_mirror::Side::Target;
 use std::{rc::Rc, time::Duration};
 
 /// Names one attempt to copy a partition. The copier ignores the results of earlier attempts.
@@ -129,7 +128,7 @@ async fn keep_log_start(context: &Context, route: &Route, import: &mut Import) -
 }
 
 async fn send(context: &Context, import: Import) -> Result<i64, LinkError> {
-    only(context.link.import(&[import]).await, Target)?.on(Target)
+    only(context.link.import(&[import]).await, context.target.side)?.on(context.target.side)
 }
 
 /// Makes sure that no transaction of the copy is open where compaction has removed a batch, and stops the topic otherwise.

@@ -14,7 +14,6 @@ use crate::{
 };
 use cairn_client::Acl;
 use cairn_link_state::{Binding, Committed, Cutover};
-use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -45,7 +44,8 @@ impl Promotion<'_> {
         if !self.topics().contains(SCHEMAS_TOPIC) {
             return Ok(());
         }
-        let losses = Box::pin(self.context.target.client.schemas().losses()).await.on(Target)?;
+        let losses =
+            Box::pin(self.context.target.client.schemas().losses()).await.on(self.context.target.side)?;
         if losses.is_empty() {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! The reversed link only appends: the source keeps its log start and its settings, because it may hold more history than the copy.
 
 mod losses;
+mod permission;
 mod plan;
 
 use super::Promoted;
@@ -81,6 +82,7 @@ pub(super) async fn run(
         report.notes.extend(Box::pin(reversal.check_losses(&plan.topic, plan.start)).await?);
         plans.push(plan);
     }
+    report.notes.extend(Box::pin(reversal.check_writes(topics)).await?);
     let replaced = plans.iter().filter(|plan| plan.start == Start::Replace);
     let replaced = replaced.map(|plan| plan.topic.binding.topic.clone()).collect();
     Box::pin(handover.check_replacement(replaced, report)).await?;
@@ -98,7 +100,7 @@ pub(super) async fn run(
 }
 
 fn reversed(context: &Context, source: &CairnSource) -> Context {
-    let target = CairnSource { client: source.client.clone(), side: Side::Source };
+    let target = CairnSource { client: source.client.clone(), side: Side::Source, username: None };
     Context::on(&format!("{}{NAME_SUFFIX}", context.name), target, context.status.clone())
 }
 
@@ -141,6 +143,8 @@ impl Reversal<'_> {
             groups,
             settings: Settings::new(),
             expects_acls: false,
+            expects_regex: false,
+            exclude: None,
         };
         back.define(&context.target, definition).await?;
         let mut routes = Vec::new();

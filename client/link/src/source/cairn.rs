@@ -20,6 +20,8 @@ use std::{collections::BTreeMap, time::Duration};
 pub(crate) struct CairnSource {
     pub(crate) client: Client,
     pub(crate) side: Side,
+    /// Known only for a source to which the client logs in with a password.
+    pub(crate) username: Option<String>,
 }
 
 pub(crate) fn topic_of(described: &TopicDescription) -> Topic {
@@ -34,6 +36,10 @@ pub(crate) fn topic_of(described: &TopicDescription) -> Topic {
 }
 
 impl CairnSource {
+    pub(crate) fn principal(&self) -> Option<String> {
+        self.username.as_ref().map(|name| format!("User:{name}"))
+    }
+
     /// Returns `None` if the topic does not exist.
     pub(crate) async fn description(&self, name: &str) -> Result<Option<TopicDescription>, LinkError> {
         match Box::pin(self.client.admin().describe_topic(name)).await {

@@ -109,10 +109,13 @@ pub(crate) struct RunArgs {
     /// Topics to copy, in addition to those that the link already has
     #[arg(value_name = "TOPIC", value_delimiter = ',', required_unless_present = "regex")]
     pub(super) topics: Vec<String>,
-    /// Also copy the topics whose whole name matches, including those that are created later
+    /// Also copy the topics whose whole name matches, including those that are created later; repeat this at every start
     #[arg(long, value_name = "PATTERN", value_parser = whole_name)]
     pub(super) regex: Option<Regex>,
-    /// Omit the topics whose whole name matches from those of --regex
+    /// Stop selecting new topics in a link that had --regex
+    #[arg(long, conflicts_with = "regex")]
+    no_regex: bool,
+    /// Omit the topics whose whole name matches from those of --regex; '' omits none [default: the stored pattern]
     #[arg(long, value_name = "PATTERN", value_parser = whole_name, requires = "regex")]
     pub(super) exclude: Option<Regex>,
     /// Use this setting for the copies instead of the source's, or omit it with KEY=; stored with the link; may be repeated
@@ -184,6 +187,7 @@ impl RunArgs {
         Ok(Options {
             topics: self.topics.clone(),
             include: self.regex.clone(),
+            uses_regex: choice(self.regex.is_some(), self.no_regex),
             exclude: self.exclude.clone(),
             imports_schemas: choice(self.registry.is_some(), self.no_registry),
             settings,

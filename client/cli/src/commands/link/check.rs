@@ -70,6 +70,7 @@ impl CheckArgs {
             topics: self.topics.clone(),
             include: self.regex.clone().or_else(all_topics),
             exclude: self.exclude.clone(),
+            uses_regex: None,
             imports_schemas: Some(false),
             settings,
             groups: self.groups.clone(),

@@ -48,7 +48,8 @@ impl Clusters {
         match &self.source {
             Some(Source::Kafka(client)) => Ok(Origin::kafka(client.clone())),
             Some(Source::Cairn(global)) => {
-                Box::pin(session::connect(global)).await.map(Origin::cairn).map_err(unreachable_source)
+                let client = Box::pin(session::connect(global)).await.map_err(unreachable_source)?;
+                Ok(Origin::cairn(client, global.credentials.username.clone()))
             }
             None => Err(Failure::usage("the command needs the link's source")
                 .advise("add --source-kafka FILE or set CAIRN_SOURCE_KAFKA; for Cairn, add --source-profile NAME or --source HOST:PORT")),

@@ -64,7 +64,7 @@ pub(super) async fn copy(
             () = interrupt.pressed() => {}
         }
         // Without this record, the status shows the link as stale a little later.
-        drop(timeout(EXIT_TIMEOUT, link.record_exit()).await);
+        drop(timeout(EXIT_TIMEOUT, link.record_exit(&options)).await);
     }
     let totals = status.snapshot().totals;
     let copied = counted(totals.records, "record");

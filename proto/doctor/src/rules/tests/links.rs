@@ -27,6 +27,7 @@ fn heartbeat(age_ms: u64, failing: Option<Activity>) -> Entry {
         problems: failing.into_iter().map(problem).collect(),
         omitted_problems: 0,
         acl_differences: Vec::new(),
+        options: std::collections::BTreeSet::new(),
     })
 }
 
@@ -47,6 +48,8 @@ fn add_link(cluster: &mut Snapshot, entries: Vec<Entry>) {
         groups: None,
         settings: Default::default(),
         expects_acls: false,
+        expects_regex: false,
+        exclude: None,
     };
     let binding = Binding { topic: "orders".into(), copy_id: COPY_ID.into(), ..Binding::default() };
     let usual = [Entry::Link(definition), Entry::Topic(binding), heartbeat(0, None), progress(0, NOW_MS)];
