@@ -213,7 +213,7 @@ impl RestoredTopic {
 fn back_up_topic(state: &ClusterState, topic: &Topic) -> RestoredTopic {
     let partitions = topic.numbered().map(|(partition, record)| RestoredPartition {
         leader_epoch: record.leader_epoch,
-        pointer: state.tier_pointer(TopicPartition { topic: topic.id, partition }).copied(),
+        pointer: state.tiering.pointer(TopicPartition { topic: topic.id, partition }).copied(),
     });
     RestoredTopic {
         id: topic.id,

@@ -237,8 +237,8 @@ fn defaults_altered(before: &ClusterState, after: &ClusterState) -> Option<Chang
 fn balancer_altered(before: &ClusterState, after: &ClusterState) -> Option<Change> {
     let values = |state: &ClusterState| {
         Values::from([
-            ("continuous".into(), state.balances_continuously().to_string()),
-            ("broker_bytes_per_second".into(), state.broker_bytes_per_second().to_string()),
+            ("continuous".into(), state.balancer.is_continuous(state.cluster).to_string()),
+            ("broker_bytes_per_second".into(), state.balancer.broker_bytes_per_second().to_string()),
         ])
     };
     let change = Change::new("balancer_altered", "the balancer's settings changed");

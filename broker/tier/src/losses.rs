@@ -39,7 +39,7 @@ impl Losses {
 
     /// Returns every offset of the partition's pointer that is recorded or reported as lost.
     pub(crate) fn offsets(&self, image: &ClusterState, partition: TopicPartition) -> OffsetSet {
-        let Some(pointer) = image.tier_pointer(partition) else { return OffsetSet::default() };
+        let Some(pointer) = image.tiering.pointer(partition) else { return OffsetSet::default() };
         let recorded = self.recorded(image, partition).map(|loss| loss.offsets).unwrap_or_default();
         let state = self.0.lock();
         let queued = state.queued.iter().filter(|report| report.partition == partition);
@@ -62,8 +62,10 @@ impl Losses {
 
     /// Reports offsets that a broker could not read, unless they are known to be lost.
     pub(crate) fn suspect(&self, image: &ClusterState, partition: TopicPartition, offsets: Range<Offset>) {
-        let start =
-            image.tier_pointer(partition).map_or(offsets.start, |pointer| pointer.start.max(offsets.start));
+        let start = image
+            .tiering
+            .pointer(partition)
+            .map_or(offsets.start, |pointer| pointer.start.max(offsets.start));
         if !self.offsets(image, partition).covers(&(start..offsets.end)) {
             self.report(LossReport { partition, offsets: LostOffsets::unreadable(offsets), check: None });
         }
@@ -104,7 +106,8 @@ impl Losses {
         // Only the leader's check could remove a record again.
         state.in_memory.retain(|partition, _| {
             image
-                .tier_pointer(*partition)
+                .tiering
+                .pointer(*partition)
                 .and(image.partition(*partition))
                 .is_some_and(|record| record.leader == Some(broker))
         });

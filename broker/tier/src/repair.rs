@@ -60,7 +60,7 @@ impl RemoteCopies for StoredCopies {
         let Some((record, log)) = record.zip(context.replicas.log(partition)) else {
             return Err(RemoteCopyError::Unreadable("the partition's leader has changed".into()));
         };
-        let pointer = image.tier_pointer(partition).copied().filter(|pointer| !pointer.is_empty());
+        let pointer = image.tiering.pointer(partition).copied().filter(|pointer| !pointer.is_empty());
         let Some((pointer, id)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
             return Err(absent(ALL_OFFSETS, "no records are uploaded"));
         };

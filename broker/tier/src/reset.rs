@@ -127,8 +127,8 @@ async fn reset(
 ) -> Result<(), String> {
     let (partition, epoch) = id;
     let image = context.host.image();
-    let Some(pointer) = image.tier_pointer(partition).copied() else { return Ok(()) };
-    let skips = image.loss_consent(partition) == Some(LossConsent::SkipUnreadable);
+    let Some(pointer) = image.tiering.pointer(partition).copied() else { return Ok(()) };
+    let skips = image.tiering.loss_consent(partition) == Some(LossConsent::SkipUnreadable);
     let producers = match (pointer.kind, store_error) {
         // Such a reset needs no store, and has failed on the disk.
         _ if pointer.is_empty() || image.tiering.is_downloading(partition) => None,

@@ -111,7 +111,7 @@ impl ClusterState {
             )));
         }
         if is_blocked && before.leader == Some(replica) {
-            self.abandon_uploads(id);
+            self.tiering_mut().abandon_uploads(id);
         }
         let change = Change { forced_leader: Some(replica), new_leadership: true, ..Change::default() };
         self.update_partition(id, &change, |_| {})

@@ -83,7 +83,7 @@ impl ClusterState {
                 "a link's name has 1 to 249 letters, digits, '.', '_' and '-', like a topic's".into(),
             ));
         }
-        self.check_not_restoring()
+        self.tiering.check_not_restoring()
     }
 
     fn copy_of_topic(&self, id: TopicId) -> Result<Topic, Rejection> {

@@ -1,6 +1,5 @@
 //! The cluster state and the rules that apply each command to it.
 
-mod balancer;
 pub(crate) mod broker;
 mod comparison;
 mod context;
@@ -18,6 +17,7 @@ pub(crate) mod placement;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
 mod recovery_election;
+mod reported_defaults;
 mod restore;
 mod schemas;
 mod security;

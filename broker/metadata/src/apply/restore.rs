@@ -4,8 +4,8 @@
 use super::{placement::ReplicaPlacer, tiering::OFFSETS_TOPIC};
 use crate::{
     ClusterState, Command, Generation, Outcome, Rejection, Restore, RestoreSource, RestoreStep,
-    RestoredPartition, RestoredTopic, SCHEMAS_TOPIC, TierKind, Topic, model::generation::EPOCH_MAX,
-    topic_config::Values,
+    RestoredPartition, RestoredTopic, SCHEMAS_TOPIC, TierKind, TieringState, Topic,
+    model::generation::EPOCH_MAX, topic_config::Values,
 };
 use cairn_base::{
     ids::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition},
@@ -14,10 +14,10 @@ use cairn_base::{
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-impl ClusterState {
+impl TieringState {
     /// Rejects a change that could conflict with a topic that the restore has yet to create.
     pub(super) fn check_not_restoring(&self) -> Result<(), Rejection> {
-        match &self.tiering.restore {
+        match &self.restore {
             Some(Restore { is_created: false, source, .. }) => Err(Rejection::Invalid(format!(
                 "the cluster is being restored: wait, or resume with cairn cluster restore --from {source}"
             ))),
@@ -25,16 +25,22 @@ impl ClusterState {
         }
     }
 
+    fn restore_mut(&mut self) -> Result<&mut Restore, Rejection> {
+        self.restore.as_mut().ok_or_else(|| Rejection::Invalid("no restore has begun".into()))
+    }
+}
+
+impl ClusterState {
     pub(crate) fn restore(&mut self, step: &RestoreStep) -> Result<Outcome, Rejection> {
         match step {
             RestoreStep::Begin(source) => self.begin_restore(source)?,
             RestoreStep::Topic(topic) => self.restore_topic(topic)?,
-            RestoreStep::End => self.restore_mut()?.is_created = true,
-            RestoreStep::Copied => self.restore_mut()?.lacks_copies = false,
+            RestoreStep::End => self.tiering_mut().restore_mut()?.is_created = true,
+            RestoreStep::Copied => self.tiering_mut().restore_mut()?.lacks_copies = false,
             RestoreStep::Downloaded(partitions) => {
                 for (partition, epoch) in partitions {
                     if self.partition(*partition).is_some_and(|record| record.leader_epoch == *epoch) {
-                        self.restore_mut()?.pending.remove(partition);
+                        self.tiering_mut().restore_mut()?.pending.remove(partition);
                     }
                 }
             }
@@ -42,13 +48,9 @@ impl ClusterState {
         Ok(Outcome::Done)
     }
 
-    fn restore_mut(&mut self) -> Result<&mut Restore, Rejection> {
-        self.tiering_mut().restore.as_mut().ok_or_else(|| Rejection::Invalid("no restore has begun".into()))
-    }
-
     fn begin_restore(&mut self, source: &RestoreSource) -> Result<(), Rejection> {
         if self.tiering.restore.as_ref().is_some_and(|restore| restore.source == source.cluster) {
-            self.restore_mut()?.accept_loss |= source.accept_loss;
+            self.tiering_mut().restore_mut()?.accept_loss |= source.accept_loss;
             return Ok(());
         }
         self.check_restorable(source)?;
@@ -102,7 +104,7 @@ impl ClusterState {
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
         let present = self.topic(step.id).map_or(0, |topic| count(topic.partitions.len()));
         let total = step.first_partition.saturating_add(count(step.partitions.len()));
-        if self.restore_mut()?.is_created || present >= total {
+        if self.tiering_mut().restore_mut()?.is_created || present >= total {
             return Ok(());
         }
         if present != step.first_partition {
@@ -172,7 +174,7 @@ impl ClusterState {
         }
         let Some(pointer) = pointer else { return Ok(()) };
         self.tiering_mut().pointers.insert(partition, pointer);
-        let restore = self.restore_mut()?;
+        let restore = self.tiering_mut().restore_mut()?;
         restore.ranges.insert(partition, (pointer.start, pointer.end));
         if pointer.kind == TierKind::Backup {
             restore.pending.insert(partition);

@@ -3,6 +3,7 @@
 
 pub(crate) mod feature_level;
 
+use super::reported_defaults::ReportedDefaults;
 use crate::{
     BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SchemaIds,
     SecurityState, TieringState, Topic,
@@ -47,8 +48,8 @@ pub struct ClusterState {
     pub feature_level: FeatureLevel,
     /// The cluster-wide defaults of topic settings.
     pub topic_defaults: Arc<TopicDefaults>,
-    /// The topic defaults in each broker's configuration, as last reported. A broker without any has no entry.
-    pub reported_defaults: OrdMap<BrokerId, Values>,
+    /// The topic defaults in each broker's configuration, as last reported.
+    pub(crate) reported_defaults: ReportedDefaults,
     /// The settings of each consumer group that has any.
     pub group_configs: OrdMap<String, Values>,
     /// The rates of replication throttles.
@@ -93,7 +94,7 @@ impl ClusterState {
             schema_ids: SchemaIds::default(),
             feature_level: FeatureLevel::FIRST,
             topic_defaults: Arc::default(),
-            reported_defaults: OrdMap::new(),
+            reported_defaults: ReportedDefaults::default(),
             group_configs: OrdMap::new(),
             throttles: Arc::default(),
             security: Arc::default(),
@@ -175,7 +176,7 @@ impl ClusterState {
             command,
             Command::CreateTopic { .. } | Command::AlterTopic { .. } | Command::DeleteTopic { .. }
         ) {
-            self.check_not_restoring()?;
+            self.tiering.check_not_restoring()?;
         }
         match command {
             Command::FormCluster { .. } => Err(Rejection::AlreadyFormed),
@@ -206,8 +207,8 @@ impl ClusterState {
             Command::RaiseTierStarts { broker, starts } => Ok(self.raise_tier_starts(*broker, starts)),
             Command::AlterTiering(change) => self.alter_tiering(change),
             Command::Restore(step) => self.restore(step),
-            Command::AllocateSchemaId { above } => self.allocate_schema_id(*above),
-            Command::ReserveSchemaId { id } => Ok(self.reserve_schema_id(*id)),
+            Command::AllocateSchemaId { above } => self.schema_ids.allocate(*above, self.next_producer),
+            Command::ReserveSchemaId { id } => Ok(self.schema_ids.reserve(*id)),
             Command::AdoptSchemas { topic } => self.adopt_schemas(*topic),
             Command::CreateLinkedTopic { link, create } => self.create_linked_topic(link, create),
             Command::LinkTopic { topic, link } => self.link_topic(*topic, link),
@@ -226,11 +227,13 @@ impl ClusterState {
             Command::RemoveBroker { broker } => self.remove_broker(*broker),
             Command::DecommissionBroker { broker } => self.decommission_broker(*broker),
             Command::AlterBalancer { continuous, broker_bytes_per_second } => {
-                self.alter_balancer(*continuous, *broker_bytes_per_second)
+                self.balancer.alter(*continuous, *broker_bytes_per_second)
             }
-            Command::StartRebalance { automatic } => self.start_rebalance(*automatic),
-            Command::FinishRebalance { since } => Ok(self.finish_rebalance(*since)),
-            Command::CancelRebalance => Ok(self.cancel_rebalance()),
+            Command::StartRebalance { automatic } => {
+                self.balancer.start_rebalance(*automatic, self.cluster, self.index)
+            }
+            Command::FinishRebalance { since } => Ok(self.balancer.finish_rebalance(*since)),
+            Command::CancelRebalance => Ok(self.balancer.cancel_rebalance()),
             Command::ResignLeadership { .. } => self.resign_leadership(command),
             Command::ReportFitness { .. } => self.report_fitness(command),
             Command::MoveLeader { partition, partition_epoch, to } => {
@@ -294,6 +297,8 @@ impl ClusterState {
     }
 }
 
+#[cfg(test)]
+mod balancer_tests;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]

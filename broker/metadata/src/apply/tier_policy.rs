@@ -7,38 +7,35 @@
 //! needs a feature level. `remote.storage.enable` has no cluster-wide default, because resetting it would delete the only
 //! copy of records in every topic.
 
-use crate::{ClusterState, TierKind, TierPolicy, Topic};
+use crate::{ClusterState, TierKind, TierPolicy, TieringState, Topic};
 use cairn_base::levels::{Feature, FeatureLevel};
 use cairn_durable::TopicRole;
 
 impl ClusterState {
-    /// Whether a broker has reached a store, even if it could only read it for a restore.
-    pub fn has_store(&self) -> bool {
-        self.tiering.store.is_some() || self.tiering.restore.is_some()
-    }
-
     /// What the topic uses the store for, if anything.
     pub fn tier_kind(&self, topic: &Topic) -> Option<TierKind> {
-        self.tier_kind_at(self.feature_level, topic)
+        self.tiering.kind_at(self.feature_level, topic)
     }
 
     /// How the topic uses the store; `None` if it does not.
     pub fn tier_policy(&self, topic: &Topic) -> Option<TierPolicy> {
-        self.tier_policy_at(self.feature_level, topic)
-    }
-
-    /// Like [`Self::tier_policy`], by the rules of another feature level, such as that of a backup.
-    pub fn tier_policy_at(&self, level: FeatureLevel, topic: &Topic) -> Option<TierPolicy> {
-        self.tier_kind_at(level, topic)?;
-        Some(topic.tier_settings().policy(self.tiering.accepts_commits()))
+        self.tiering.policy_at(self.feature_level, topic)
     }
 
     /// Whether the policy of a topic may have changed although its settings have not.
     pub fn changes_tier_policies_since(&self, earlier: &Self) -> bool {
         self.feature_level != earlier.feature_level || self.tiering.changes_policies_since(&earlier.tiering)
     }
+}
 
-    fn tier_kind_at(&self, level: FeatureLevel, topic: &Topic) -> Option<TierKind> {
+impl TieringState {
+    /// How the topic uses the store by the rules of `level`, which may be that of a backup.
+    pub fn policy_at(&self, level: FeatureLevel, topic: &Topic) -> Option<TierPolicy> {
+        self.kind_at(level, topic)?;
+        Some(topic.tier_settings().policy(self.accepts_commits()))
+    }
+
+    fn kind_at(&self, level: FeatureLevel, topic: &Topic) -> Option<TierKind> {
         let settings = topic.tier_settings();
         if settings.is_enabled() && !topic.internal {
             return Some(settings.kind());

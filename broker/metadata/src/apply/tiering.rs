@@ -20,11 +20,6 @@ use std::sync::Arc;
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl ClusterState {
-    /// A partition's committed state in the store.
-    pub fn tier_pointer(&self, partition: TopicPartition) -> Option<&TierPointer> {
-        self.tiering.pointers.get(&partition)
-    }
-
     /// Whether this cluster may delete unused objects that `cluster` wrote.
     pub fn may_delete_objects_of(&self, cluster: ClusterId) -> bool {
         !self.tiering.is_recovered
@@ -69,7 +64,7 @@ impl ClusterState {
 
     /// Installs the commit's pointer if it builds on the current one and does not move back. Returns whether it did.
     fn replace_pointer(&mut self, commit: &TierCommit) -> bool {
-        let current = self.tier_pointer(commit.partition);
+        let current = self.tiering.pointer(commit.partition);
         let is_shorter_backup =
             |current: &TierPointer| current.kind == TierKind::Backup && commit.pointer.end < current.end;
         let floor = current.filter(|current| !is_shorter_backup(current));
@@ -88,7 +83,7 @@ impl ClusterState {
         for &TierStart { partition, leader_epoch, start } in starts {
             let Some(kind) = self.partition_tier_kind(partition) else { continue };
             if self.may_move_pointer(broker, partition, leader_epoch) {
-                let current = self.tier_pointer(partition).copied().unwrap_or(TierPointer::empty(kind));
+                let current = self.tiering.pointer(partition).copied().unwrap_or(TierPointer::empty(kind));
                 if start > current.start {
                     self.tiering_mut().pointers.insert(partition, current.starting_at(start));
                 }
@@ -99,7 +94,7 @@ impl ClusterState {
 
     pub(crate) fn alter_tiering(&mut self, change: &TieringChange) -> Result<Outcome, Rejection> {
         match change {
-            TieringChange::SetStore(store) => self.set_store(*store)?,
+            TieringChange::SetStore(store) => self.tiering_mut().set_store(*store)?,
             TieringChange::FinishCleanup { .. } if self.tiering.needs_adoption() => {
                 return Err(Rejection::Invalid(
                     "the cluster does not own all of its objects yet: run cairn tier adopt".into(),
@@ -119,23 +114,11 @@ impl ClusterState {
             }
             TieringChange::Ownership(change) => self.alter_ownership(*change)?,
             TieringChange::Adopt => {
-                self.check_not_restoring()?;
-                let tiering = self.tiering_mut();
-                tiering.was_deposed &= !tiering.is_recovered;
-                tiering.is_recovered = false;
-                tiering.adopted.append(&mut tiering.borrowed);
+                self.tiering.check_not_restoring()?;
+                self.tiering_mut().adopt();
             }
         }
         Ok(Outcome::Done)
-    }
-
-    fn set_store(&mut self, store: StoreId) -> Result<(), Rejection> {
-        match *self.tiering_mut().store.get_or_insert(store) {
-            recorded if recorded == store => Ok(()),
-            recorded => Err(Rejection::Invalid(format!(
-                "the cluster uses the store with id {recorded}, not {store}: give every broker the same remote-store"
-            ))),
-        }
     }
 
     fn adopt_pointer(&mut self, AdoptedPointer { commit, replaces_log }: &AdoptedPointer) {
@@ -201,7 +184,7 @@ impl ClusterState {
         }
         let epoch = move_to_next_epoch(topic);
         self.keep_log_starts(topic);
-        self.drop_pointers(topic.id, TierCleanup { below_epoch: Some(epoch) });
+        self.tiering_mut().drop_pointers(topic.id, TierCleanup { below_epoch: Some(epoch) });
         Ok(())
     }
 
@@ -216,24 +199,41 @@ impl ClusterState {
     /// Schedules the removal of a deleted topic's objects.
     pub(super) fn delete_tier(&mut self, topic: &Topic) {
         if self.tier_kind(topic).is_some() || self.tiering.cleanups.contains_key(&topic.id) {
-            self.drop_pointers(topic.id, TierCleanup { below_epoch: None });
+            self.tiering_mut().drop_pointers(topic.id, TierCleanup { below_epoch: None });
+        }
+    }
+}
+
+impl TieringState {
+    fn set_store(&mut self, store: StoreId) -> Result<(), Rejection> {
+        match *self.store.get_or_insert(store) {
+            recorded if recorded == store => Ok(()),
+            recorded => Err(Rejection::Invalid(format!(
+                "the cluster uses the store with id {recorded}, not {store}: give every broker the same remote-store"
+            ))),
         }
     }
 
+    /// Takes ownership of the objects that the cluster uses.
+    fn adopt(&mut self) {
+        self.was_deposed &= !self.is_recovered;
+        self.is_recovered = false;
+        self.adopted.append(&mut self.borrowed);
+    }
+
     fn drop_pointers(&mut self, topic: TopicId, cleanup: TierCleanup) {
-        let tiering = self.tiering_mut();
-        let partitions: Vec<_> = tiering.pointers_of(topic).map(|(partition, _)| *partition).collect();
+        let partitions: Vec<_> = self.pointers_of(topic).map(|(partition, _)| *partition).collect();
         for partition in &partitions {
-            tiering.pointers.remove(partition);
-            tiering.lost.remove(partition);
-            if let Some(restore) = &mut tiering.restore {
+            self.pointers.remove(partition);
+            self.lost.remove(partition);
+            if let Some(restore) = &mut self.restore {
                 restore.pending.remove(partition);
             }
         }
-        log_reports::forget_topic(tiering, topic);
+        self.forget_log_reports(topic);
         // Uploads that were never committed leave objects without a pointer.
-        if tiering.store.is_some() {
-            tiering.cleanups.insert(topic, cleanup);
+        if self.store.is_some() {
+            self.cleanups.insert(topic, cleanup);
         }
     }
 }

@@ -27,7 +27,7 @@ impl ClusterState {
         }
         for (index, record) in (0..).zip(topic.partitions.iter_mut()) {
             let pointer =
-                self.tier_pointer(TopicPartition { topic: topic.id, partition: PartitionIndex(index) });
+                self.tiering.pointer(TopicPartition { topic: topic.id, partition: PartitionIndex(index) });
             // A quorum recovery may have lost the pointer.
             if self.tiering.is_recovered || pointer.is_some_and(|pointer| pointer.end > Offset::ZERO) {
                 unalign_followers(Arc::make_mut(record));

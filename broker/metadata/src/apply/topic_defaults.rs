@@ -4,6 +4,7 @@
 //! A default from the brokers' configuration changes only when every registered broker reports the same value, or none.
 //! One misconfigured broker therefore cannot shorten the retention of all topics.
 
+use super::reported_defaults::Agreed;
 use crate::{
     ClusterState, Command, ConfigError, Outcome, Rejection, Topic, TopicConfig,
     topic_config::{self, SETTINGS, TopicDefaults, Values, check_defaults},
@@ -31,8 +32,7 @@ impl ClusterState {
         values.retain(|name, _| {
             topic_config::find(name).is_none_or(|setting| setting.exists_at(self.feature_level))
         });
-        let is_recorded =
-            self.reported_defaults.get(&broker).map_or(values.is_empty(), |known| *known == values);
+        let is_recorded = self.reported_defaults.is_recorded(broker, &values);
         let is_due = !is_recorded || matches!(self.adoptable_defaults(), Ok(Some(_)));
         is_due.then_some(Command::ReportTopicDefaults { broker, epoch, values })
     }
@@ -44,10 +44,12 @@ impl ClusterState {
 
     /// Like [`Self::pending_defaults`], but names only the topics that are visible.
     pub fn pending_defaults_for(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
-        let disputed =
-            SETTINGS.iter().map(|setting| setting.name).filter(|name| self.agreed_default(name).is_none());
+        let disputed = SETTINGS
+            .iter()
+            .map(|setting| setting.name)
+            .filter(|name| self.reported_defaults.agreed(name, &self.brokers).is_none());
         let explain = |name: &str| {
-            let describe = |broker: &BrokerId| match self.reported_default(*broker, name) {
+            let describe = |broker: &BrokerId| match self.reported_defaults.value(*broker, name) {
                 Some(value) => format!("broker {broker} has {value:?}"),
                 None => format!("broker {broker} has none"),
             };
@@ -91,10 +93,7 @@ impl ClusterState {
     ) -> Result<Outcome, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         check_defaults(values)?;
-        let reports = self.reported_defaults.update(broker, values.clone()).into_iter();
-        let is_needed =
-            |(broker, values): &(BrokerId, Values)| self.brokers.contains_key(broker) && !values.is_empty();
-        self.reported_defaults = reports.filter(is_needed).collect();
+        self.reported_defaults.record(broker, values, &self.brokers);
         match self.adoptable_defaults() {
             Ok(Some(defaults)) => self.adopt_defaults(defaults),
             // The report is kept. `pending_defaults` explains a conflict, and brokers report again once it is resolved.
@@ -102,22 +101,11 @@ impl ClusterState {
         }
     }
 
-    fn reported_default(&self, broker: BrokerId, name: &str) -> Option<&String> {
-        self.reported_defaults.get(&broker)?.get(name)
-    }
-
-    /// What all registered brokers report for a setting; `None` if they differ.
-    fn agreed_default(&self, name: &str) -> Option<Agreed<'_>> {
-        let mut reports = self.brokers.keys().map(|broker| self.reported_default(*broker, name));
-        let first = reports.next()?;
-        reports.all(|other| other == first).then(|| first.map_or(Agreed::Unset, Agreed::Value))
-    }
-
     /// Returns the defaults with every value on which the brokers agree, or `None` if those are already in force.
     fn adoptable_defaults(&self) -> Result<Option<TopicDefaults>, ConfigError> {
         let mut defaults = TopicDefaults::clone(&self.topic_defaults);
         for setting in SETTINGS {
-            match self.agreed_default(setting.name) {
+            match self.reported_defaults.agreed(setting.name, &self.brokers) {
                 Some(Agreed::Value(value)) => {
                     defaults.configured.insert(setting.name.to_owned(), value.clone())
                 }
@@ -159,12 +147,6 @@ impl ClusterState {
         }
         Ok(Outcome::Done)
     }
-}
-
-/// What every broker's configuration says about one setting.
-enum Agreed<'a> {
-    Value(&'a String),
-    Unset,
 }
 
 #[cfg(test)]

@@ -235,7 +235,7 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
     {
         reasons.push(Reason::NoDrainTarget { broker });
     }
-    if state.log_state(id) == Some(LogState::Diverged) && state.loss_consent(id).is_none() {
+    if state.log_state(id) == Some(LogState::Diverged) && state.tiering.loss_consent(id).is_none() {
         reasons.push(Reason::BackupDiverged);
     }
     reasons.extend(too_few_replicas(state, id, record));

@@ -7,7 +7,9 @@
 //! * A topic that loses its pointers moves to a new leader epoch. That fences commits in flight, and separates the names
 //!   of its old objects from those of any later ones.
 
-use crate::{Claim, LogReport, LogState, LossReport, OwnershipChange, Restore, TierLoss};
+use crate::{
+    Claim, LogReport, LogState, LossConsent, LossReport, OffsetSet, OwnershipChange, Restore, TierLoss,
+};
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
 use imbl::{OrdMap, ordmap::DiffItem, ordset};
 use serde::{Deserialize, Serialize};
@@ -200,6 +202,28 @@ pub struct TieringState {
 }
 
 impl TieringState {
+    /// Whether a broker has reached a store, even if it could only read it for a restore.
+    pub fn has_store(&self) -> bool {
+        self.store.is_some() || self.restore.is_some()
+    }
+
+    /// A partition's committed state in the store.
+    pub fn pointer(&self, partition: TopicPartition) -> Option<&TierPointer> {
+        self.pointers.get(&partition)
+    }
+
+    /// The offsets that count in a partition's pointer, and whose objects are reported as lost.
+    pub fn lost_offsets(&self, partition: TopicPartition) -> OffsetSet {
+        let Some(loss) = self.lost.get(&partition) else { return OffsetSet::default() };
+        let Some(pointer) = self.pointer(partition) else { return OffsetSet::default() };
+        loss.offsets.all().within(pointer.start..pointer.end).collect()
+    }
+
+    /// Returns the loss that an operator has accepted, so that the partition's log can continue its pointer again.
+    pub fn loss_consent(&self, partition: TopicPartition) -> Option<LossConsent> {
+        self.logs.get(&partition)?.consent
+    }
+
     /// Whether the cluster waits for `cairn tier adopt`.
     pub fn needs_adoption(&self) -> bool {
         self.is_recovered || !self.borrowed.is_empty()

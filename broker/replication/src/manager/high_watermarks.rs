@@ -21,7 +21,9 @@ impl HighWatermarks {
     pub(super) fn store(&mut self, advanced: &[Arc<Partition>], now: Monotonic) -> Duration {
         for partition in advanced {
             partition.store_high_watermark();
-            if let Some(log) = partition.log.as_ref().filter(|_| partition.journals_high_watermark()) {
+            if let Some(log) =
+                partition.log.as_ref().filter(|_| partition.high_watermark_flags.is_journaled())
+            {
                 self.unjournaled.insert(partition.log_id, log.clone());
             }
         }

@@ -238,7 +238,7 @@ impl Reconciler {
     }
 
     fn take_role(&self, replica: &Arc<Partition>, partition: &PartitionRecord) {
-        replica.update_journaling(partition);
+        replica.high_watermark_flags.update_journaling(partition);
         match partition.leader {
             Some(leader) if leader == self.broker => replica.lead(partition),
             Some(_) => replica.follow(partition),

@@ -72,7 +72,7 @@ impl Replicas {
             };
             let job = RepairJob { replicas: self, partition: partition.id, record, log, source };
             let is_leader = record.leader == Some(job.broker());
-            let pointer = image.tier_pointer(partition.id).filter(|_| self.has_remote_copies());
+            let pointer = image.tiering.pointer(partition.id).filter(|_| self.has_remote_copies());
             let may_use_store = pointer.is_some_and(|pointer| pointer.kind == TierKind::Tier || is_leader);
             let result = job.run(may_use_store);
             let is_final = may_use_store && result.as_ref().is_err_and(|error| !error.awaits_store());

@@ -69,7 +69,7 @@ impl Replicas {
 
     /// Takes the replicas' requests. A replica repeats its request every second until it has a proof. Never blocks.
     pub fn take_proof_requests(&self) -> Vec<ProofRequest> {
-        std::mem::take(&mut *self.inner.shared.tiers.proof_requests.lock()).into_values().collect()
+        self.inner.shared.tiers.take_proof_requests().into_values().collect()
     }
 
     /// Lets a replica delete the offsets of `proven` until `expires`. They may end before those of its request. Never blocks.

@@ -56,13 +56,13 @@ impl Partition {
         }
         if start <= pushed.log_start {
             alignment.is_complete = Some(true);
-            self.queue_report(followed, effects);
+            followed.queue_report(self, effects);
             return true;
         }
         alignment.is_complete = Some(false);
         // The retry repeats this until the reconciler may recreate the log.
         self.shared.mark_diverged(self.log_id);
-        self.pause(followed, effects);
+        followed.pause(self, effects);
         false
     }
 

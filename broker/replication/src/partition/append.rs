@@ -131,7 +131,7 @@ impl Partition {
         let state = self.state.lock();
         match &state.role {
             Role::Leader(leading) if leading.proofs.is_cut_off() => Err(ProduceError::NotLeader),
-            Role::Leader(_) if state.is_restoring() => Err(ProduceError::Offline(RESTORING.into())),
+            Role::Leader(_) if state.tier.is_restoring() => Err(ProduceError::Offline(RESTORING.into())),
             Role::Leader(leading) => {
                 let epoch = leading.state.admit(sent, acks)?;
                 check_link(leading.link.as_ref()).map(|()| epoch)
@@ -157,7 +157,7 @@ impl Partition {
     ) {
         let mut effects = Effects::default();
         let mut state = self.state.lock();
-        let (log_start, _) = state.starts(log);
+        let (log_start, _) = state.tier.starts(log);
         let produced = Produced {
             base_offset: appended.base_offset,
             end_offset: appended.end_offset,
@@ -175,7 +175,7 @@ impl Partition {
         }
         let result = match &mut state.role {
             Role::Leader(leading) if leading.state.epoch() == epoch => {
-                self.push_records(leading, &mut effects);
+                leading.push_records(self, &mut effects);
                 let leader = &leading.state;
                 match leader.covers(produced.end_offset, acks) {
                     true if acks == Acks::All => Some(leader.recheck_min_isr().map(|()| produced)),

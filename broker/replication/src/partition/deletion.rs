@@ -110,7 +110,7 @@ impl Partition {
         if offset > deletable_end {
             return Err(DeleteRecordsError::OpenTransaction { offset, first_offset: deletable_end });
         }
-        Ok(self.state.lock().starts(log).0)
+        Ok(self.state.lock().tier.starts(log).0)
     }
 
     /// Returns why a new leader does not know yet what its predecessor has committed.
@@ -130,7 +130,7 @@ impl Partition {
     /// Sends the new log start to the followers, even if no append follows to carry it.
     pub(super) fn notify_followers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
-            self.watch(leading);
+            leading.watch(self);
         }
     }
 }

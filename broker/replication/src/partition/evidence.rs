@@ -2,19 +2,9 @@
 
 use super::Partition;
 use cairn_base::ids::{LeaderEpoch, Offset};
-use cairn_metadata::{LogHistory, PartitionRecord};
-use std::sync::atomic::Ordering;
+use cairn_metadata::LogHistory;
 
 impl Partition {
-    /// Decides from the partition's record whether new high watermarks go to the journal.
-    pub(crate) fn update_journaling(&self, record: &PartitionRecord) {
-        self.journals_high_watermark.store(record.needs_durable_high_watermark(), Ordering::Relaxed);
-    }
-
-    pub(crate) fn journals_high_watermark(&self) -> bool {
-        self.journals_high_watermark.load(Ordering::Relaxed)
-    }
-
     /// Describes the log of a partition without a leader, up to the reported `end`.
     pub(crate) fn log_history(&self, last_epoch: LeaderEpoch, end: Offset) -> Option<LogHistory> {
         let log = self.log.as_ref()?;
@@ -24,7 +14,7 @@ impl Partition {
         // The log start proves nothing about other replicas: a leader may have reset its log to the end of the tiered prefix.
         let high_watermark = Some(state.last_high_watermark.min(end)).filter(|offset| *offset > log.start());
         Some(LogHistory {
-            start: state.deleted_below(log.start()),
+            start: state.tier.deleted_below(log.start()),
             high_watermark: high_watermark.unwrap_or(Offset::ZERO),
             previous_epoch: previous_epoch.map(|(epoch, epoch_end)| (epoch, epoch_end.min(end))),
         })

@@ -4,7 +4,7 @@
 mod append;
 mod truncation;
 
-use super::{Effects, Partition, ReceiverQueue, Role, State, leave_role};
+use super::{Effects, Partition, ReceiverQueue, Role, SharedState, State, leave_role};
 use crate::{
     protocol::{
         follower::FollowerState,
@@ -36,6 +36,36 @@ pub(super) struct FollowerRole {
     probe: u64,
 }
 
+impl FollowerRole {
+    /// Queues the position for the next report.
+    pub(super) fn queue_report(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
+        let Some(queue) = &self.queue else { return };
+        if !std::mem::replace(&mut self.is_queued, true) && queue.push_changed(partition) {
+            effects.receivers.push(Arc::clone(queue));
+        }
+    }
+
+    /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
+    pub(super) fn pause(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
+        self.retry_later(partition);
+        self.queue_report(partition, effects);
+    }
+
+    fn retry_later(&mut self, partition: &Arc<Partition>) {
+        // Drop all further pushes of the old stream.
+        self.state.number = partition.shared.next_number();
+        self.is_paused = true;
+        if let Some(queue) = &self.queue {
+            queue.retry_later(partition, partition.shared.clock.now());
+        }
+    }
+
+    /// Whether this follower may serve reads: it is in the ISR and its broker is live.
+    pub(super) fn is_in_sync(&self, shared: &SharedState) -> bool {
+        self.state.isr.contains(shared.broker) && shared.live(shared.broker).is_some()
+    }
+}
+
 impl Partition {
     /// Becomes a follower under the given record, or applies an update of it.
     pub(crate) fn follow(self: &Arc<Self>, record: &PartitionRecord) {
@@ -48,7 +78,7 @@ impl Partition {
             Role::Offline(_) | Role::Deleted => return,
             Role::Follower(followed) if followed.state.leader_epoch >= record.leader_epoch => {
                 followed.state.update_metadata(record);
-                self.queue_report(followed, &mut effects);
+                followed.queue_report(self, &mut effects);
                 drop(state);
                 return effects.run();
             }
@@ -123,15 +153,7 @@ impl Partition {
             followed.is_paused = false;
             followed.state.next_offset = next_offset;
             followed.state.last_epoch = last_epoch;
-            self.queue_report(followed, effects);
-        }
-    }
-
-    /// Queues the position for the next report.
-    pub(super) fn queue_report(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
-        let Some(queue) = &followed.queue else { return };
-        if !std::mem::replace(&mut followed.is_queued, true) && queue.push_changed(self) {
-            effects.receivers.push(Arc::clone(queue));
+            followed.queue_report(self, effects);
         }
     }
 
@@ -222,11 +244,11 @@ impl Partition {
         followed.probe = followed.probe.max(pushed.probe);
         followed.state.last_epoch = last_epoch;
         match appended {
-            Ok(()) if needs_report => self.queue_report(followed, effects),
+            Ok(()) if needs_report => followed.queue_report(self, effects),
             Ok(()) => {}
             Err(AppendFailure::Fatal) => return false,
             // The log still matches the leader's, so go on to adopt the leader's log start. That may free space.
-            Err(AppendFailure::DiskFull) => self.pause(followed, effects),
+            Err(AppendFailure::DiskFull) => followed.pause(self, effects),
             Err(AppendFailure::Retry(reason)) => {
                 tracing::warn!(
                     topic_id = %self.id.topic,
@@ -235,7 +257,7 @@ impl Partition {
                     error = %reason,
                     "requesting records from the leader again"
                 );
-                self.pause(followed, effects);
+                followed.pause(self, effects);
                 return false;
             }
         }
@@ -249,7 +271,9 @@ impl Partition {
         let high_watermark = followed.state.high_watermark;
         state.fetches.take_readable(high_watermark, log.stable_offset(high_watermark), &mut effects.wakes);
         drop(state);
-        let start = start.map(|start| self.start_without_proof(start)).filter(|start| *start > log.start());
+        // Adopt at once only what needs no proof. Local retention adopts the rest.
+        let start = start.map(|start| self.state.lock().tier.deleted_below(start));
+        let start = start.filter(|start| *start > log.start());
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
             Ok(()) if is_planted!(self.shared, LogStartCopied) => {
@@ -262,21 +286,6 @@ impl Partition {
                     "cannot advance the log start yet");
                 is_unreported
             }
-        }
-    }
-
-    /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
-    pub(super) fn pause(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
-        self.retry_later(followed);
-        self.queue_report(followed, effects);
-    }
-
-    fn retry_later(self: &Arc<Self>, followed: &mut FollowerRole) {
-        // Drop all further pushes of the old stream.
-        followed.state.number = self.shared.next_number();
-        followed.is_paused = true;
-        if let Some(queue) = &followed.queue {
-            queue.retry_later(self, self.shared.clock.now());
         }
     }
 
@@ -294,7 +303,7 @@ impl Partition {
             // epoch, so no further image may arrive to trigger a retry.
             PositionRejection::NotReplica | PositionRejection::Unreadable => {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
-                    self.retry_later(followed);
+                    followed.retry_later(self);
                 }
             }
             // The reset also discards a log that reaches past the leader's start, if it diverges before there.
@@ -302,7 +311,7 @@ impl Partition {
                 if log_start > log.start() && !self.may_discard(log) =>
             {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
-                    self.retry_later(followed);
+                    followed.retry_later(self);
                 }
             }
             PositionRejection::OutOfRange { log_start, start_cause: Some(cause), producers } => {
@@ -338,13 +347,8 @@ impl Partition {
         if let Role::Follower(followed) = &mut self.state.lock().role {
             // Another thread may already have synced a higher start.
             followed.log_start = followed.log_start.max(start);
-            self.queue_report(followed, effects);
+            followed.queue_report(self, effects);
         }
-    }
-
-    /// Whether this follower may serve reads: it is in the ISR and its broker is live.
-    pub(super) fn is_in_sync(&self, followed: &FollowerRole) -> bool {
-        followed.state.isr.contains(self.shared.broker) && self.shared.live(self.shared.broker).is_some()
     }
 }
 

@@ -5,7 +5,7 @@ mod positions;
 
 use super::{
     Effects, Partition, Role, State, complete_waiters, deletion::RejectedMarkers, fail_all, leave_role,
-    proof::OnCutOff, streams::PartitionStream, transactions::Grants, waiters::ProofWaiter,
+    proof::OnCutOff, streams::Streams, transactions::Grants, waiters::ProofWaiter,
 };
 use crate::{
     DeleteRecordsError, OnDeleted,
@@ -25,8 +25,7 @@ pub(super) struct LeaderRole {
     pub(super) state: LeaderState,
     pub(super) proofs: Proofs<ProofWaiter>,
     pub(super) on_cut_off: Option<OnCutOff>,
-    /// One stream per follower that has reported in this epoch.
-    pub(super) streams: Vec<PartitionStream>,
+    pub(super) streams: Streams,
     pub(super) rejected_markers: RejectedMarkers,
     /// The topic's link when this epoch began. Every change of it begins an epoch.
     pub(super) link: Option<TopicLink>,
@@ -37,6 +36,21 @@ pub(super) struct LeaderRole {
 }
 
 impl LeaderRole {
+    /// Schedules the partition for the next tick.
+    pub(super) fn watch(&mut self, partition: &Arc<Partition>) {
+        if !std::mem::replace(&mut self.watched, true) {
+            partition.shared.watch(partition);
+        }
+    }
+
+    /// Schedules a check for followers that may now join. A follower with the whole log has already reported that and
+    /// may send nothing more.
+    fn watch_for_joiners(&mut self, partition: &Arc<Partition>) {
+        if self.state.metadata.isr.len() < self.state.metadata.replicas.len() {
+            self.watch(partition);
+        }
+    }
+
     /// Updates the leader's own replicated offset. Returns whether the high watermark advanced.
     pub(super) fn on_own_offset(&mut self, own: Offset, log_end: Offset) -> bool {
         self.state.on_own_offset(LeaderOffsets { log: log_end, own }).is_some()
@@ -106,14 +120,14 @@ impl Partition {
         let own = if written_counts { log.written() } else { log.durable() };
         // Read the log end last, so that it is at least `own`.
         let ends = LeaderOffsets { log: log.end(), own };
-        let deleted_below = state.deleted_below(log.start());
+        let deleted_below = state.tier.deleted_below(log.start());
         if let Role::Leader(leading) = &mut state.role {
             leading.state.update_metadata(metadata, ends, now);
             if update == MetadataUpdate::NewEpoch && !record.unaligned.is_empty() {
                 // Tiering is off, so a follower that starts earlier would bring records back.
                 leading.state.on_deleted(deleted_below);
             }
-            self.watch_for_joiners(leading);
+            leading.watch_for_joiners(self);
         } else {
             self.become_leader(&mut state, &mut effects, metadata, ends, log.start(), now);
         }
@@ -151,14 +165,14 @@ impl Partition {
         leave_role(state, Role::Idle, effects, "the partition's leadership changed");
         let known = state.last_high_watermark.max(start);
         let mut leader = LeaderState::become_leader(self.shared.broker, metadata, ends, known, now);
-        leader.on_deleted(state.deleted_below(start));
+        leader.on_deleted(state.tier.deleted_below(start));
         #[cfg(feature = "planted-bugs")]
         let leader = leader.planted(self.shared.plant);
         let leading = LeaderRole {
             state: leader,
             proofs: Proofs::new(),
             on_cut_off: None,
-            streams: Vec::new(),
+            streams: Streams::default(),
             rejected_markers: RejectedMarkers::default(),
             link: None,
             deletes: Vec::new(),
@@ -188,14 +202,7 @@ impl Partition {
             self.shared.queue_isr_change(self);
         }
         if leading.state.needs_tick(log.end()) {
-            self.watch(leading);
-        }
-    }
-
-    /// Schedules the partition for the next tick.
-    pub(super) fn watch(self: &Arc<Self>, leading: &mut LeaderRole) {
-        if !std::mem::replace(&mut leading.watched, true) {
-            self.shared.watch(self);
+            leading.watch(self);
         }
     }
 
@@ -212,8 +219,8 @@ impl Partition {
             self.mark_advanced();
         }
         let high_watermark = leading.state.high_watermark();
-        if self.push_marks(leading, high_watermark, log.start(), effects) {
-            self.watch(leading);
+        if leading.push_marks(self, high_watermark, log.start(), effects) {
+            leading.watch(self);
         }
         self.after_change(&mut state, effects);
     }
@@ -221,15 +228,7 @@ impl Partition {
     /// Called when brokers have come or gone, which may allow a follower to join the ISR.
     pub(crate) fn on_brokers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
-            self.watch_for_joiners(leading);
-        }
-    }
-
-    /// Schedules a check for followers that may now join. A follower with the whole log has already reported that and
-    /// may send nothing more.
-    fn watch_for_joiners(self: &Arc<Self>, leading: &mut LeaderRole) {
-        if leading.state.metadata.isr.len() < leading.state.metadata.replicas.len() {
-            self.watch(leading);
+            leading.watch_for_joiners(self);
         }
     }
 
@@ -292,7 +291,7 @@ impl Partition {
                 leading.deletes.push((start, done));
                 leading.complete_deletes(&mut effects);
                 let high_watermark = leading.state.high_watermark();
-                self.push_marks(leading, high_watermark, start, &mut effects);
+                leading.push_marks(self, high_watermark, start, &mut effects);
             }
             _ => effects.deleted.push((done, Err(DeleteRecordsError::NotLeader))),
         }

@@ -90,7 +90,7 @@ impl Partition {
             return true;
         }
         let mut state = self.state.lock();
-        let (visible_start, local_start) = state.starts(log);
+        let (visible_start, local_start) = state.tier.starts(log);
         let Role::Leader(leading) = &mut state.role else { return false };
         let is_deleted =
             visible_start.min(local_start) >= start && leading.state.is_deleted_everywhere(start);
@@ -139,7 +139,7 @@ impl Partition {
         // The batches before the rejected one stay in the log.
         let mut effects = Effects::default();
         if let Role::Leader(leading) = &mut self.state.lock().role {
-            self.push_records(leading, &mut effects);
+            leading.push_records(self, &mut effects);
         }
         effects.run();
         done(Err(match error {
@@ -163,7 +163,7 @@ impl Partition {
         // A restore ends the open transactions itself, with their real outcomes.
         let epoch = match &state.role {
             Role::Leader(leading) if leading.link.as_ref().is_some_and(|link| link.is_promoted) => {
-                Some(leading.state.epoch()).filter(|_| !state.is_restoring())
+                Some(leading.state.epoch()).filter(|_| !state.tier.is_restoring())
             }
             _ => None,
         };

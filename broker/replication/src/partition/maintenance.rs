@@ -25,7 +25,7 @@ impl Partition {
         let mut effects = Effects::default();
         let mut state = self.state.lock();
         if let Role::Follower(followed) = &mut state.role {
-            self.queue_report(followed, &mut effects);
+            followed.queue_report(self, &mut effects);
         }
         self.update_floor(&mut state);
         drop(state);
@@ -36,10 +36,10 @@ impl Partition {
     pub(super) fn update_floor(self: &Arc<Self>, state: &mut State) {
         let (Some(log), Role::Leader(leading)) = (&self.log, &mut state.role) else { return };
         let floor = leading.state.cleaning_floor(log.checkpointed_compacted_to());
-        let floor = state.tier.as_ref().map_or(floor, |tier| tier.limit_floor(floor));
+        let floor = state.tier.limit_floor(floor);
         let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
         if log.set_cleaning(cleaning) && !leading.streams.is_empty() {
-            self.watch(leading);
+            leading.watch(self);
         }
     }
 
@@ -70,7 +70,7 @@ impl Partition {
             _ => Vec::new(),
         };
         let log = self.log.as_ref();
-        let (log_start, local_start) = log.map(|log| state.starts(log)).unwrap_or_default();
+        let (log_start, local_start) = log.map(|log| state.tier.starts(log)).unwrap_or_default();
         drop(state);
         for range in log.map(Log::damaged_ranges).unwrap_or_default() {
             problems.push(format!(

@@ -8,6 +8,7 @@ mod conditional;
 mod deletion;
 mod evidence;
 mod follower_role;
+mod high_watermark;
 mod leader_role;
 mod link;
 mod maintenance;
@@ -36,13 +37,11 @@ use cairn_base::ids::{BrokerId, LogId, Offset, ProducerId, TopicPartition};
 use cairn_metadata::PartitionRecord;
 use cairn_storage::{Cleaning, Log, LogOptions, StoreFailure};
 use follower_role::FollowerRole;
+use high_watermark::HighWatermarkFlags;
 use leader_role::LeaderRole;
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
-use tier::TierState;
+use std::sync::{Arc, atomic::AtomicBool};
+use tier::ReplicaTier;
 use transactions::Grants;
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 
@@ -75,11 +74,8 @@ struct State {
     /// must not see it fall.
     last_high_watermark: Offset,
     settings: Arc<Settings>,
-    /// `None` unless the topic is tiered or backed up.
-    tier: Option<Box<TierState>>,
+    tier: ReplicaTier,
     alignment: Alignment,
-    /// See [`Partition::set_unrepairable_from`].
-    unrepairable_from: Option<Offset>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
@@ -115,13 +111,10 @@ pub(crate) struct Partition {
     /// `None` only for a partition that is offline because its log is gone.
     pub(crate) log: Option<Log>,
     pub(crate) traffic: PartitionTraffic,
+    pub(crate) high_watermark_flags: HighWatermarkFlags,
     shared: Arc<SharedState>,
     /// Whether the log has been registered for retention.
     in_retention: AtomicBool,
-    /// Whether the high watermark has advanced since it was last passed to the log.
-    advanced: AtomicBool,
-    /// See [`PartitionRecord::needs_durable_high_watermark`].
-    journals_high_watermark: AtomicBool,
     /// Whether the leader of a promoted partition has failed to abort its foreign transactions.
     must_abort_foreign: AtomicBool,
     appending: Mutex<Grants>,
@@ -195,14 +188,12 @@ impl Partition {
             role,
             last_high_watermark,
             settings,
-            tier: None,
+            tier: ReplicaTier::default(),
             alignment,
-            unrepairable_from: None,
             acks,
             outbox,
             fetches,
         };
-        let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let appending = Mutex::default();
         let state = Mutex::new(state);
         let marker_watcher = Mutex::default();
@@ -213,10 +204,9 @@ impl Partition {
             log_id,
             log,
             traffic,
+            high_watermark_flags: HighWatermarkFlags::default(),
             shared,
-            in_retention,
-            advanced,
-            journals_high_watermark: AtomicBool::new(false),
+            in_retention: AtomicBool::new(false),
             must_abort_foreign: AtomicBool::new(false),
             appending,
             freeing,
@@ -288,22 +278,21 @@ impl Partition {
                 }
                 complete_waiters(&mut state, log, effects);
             }
-            Role::Follower(followed) => self.queue_report(followed, effects),
+            Role::Follower(followed) => followed.queue_report(self, effects),
             _ => {}
         }
     }
 
     /// Records that the high watermark advanced, so that the log receives it before the next checkpoint.
     fn mark_advanced(self: &Arc<Self>) {
-        if !self.advanced.load(Ordering::Relaxed) && !self.advanced.swap(true, Ordering::AcqRel) {
+        if self.high_watermark_flags.mark_advanced() {
             self.shared.mark_advanced(self);
         }
     }
 
     /// Passes the high watermark to the log, for the next checkpoint. A blocked log receives it in a later round.
     pub(crate) fn store_high_watermark(self: &Arc<Self>) {
-        // Clear the flag before reading, or an advance in between would not mark the partition again.
-        self.advanced.store(false, Ordering::Release);
+        self.high_watermark_flags.clear_advanced();
         let high_watermark = self.state.lock().high_watermark();
         if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark)
             && !log.record_high_watermark(high_watermark)

@@ -68,7 +68,7 @@ impl Partition {
                 leading.proofs.push(self.shared.next_number(), log.end(), self.shared.clock.now(), waiter);
                 leading.complete_proofs(outbox, &mut effects);
                 if leading.proofs.has_pending() {
-                    self.push_records(leading, &mut effects);
+                    leading.push_records(self, &mut effects);
                     self.shared.proofs.watch(self);
                 }
             }
@@ -120,7 +120,7 @@ impl Partition {
                     leading.fail_deletes(&crate::DeleteRecordsError::NotLeader, effects);
                     fail_all(&mut state, effects, "the leader is cut off from its followers and the quorum");
                 } else {
-                    self.push_records(leading, effects);
+                    leading.push_records(self, effects);
                 }
             }
             _ => {}

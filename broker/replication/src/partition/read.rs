@@ -7,7 +7,7 @@
 
 mod records;
 
-use super::Partition;
+use super::{Partition, Role};
 use crate::{FetchError, Isolation};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -172,15 +172,18 @@ impl Partition {
             OffsetQuery::Earliest => return Ok(current(leader.start)),
             OffsetQuery::EarliestLocal => return Ok(current(leader.local_start.max(leader.start))),
             OffsetQuery::LatestTiered => {
-                let pointer = self.tiered_prefix();
+                let pointer = self.state.lock().tier.prefix();
                 let offset = pointer.map(|pointer| Offset(pointer.end.get() - 1));
                 let leader_epoch = pointer.and_then(|pointer| pointer.last_epoch);
                 return Ok(OffsetLookup { offset, timestamp_ms: None, leader_epoch });
             }
-            OffsetQuery::EarliestPendingUpload => match self.tiered_prefix() {
-                Some(pointer) => return Ok(current(pointer.end)),
-                None => Ok(None),
-            },
+            OffsetQuery::EarliestPendingUpload => {
+                let pointer = self.state.lock().tier.prefix();
+                match pointer {
+                    Some(pointer) => return Ok(current(pointer.end)),
+                    None => Ok(None),
+                }
+            }
             OffsetQuery::Latest => return Ok(current(bound()?)),
             OffsetQuery::Timestamp(timestamp_ms) => {
                 log.offset_for_timestamp_in(timestamp_ms, leader.start..bound()?)
@@ -209,7 +212,8 @@ impl Partition {
         let Some(last_epoch) = last_epoch else { return Ok(()) };
         match log.end_offset_for(last_epoch) {
             Some(found) if found == (last_epoch, offset) && offset == log.start() => {
-                self.check_forgotten_epoch(offset, last_epoch)
+                let state = self.state.lock();
+                state.tier.check_forgotten_epoch(offset, last_epoch, matches!(state.role, Role::Leader(_)))
             }
             Some((epoch, end)) if epoch == last_epoch && end >= offset => Ok(()),
             // A replica of a compacted log does not know epochs whose records have all been compacted away.

@@ -4,6 +4,7 @@
 
 use super::{Effects, Partition, QueueEntry, Role, SenderQueue, leader_role::LeaderRole};
 use crate::protocol::{
+    leader::LeaderState,
     messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     scheduler::Priority,
 };
@@ -18,7 +19,7 @@ const UNSENT_BYTES_ALLOWED: u64 = 8 << 10;
 type Marks = (Offset, Offset, Cleaning, u64);
 
 /// The replication stream to one follower.
-pub(super) struct PartitionStream {
+struct PartitionStream {
     follower: BrokerId,
     sender: Arc<SenderQueue>,
     stream_id: StreamId,
@@ -48,6 +49,18 @@ impl PartitionStream {
     fn next_push_bytes(&self) -> usize {
         usize::try_from(self.unsent_bytes).unwrap_or(usize::MAX).max(self.last_push_bytes)
     }
+
+    fn queue(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
+        self.queued = true;
+        let entry = QueueEntry {
+            partition: Arc::clone(partition),
+            number: self.stream_id.number,
+            bytes: self.next_push_bytes(),
+        };
+        if self.sender.push(entry, Priority::Awaited) {
+            effects.senders.push(Arc::clone(&self.sender));
+        }
+    }
 }
 
 impl Drop for PartitionStream {
@@ -69,11 +82,15 @@ pub(crate) enum SendOutcome {
     Nothing,
 }
 
-impl LeaderRole {
+/// A leader's streams: one for each follower that has reported in this epoch.
+#[derive(Default)]
+pub(super) struct Streams(Vec<PartitionStream>);
+
+impl Streams {
     /// Returns `Some(true)` for a position of the current stream, `Some(false)` for one of an older stream, and `None`
     /// for one that starts a new stream.
-    pub(super) fn is_current_stream(&self, sender: &SenderQueue, position: &Position) -> Option<bool> {
-        let stream = self.streams.iter().find(|stream| stream.follower == sender.follower)?;
+    pub(super) fn is_current(&self, sender: &SenderQueue, position: &Position) -> Option<bool> {
+        let stream = self.0.iter().find(|stream| stream.follower == sender.follower)?;
         let known = (stream.sender.number, stream.stream_id.number);
         let sent = (sender.number, position.stream_id.number);
         (sent <= known).then_some(sent == known)
@@ -81,8 +98,8 @@ impl LeaderRole {
 
     /// Starts a stream at the follower's position. The caller queues it on the sender, unless nothing is to be sent.
     pub(super) fn begin(&mut self, sender: &Arc<SenderQueue>, position: &Position, produced_bytes: u64) {
-        self.streams.retain(|stream| stream.follower != sender.follower);
-        self.streams.push(PartitionStream {
+        self.0.retain(|stream| stream.follower != sender.follower);
+        self.0.push(PartitionStream {
             follower: sender.follower,
             sender: Arc::clone(sender),
             stream_id: position.stream_id,
@@ -96,82 +113,95 @@ impl LeaderRole {
         });
     }
 
+    /// Ends all streams, because a new leader epoch begins.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn on_sender(&mut self, sender: &SenderQueue) -> Option<&mut PartitionStream> {
+        self.0.iter_mut().find(|stream| stream.sender.number == sender.number)
+    }
+
+    /// Whether a follower for which the `leader` waits has too many unsent bytes.
+    fn is_any_behind(&self, leader: &LeaderState) -> bool {
+        self.0.iter().any(|stream| {
+            stream.unsent_bytes > UNSENT_BYTES_ALLOWED
+                && stream.sender.is_behind()
+                && leader.waits_for(stream.follower)
+        })
+    }
+
+    /// Counts the newly produced bytes as unsent, and queues every stream that is not queued.
+    fn queue_all(&mut self, partition: &Arc<Partition>, leader: &LeaderState, effects: &mut Effects) {
+        for stream in &mut self.0 {
+            let produced_bytes = partition.traffic.read().produced_bytes;
+            let added = produced_bytes.saturating_sub(stream.produced_bytes);
+            stream.produced_bytes = produced_bytes;
+            let is_counted = !stream.is_halted && leader.waits_for(stream.follower);
+            let unsent = if is_counted { stream.unsent_bytes + added } else { 0 };
+            stream.set_unsent(unsent);
+            if !stream.queued {
+                stream.queue(partition, effects);
+            }
+        }
+    }
+
+    /// Queues the streams that last sent other marks. Returns whether there were any.
+    fn queue_outdated(&mut self, partition: &Arc<Partition>, marks: Marks, effects: &mut Effects) -> bool {
+        let is_outdated = |stream: &&mut PartitionStream| stream.sent_marks != Some(marks) && !stream.queued;
+        let mut any = false;
+        for stream in self.0.iter_mut().filter(is_outdated) {
+            any = true;
+            stream.queue(partition, effects);
+        }
+        any
+    }
+}
+
+impl LeaderRole {
     /// Returns the follower's replication priority: whether the high watermark waits for it.
     pub(super) fn priority(&self, follower: BrokerId) -> Priority {
         if self.state.waits_for(follower) { Priority::Awaited } else { Priority::CatchUp }
     }
 
-    fn stream(&mut self, sender: &SenderQueue) -> Option<&mut PartitionStream> {
-        self.streams.iter_mut().find(|stream| stream.sender.number == sender.number)
-    }
-}
-
-impl Partition {
-    /// Returns the partition's entry for a sender's queue, for a push of about `bytes`.
-    pub(super) fn queue_entry(self: &Arc<Self>, stream_id: &StreamId, bytes: usize) -> QueueEntry {
-        QueueEntry { partition: Arc::clone(self), number: stream_id.number, bytes }
-    }
-
-    fn queue_stream(self: &Arc<Self>, stream: &mut PartitionStream, effects: &mut Effects) {
-        stream.queued = true;
-        let entry = self.queue_entry(&stream.stream_id, stream.next_push_bytes());
-        if stream.sender.push(entry, Priority::Awaited) {
-            effects.senders.push(Arc::clone(&stream.sender));
-        }
-    }
-
-    /// Whether further batches must wait, so that a slow in-sync follower does not fall behind until it leaves the ISR.
-    pub(crate) fn is_follower_behind(&self) -> bool {
-        let state = self.state.lock();
-        let Role::Leader(leading) = &state.role else { return false };
-        leading.streams.iter().any(|stream| {
-            stream.unsent_bytes > UNSENT_BYTES_ALLOWED
-                && stream.sender.is_behind()
-                && leading.state.waits_for(stream.follower)
-        })
-    }
-
-    /// Whether this broker leads the partition, and its high watermark waits for the follower.
-    pub(crate) fn waits_for(&self, follower: BrokerId) -> bool {
-        matches!(&self.state.lock().role, Role::Leader(leading) if leading.state.waits_for(follower))
-    }
-
     /// Queues all followers' streams after an append or a new probe.
-    pub(super) fn push_records(self: &Arc<Self>, leading: &mut LeaderRole, effects: &mut Effects) {
-        for stream in &mut leading.streams {
-            let produced_bytes = self.traffic.read().produced_bytes;
-            let added = produced_bytes.saturating_sub(stream.produced_bytes);
-            stream.produced_bytes = produced_bytes;
-            let is_counted = !stream.is_halted && leading.state.waits_for(stream.follower);
-            let unsent = if is_counted { stream.unsent_bytes + added } else { 0 };
-            stream.set_unsent(unsent);
-            if !stream.queued {
-                self.queue_stream(stream, effects);
-            }
-        }
-        if !leading.state.followers.is_empty() {
-            self.watch(leading);
+    pub(super) fn push_records(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
+        self.streams.queue_all(partition, &self.state, effects);
+        if !self.state.followers.is_empty() {
+            self.watch(partition);
         }
     }
 
     /// Queues the streams whose followers lack a high watermark, log start or cleaning floor that no records have
     /// carried. Returns whether there were any.
     pub(super) fn push_marks(
-        self: &Arc<Self>,
-        leading: &mut LeaderRole,
+        &mut self,
+        partition: &Arc<Partition>,
         high_watermark: Offset,
         log_start: Offset,
         effects: &mut Effects,
     ) -> bool {
-        let cleaning = self.log.as_ref().map(Log::cleaning).unwrap_or_default();
-        let marks = (high_watermark, log_start, cleaning, leading.proofs.probe());
-        let is_outdated = |stream: &&mut PartitionStream| stream.sent_marks != Some(marks) && !stream.queued;
-        let mut any = false;
-        for stream in leading.streams.iter_mut().filter(is_outdated) {
-            any = true;
-            self.queue_stream(stream, effects);
-        }
-        any
+        let cleaning = partition.log.as_ref().map(Log::cleaning).unwrap_or_default();
+        let marks = (high_watermark, log_start, cleaning, self.proofs.probe());
+        self.streams.queue_outdated(partition, marks, effects)
+    }
+}
+
+impl Partition {
+    /// Whether further batches must wait, so that a slow in-sync follower does not fall behind until it leaves the ISR.
+    pub(crate) fn is_follower_behind(&self) -> bool {
+        let state = self.state.lock();
+        let Role::Leader(leading) = &state.role else { return false };
+        leading.streams.is_any_behind(&leading.state)
+    }
+
+    /// Whether this broker leads the partition, and its high watermark waits for the follower.
+    pub(crate) fn waits_for(&self, follower: BrokerId) -> bool {
+        matches!(&self.state.lock().role, Role::Leader(leading) if leading.state.waits_for(follower))
     }
 
     /// Builds the next push for this sender's follower, with about `bytes_max` of records. Sends nothing unless the
@@ -186,7 +216,7 @@ impl Partition {
         let Some(log) = &self.log else { return SendOutcome::Nothing };
         let (stream_id, from) = match &mut self.state.lock().role {
             Role::Leader(leading) => {
-                match leading.stream(sender).filter(|stream| stream.stream_id.number == number) {
+                match leading.streams.on_sender(sender).filter(|stream| stream.stream_id.number == number) {
                     Some(stream) => (stream.stream_id, stream.cursor),
                     None => return SendOutcome::Nothing,
                 }
@@ -232,7 +262,7 @@ impl Partition {
         };
         let priority = leading.priority(sender.follower);
         let probe = leading.proofs.probe();
-        let Some(stream) = leading.stream(sender) else { return SendOutcome::Nothing };
+        let Some(stream) = leading.streams.on_sender(sender) else { return SendOutcome::Nothing };
         if stream.stream_id != stream_id {
             // The stream was restarted in the meantime, and the new one has its own queue entry.
             return SendOutcome::Nothing;
@@ -293,7 +323,8 @@ impl Partition {
             }
         };
         if let Role::Leader(leading) = &mut self.state.lock().role
-            && let Some(stream) = leading.stream(sender).filter(|stream| stream.stream_id == stream_id)
+            && let Some(stream) =
+                leading.streams.on_sender(sender).filter(|stream| stream.stream_id == stream_id)
         {
             // Send nothing more on this stream: `queued` keeps it out of every queue.
             stream.queued = true;

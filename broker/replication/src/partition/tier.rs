@@ -13,7 +13,7 @@ mod repair;
 pub(crate) mod retention;
 mod upload;
 
-use super::{Partition, Role, State};
+use super::{Partition, Role};
 use crate::{FetchError, setup::is_planted};
 use cairn_base::{
     ids::{LeaderEpoch, Offset},
@@ -28,7 +28,7 @@ pub(super) const RESETTING: &str = "the leader's log lacks uploaded records, and
 pub(super) const RESTORING: &str = "the partition is being restored from the remote store: retry later";
 
 /// What the applied image says about a tiered or backed-up partition.
-pub(super) struct TierState {
+struct TierState {
     policy: TierPolicy,
     pointer: Option<TierPointer>,
     leader_epoch: LeaderEpoch,
@@ -50,19 +50,31 @@ impl TierState {
     fn uploaded_end(&self) -> Offset {
         self.pointer.map_or(Offset::ZERO, |pointer| pointer.end)
     }
-
-    /// Limits the cleaning floor. A backup that has a value and misses its tombstone would restore the value.
-    pub(super) fn limit_floor(&self, floor: Offset) -> Offset {
-        // A recovery may have lost the pointer of a backup that the adoption will continue.
-        let has_backup = self.policy.uploads || self.pointer.is_some() || self.is_recovered;
-        if has_backup { floor.min(self.uploaded_end()) } else { floor }
-    }
 }
 
-impl State {
+/// A replica's state in tiered storage. The partition's state lock guards it.
+#[derive(Default)]
+pub(super) struct ReplicaTier {
+    /// `None` unless the topic is tiered or backed up.
+    applied: Option<Box<TierState>>,
+    /// See [`Partition::set_unrepairable_from`].
+    unrepairable_from: Option<Offset>,
+}
+
+impl ReplicaTier {
+    /// Installs the state from a new image. A proof stays valid while the leader epoch and the lost offsets are unchanged.
+    fn apply(&mut self, mut tier: Box<TierState>) {
+        let earlier = self
+            .applied
+            .as_ref()
+            .filter(|earlier| earlier.leader_epoch == tier.leader_epoch && earlier.lost == tier.lost);
+        tier.proof = earlier.and_then(|earlier| earlier.proof);
+        self.applied = Some(tier);
+    }
+
     /// Returns the tier state, unless the objects are only a backup.
     fn tiered(&self) -> Option<&TierState> {
-        self.tier.as_deref().filter(|tier| tier.policy.kind == TierKind::Tier)
+        self.applied.as_deref().filter(|tier| tier.policy.kind == TierKind::Tier)
     }
 
     /// Returns the start that clients see, and the local start. The state lock keeps the two consistent.
@@ -84,7 +96,38 @@ impl State {
     }
 
     pub(super) fn is_restoring(&self) -> bool {
-        self.tier.as_ref().is_some_and(|tier| tier.restoring.is_some())
+        self.applied.as_ref().is_some_and(|tier| tier.restoring.is_some())
+    }
+
+    /// Returns the pointer, if consumers can read any record from the remote store.
+    pub(super) fn prefix(&self) -> Option<TierPointer> {
+        self.tiered()?.pointer.filter(|pointer| !pointer.is_empty())
+    }
+
+    /// Limits the cleaning floor. A backup that has a value and misses its tombstone would restore the value.
+    pub(super) fn limit_floor(&self, floor: Offset) -> Offset {
+        let Some(tier) = &self.applied else { return floor };
+        // A recovery may have lost the pointer of a backup that the adoption will continue.
+        let has_backup = tier.policy.uploads || tier.pointer.is_some() || tier.is_recovered;
+        if has_backup { floor.min(tier.uploaded_end()) } else { floor }
+    }
+
+    /// Checks a consumer that continues at the local start, `offset`. The log reports that offset as the end of every epoch
+    /// that it has forgotten, so only the pointer or the manifest can show that the consumer read lost records.
+    pub(super) fn check_forgotten_epoch(
+        &self,
+        offset: Offset,
+        epoch: LeaderEpoch,
+        is_leader: bool,
+    ) -> Result<(), FetchError> {
+        let pointer = self.tiered().filter(|tier| tier.has_loss).and_then(|tier| tier.pointer);
+        match pointer.filter(|pointer| pointer.start < offset && Some(epoch) < pointer.last_epoch) {
+            None => Ok(()),
+            Some(_) if !is_leader => Err(FetchError::NotLeader),
+            Some(pointer) if offset < pointer.end => Err(FetchError::Tiered),
+            // The caller finds the epoch's real end in the manifest.
+            Some(_) => Err(FetchError::Truncated { epoch, end: offset }),
+        }
     }
 }
 
@@ -94,65 +137,41 @@ impl Partition {
         let Some(log) = &self.log else { return };
         let Some(policy) = self.settings().tier else {
             let _freeing = self.freeing.lock();
-            if self.state.lock().tier.take().is_some() {
+            if self.state.lock().tier.applied.take().is_some() {
                 self.shared.tiers.remove(self.log_id);
             }
             return;
         };
-        let mut tier = Box::new(TierState {
+        let tier = Box::new(TierState {
             policy,
-            pointer: image.tier_pointer(self.id).copied(),
+            pointer: image.tiering.pointer(self.id).copied(),
             leader_epoch: image.partition(self.id).map(|record| record.leader_epoch).unwrap_or_default(),
-            lost: image.lost_offsets(self.id),
+            lost: image.tiering.lost_offsets(self.id),
             proof: None,
             is_recovered: image.tiering.is_recovered,
             has_loss: image.partition(self.id).is_some_and(|record| !record.loss_events.is_empty()),
             takes_backup: image.feature_level.allows(Feature::BackupCatchUp)
                 && !is_planted!(self.shared, BackupIgnored),
-            consent: image.loss_consent(self.id),
+            consent: image.tiering.loss_consent(self.id),
             restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
         });
         // A deletion that bypasses the pointer must finish first, or an upload could bring its records back.
         let becomes_tiered = policy.kind == TierKind::Tier && !self.is_tiered();
         let _appending = becomes_tiered.then(|| self.appending.lock());
         let mut state = self.state.lock();
-        let earlier = state
-            .tier
-            .as_ref()
-            .filter(|earlier| earlier.leader_epoch == tier.leader_epoch && earlier.lost == tier.lost);
-        tier.proof = earlier.and_then(|earlier| earlier.proof);
-        state.tier = Some(tier);
+        state.tier.apply(tier);
         self.update_floor(&mut state);
         self.shared.tiers.on_change(self);
     }
 
     /// Whether the partition's start is in its pointer.
     pub(super) fn is_tiered(&self) -> bool {
-        self.state.lock().tiered().is_some()
-    }
-
-    /// Returns the pointer, if consumers can read any record from the remote store.
-    pub(super) fn tiered_prefix(&self) -> Option<TierPointer> {
-        self.state.lock().tiered()?.pointer.filter(|pointer| !pointer.is_empty())
+        self.state.lock().tier.tiered().is_some()
     }
 
     /// See [`Replicas::starts`](crate::Replicas::starts).
     pub(crate) fn starts(&self) -> Option<(Offset, Offset)> {
-        Some(self.state.lock().starts(self.log.as_ref()?))
-    }
-
-    /// Checks a consumer that continues at the local start, `offset`. The log reports that offset as the end of every epoch
-    /// that it has forgotten, so only the pointer or the manifest can show that the consumer read lost records.
-    pub(super) fn check_forgotten_epoch(&self, offset: Offset, epoch: LeaderEpoch) -> Result<(), FetchError> {
-        let state = self.state.lock();
-        let pointer = state.tiered().filter(|tier| tier.has_loss).and_then(|tier| tier.pointer);
-        match pointer.filter(|pointer| pointer.start < offset && Some(epoch) < pointer.last_epoch) {
-            None => Ok(()),
-            Some(_) if !matches!(state.role, Role::Leader(_)) => Err(FetchError::NotLeader),
-            Some(pointer) if offset < pointer.end => Err(FetchError::Tiered),
-            // The caller finds the epoch's real end in the manifest.
-            Some(_) => Err(FetchError::Truncated { epoch, end: offset }),
-        }
+        Some(self.state.lock().tier.starts(self.log.as_ref()?))
     }
 
     /// Returns the error for a read below one of the two starts.
@@ -162,8 +181,8 @@ impl Partition {
         if !matches!(state.role, Role::Leader(_)) && self.shared.tiers.has_store.load(Ordering::Relaxed) {
             return FetchError::NotLeader;
         }
-        let (start, local_start) = state.starts(log);
-        match state.tiered().filter(|_| offset >= start).map(TierState::uploaded_end) {
+        let (start, local_start) = state.tier.starts(log);
+        match state.tier.tiered().filter(|_| offset >= start).map(TierState::uploaded_end) {
             None => FetchError::OutOfRange { offset, start, end: high_watermark },
             Some(end) if offset < end => FetchError::Tiered,
             Some(end) => FetchError::Remote(format!(

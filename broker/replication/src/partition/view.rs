@@ -39,7 +39,7 @@ impl Partition {
                 leading.state.high_watermark(),
                 leading.state.visible_high_watermark(),
             ),
-            Role::Follower(followed) if from_follower && self.is_in_sync(followed) => {
+            Role::Follower(followed) if from_follower && followed.is_in_sync(&self.shared) => {
                 let high_watermark = followed.state.high_watermark;
                 (followed.state.leader_epoch, high_watermark, Some(high_watermark))
             }
@@ -51,10 +51,10 @@ impl Partition {
         let log = match sent {
             Some(sent) if sent < current => return Err(FetchError::FencedLeaderEpoch { sent, current }),
             Some(sent) if sent > current => return Err(FetchError::UnknownLeaderEpoch { sent, current }),
-            _ if state.is_restoring() => return Err(FetchError::Remote(RESTORING.into())),
+            _ if state.tier.is_restoring() => return Err(FetchError::Remote(RESTORING.into())),
             _ => self.log.as_ref().ok_or(FetchError::NotLeader)?,
         };
-        let (start, local_start) = state.starts(log);
+        let (start, local_start) = state.tier.starts(log);
         let is_leader = matches!(state.role, Role::Leader(_));
         Ok((
             log,

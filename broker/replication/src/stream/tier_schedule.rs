@@ -64,7 +64,7 @@ pub(crate) struct TierSchedule<P> {
     pub(crate) stores: Mutex<Option<StoreSet>>,
     partitions: Mutex<BTreeMap<LogId, P>>,
     /// The requests that the tier has not taken yet.
-    pub(crate) proof_requests: Mutex<BTreeMap<LogId, ProofRequest>>,
+    proof_requests: Mutex<BTreeMap<LogId, ProofRequest>>,
     timers: Mutex<Timers>,
 }
 
@@ -107,6 +107,24 @@ impl<P: PartitionHandle> TierSchedule<P> {
     pub(crate) fn remove(&self, log: LogId) {
         self.partitions.lock().remove(&log);
         self.proof_requests.lock().remove(&log);
+    }
+
+    /// Queues a request for the tier. Keeps the waiting request if that has the same start and reaches further.
+    pub(crate) fn request_proof(&self, log: LogId, request: ProofRequest) {
+        let mut requests = self.proof_requests.lock();
+        let is_included = requests.get(&log).is_some_and(|waiting| {
+            waiting.leader_epoch == request.leader_epoch
+                && waiting.offsets.start == request.offsets.start
+                && waiting.offsets.end > request.offsets.end
+        });
+        if !is_included {
+            requests.insert(log, request);
+        }
+    }
+
+    /// Returns the requests that the tier has not taken yet.
+    pub(crate) fn take_proof_requests(&self) -> BTreeMap<LogId, ProofRequest> {
+        std::mem::take(&mut *self.proof_requests.lock())
     }
 
     pub(crate) fn is_empty(&self) -> bool {

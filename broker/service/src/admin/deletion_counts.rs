@@ -98,7 +98,7 @@ impl Admin {
         let mut count = |(partition, rule): Query| {
             let offset = found.next()?.ok()?.offset;
             let status = self.replicas.describe(partition).filter(|status| status.leading)?;
-            let pointer = image.tier_pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
+            let pointer = image.tiering.pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
             let mut end = offset.unwrap_or(status.high_watermark);
             if let DeletionRule::OlderThan(ms) = rule {
                 // The lookup stops at a timestamp in the future, for which retention uses the time of the append.

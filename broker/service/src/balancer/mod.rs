@@ -50,7 +50,7 @@ fn is_active(image: &ClusterState) -> bool {
 fn mode(image: &ClusterState) -> Mode {
     match image.balancer.rebalance {
         Some(rebalance) => Mode::Rebalance(rebalance.since.get()),
-        None if image.balances_continuously() => Mode::Watch,
+        None if image.balancer.is_continuous(image.cluster) => Mode::Watch,
         None => Mode::Off,
     }
 }
@@ -170,7 +170,11 @@ impl Balancer {
     }
 
     fn recommend(&self, image: &ClusterState, cluster: &Cluster) -> Option<u32> {
-        recommended_brokers(cluster, self.metadata.voter_ids().len(), image.broker_bytes_per_second())
+        recommended_brokers(
+            cluster,
+            self.metadata.voter_ids().len(),
+            image.balancer.broker_bytes_per_second(),
+        )
     }
 
     /// Returns the progress of this broker's balancer, which is empty unless this broker is the controller. A single broker

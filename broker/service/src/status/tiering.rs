@@ -75,7 +75,7 @@ impl Status {
             let lost = self
                 .tier
                 .get()
-                .map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id));
+                .map_or_else(|| image.tiering.lost_offsets(id), |tier| tier.lost_offsets_of(image, id));
             (partition.get(), lost.count())
         });
         counts.filter(|(_, count)| *count > 0).collect()
@@ -228,7 +228,7 @@ impl Status {
         id: TopicPartition,
         record: &PartitionRecord,
     ) -> v1::TierPartitionReport {
-        let pointer = image.tier_pointer(id);
+        let pointer = image.tiering.pointer(id);
         let is_diverged = !record.loss_events.is_empty()
             && self.tier.get().is_some_and(|tier| tier.has_diverged_backup(id));
         // This fails on a follower, and on a new leader whose high watermark may still be too low.
@@ -260,7 +260,7 @@ impl Status {
         let Some(tier) = self.tier.get() else { return values };
         for id in self.replicas.uploaded_partitions() {
             let Some(log) = self.replicas.describe(id) else { continue };
-            let pointer = image.tier_pointer(id);
+            let pointer = image.tiering.pointer(id);
             let uploaded = pointer.map_or(log.log_start, |pointer| pointer.end.max(log.log_start));
             values.pending_records += u64::try_from(log.high_watermark.get() - uploaded.get()).unwrap_or(0);
             values.stored_bytes += pointer.map_or(0, |pointer| pointer.bytes);

@@ -39,7 +39,7 @@ impl Offers {
         let image = context.host.image();
         // Below this level, the leader would not learn of the offer.
         let is_allowed = image.feature_level.allows(Feature::LostObjects);
-        let Some(pointer) = image.tier_pointer(partition).filter(|_| is_allowed) else { return Ok(false) };
+        let Some(pointer) = image.tiering.pointer(partition).filter(|_| is_allowed) else { return Ok(false) };
         let Some((id, cluster)) = pointer.manifest.zip(image.cluster) else { return Ok(false) };
         let manifest = context.manifest(partition, id).await?;
         let local = request.offsets.start.max(pointer.start)..request.offsets.end;
@@ -85,7 +85,7 @@ pub(super) async fn first_unofferable(
 ) -> Result<Option<Offset>, TierError> {
     let partition = request.partition;
     let image = context.host.image();
-    let Some(pointer) = image.tier_pointer(partition) else { return Ok(None) };
+    let Some(pointer) = image.tiering.pointer(partition) else { return Ok(None) };
     let Some(id) = pointer.manifest else { return Ok(None) };
     let shared = shared(context, &context.manifest(partition, id).await?).await.unwrap_or_default();
     let may_offer = image.feature_level.allows(Feature::LostObjects);

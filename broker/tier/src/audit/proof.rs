@@ -107,7 +107,7 @@ async fn serve(context: &Context, offers: &Offers, request: ProofRequest) -> (To
 /// Proves all requested offsets if the replica has nothing that the store lacks, and otherwise none.
 async fn prove_whole(context: &Context, offers: &Offers, request: &ProofRequest) -> Result<Proof, TierError> {
     let partition = request.partition;
-    let Some(pointer) = context.host.image().tier_pointer(partition).copied() else {
+    let Some(pointer) = context.host.image().tiering.pointer(partition).copied() else {
         return Ok(Proof::Absent);
     };
     let Some(id) = pointer.manifest else { return Ok(Proof::Below(request.offsets.end)) };
@@ -117,7 +117,7 @@ async fn prove_whole(context: &Context, offers: &Offers, request: &ProofRequest)
     context.check_marker().await?;
     let image = context.host.image();
     let missing = found.lost_offsets().all();
-    let is_current = image.tier_pointer(partition).is_some_and(|now| now.manifest == Some(id));
+    let is_current = image.tiering.pointer(partition).is_some_and(|now| now.manifest == Some(id));
     if !is_current && missing.first_within(offsets.clone()).is_some() {
         return Ok(Proof::Absent);
     }
@@ -145,7 +145,7 @@ async fn prove_whole(context: &Context, offers: &Offers, request: &ProofRequest)
 async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Result<Proof, TierError> {
     let partition = request.partition;
     let image = context.host.image();
-    let Some(pointer) = image.tier_pointer(partition) else { return Ok(Proof::Absent) };
+    let Some(pointer) = image.tiering.pointer(partition) else { return Ok(Proof::Absent) };
     let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
     let lost = context.losses.offsets(&image, partition);
     let has_lost = lost.first_within(offsets.clone()).is_some();
@@ -194,8 +194,9 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     context.check_marker().await?;
     let image = context.host.image();
     // The objects of a replaced manifest may rightly be gone.
-    if let Some(missing) =
-        missing.clone().filter(|_| image.tier_pointer(partition).is_some_and(|now| now.manifest == Some(id)))
+    if let Some(missing) = missing
+        .clone()
+        .filter(|_| image.tiering.pointer(partition).is_some_and(|now| now.manifest == Some(id)))
     {
         context.losses.suspect(&image, partition, missing);
     }

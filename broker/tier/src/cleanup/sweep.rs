@@ -31,7 +31,7 @@ pub(super) async fn run(context: &Context, deletions: &Deletions) {
 async fn sweep(context: &Context, deletions: &Deletions, partition: TopicPartition) -> Result<(), TierError> {
     let image = context.host.image();
     let Some(epoch) = image.partition(partition).map(|record| record.leader_epoch) else { return Ok(()) };
-    let committed = image.tier_pointer(partition).and_then(|pointer| pointer.manifest);
+    let committed = image.tiering.pointer(partition).and_then(|pointer| pointer.manifest);
     let mut used = BTreeSet::from_iter(committed);
     if let Some(id) = committed {
         let manifest = context.manifest(partition, id).await?;

@@ -29,8 +29,10 @@ pub(super) async fn read(
         return Ok(None);
     };
     let restored_end = restore.ranges.get(&partition).map(|(_, end)| *end);
-    let Some(pointer) =
-        image.tier_pointer(partition).filter(|own| own.manifest == Some(id) && Some(own.end) == restored_end)
+    let Some(pointer) = image
+        .tiering
+        .pointer(partition)
+        .filter(|own| own.manifest == Some(id) && Some(own.end) == restored_end)
     else {
         return Ok(None);
     };

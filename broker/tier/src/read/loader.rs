@@ -347,7 +347,7 @@ impl Loader {
         let name = download.object.to_string();
         let image = self.host.image();
         // The objects of a replaced manifest or a deleted topic may rightly be gone.
-        let current = image.tier_pointer(prefix.source.0).and_then(|pointer| pointer.manifest);
+        let current = image.tiering.pointer(prefix.source.0).and_then(|pointer| pointer.manifest);
         if current == Some(prefix.manifest) {
             self.health.record_corrupt(&name, problem);
             match download.object.spare() {

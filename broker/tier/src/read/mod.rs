@@ -199,7 +199,7 @@ impl Reader {
         if end > local_start || is_current {
             return Ok(local);
         }
-        let pointer = image.tier_pointer(partition);
+        let pointer = image.tiering.pointer(partition);
         if Some(epoch) >= pointer.and_then(|pointer| pointer.last_epoch) {
             // Until an adoption, the epoch may end between the pointer's end and the local start.
             let listed_end = pointer.map_or(start, |pointer| pointer.end.max(start));
@@ -258,7 +258,8 @@ impl Reader {
         // This image is at least as new as the one that allowed the local start to rise.
         let image = self.fetcher.loader.host.image();
         let pointer = image
-            .tier_pointer(partition)
+            .tiering
+            .pointer(partition)
             .filter(|pointer| pointer.kind == TierKind::Tier && !pointer.is_empty());
         let prefix = pointer.and_then(|pointer| {
             let source = (partition, image.partition(partition)?.leader_epoch);

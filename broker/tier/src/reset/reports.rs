@@ -92,7 +92,7 @@ fn compare(
         return None;
     }
     let end = status.log_end;
-    let backup = image.tier_pointer(partition).filter(|_| !image.tiering.is_downloading(partition));
+    let backup = image.tiering.pointer(partition).filter(|_| !image.tiering.is_downloading(partition));
     if backup.is_some_and(|backup| has_lost_records(backup, record, end, log.epoch_before(backup.end))) {
         return Some(LogState::Diverged);
     }

@@ -254,7 +254,7 @@ async fn move_pointers(
     }
     let image = context.host.image();
     let has_applied = |commit: &TierCommit| {
-        image.tier_pointer(commit.partition).is_some_and(|now| now.manifest == commit.pointer.manifest)
+        image.tiering.pointer(commit.partition).is_some_and(|now| now.manifest == commit.pointer.manifest)
     };
     pointers.iter().filter(|entry| has_applied(&entry.commit)).for_each(|entry| adopted.add(entry));
     Ok(())

@@ -153,7 +153,7 @@ pub(super) async fn check_readable(context: &Context) -> Result<ClusterId, TierE
 
 async fn wait_for_marker(context: &Context) {
     let started = context.clock.now();
-    while !context.host.image().has_store() && context.clock.now().since(started) < MARKER_TIMEOUT {
+    while !context.host.image().tiering.has_store() && context.clock.now().since(started) < MARKER_TIMEOUT {
         context.host.sleep(context.options.poll_interval).await;
     }
 }

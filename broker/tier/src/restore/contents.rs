@@ -26,7 +26,7 @@ pub(super) fn of_topics(image: &ClusterState, backup: &Backup, planned: &Pointer
     let contents = |topic: &RestoredTopic| {
         let pointers = partitions_of(topic)
             .into_iter()
-            .filter_map(|id| planned.get(&id).or_else(|| image.tier_pointer(id)));
+            .filter_map(|id| planned.get(&id).or_else(|| image.tiering.pointer(id)));
         let queues = queues.get(topic.name.as_str()).into_iter().flatten();
         TopicContents {
             name: topic.name.clone(),

@@ -105,7 +105,7 @@ impl Download {
             log: context.replicas.log(partition)?,
             partition,
             epoch,
-            end: image.tier_pointer(partition)?.end,
+            end: image.tiering.pointer(partition)?.end,
             holds_offsets: topic.name == OFFSETS_TOPIC,
             is_linked: topic.active_link().is_some(),
             accept_loss,

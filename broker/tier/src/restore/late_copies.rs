@@ -18,7 +18,7 @@ pub(crate) async fn write_late_copies(context: &Context, store: &dyn Store) -> R
     image.tiering.store.ok_or(TierError::NoStore)?;
     let mut names = vec![restore.backup.clone()];
     for partition in restore.ranges.keys() {
-        if let Some(id) = image.tier_pointer(*partition).and_then(|pointer| pointer.manifest) {
+        if let Some(id) = image.tiering.pointer(*partition).and_then(|pointer| pointer.manifest) {
             names.extend([Kind::Spare, Kind::Manifest].map(|kind| kind.name(*partition, id)));
         }
     }

@@ -40,7 +40,7 @@ pub(crate) async fn has_later_backup(context: &Context, cluster: ClusterId) -> R
     let mut partitions =
         stored.backup.topics.iter().flat_map(|topic| partitions_of(topic).into_iter().zip(&topic.partitions));
     Ok(partitions.any(|(partition, saved)| {
-        let own = image.tier_pointer(partition).and_then(|pointer| pointer.manifest);
+        let own = image.tiering.pointer(partition).and_then(|pointer| pointer.manifest);
         own.is_some() && saved.pointer.and_then(|pointer| pointer.manifest) > own
     }))
 }

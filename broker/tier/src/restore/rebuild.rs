@@ -195,7 +195,7 @@ pub(super) fn kind_of(image: &ClusterState, backup: &Backup, topic: &RestoredTop
 }
 
 pub(super) fn policy_of(image: &ClusterState, backup: &Backup, topic: &RestoredTopic) -> Option<TierPolicy> {
-    image.tier_policy_at(
+    image.tiering.policy_at(
         backup.feature_level,
         &Topic {
             id: topic.id,

@@ -113,7 +113,8 @@ pub(super) async fn inspect_committed(
     context: &Context,
     partition: TopicPartition,
 ) -> Result<Option<Inspection>, TierError> {
-    let pointer = context.host.image().tier_pointer(partition).copied().filter(|pointer| !pointer.is_empty());
+    let pointer =
+        context.host.image().tiering.pointer(partition).copied().filter(|pointer| !pointer.is_empty());
     let Some((pointer, id)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
         return Ok(None);
     };

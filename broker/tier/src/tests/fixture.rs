@@ -341,7 +341,7 @@ impl Node {
     }
 
     pub(super) fn pointer(&self) -> Option<TierPointer> {
-        self.world.image().tier_pointer(self.partition).copied()
+        self.world.image().tiering.pointer(self.partition).copied()
     }
 
     pub(super) fn range(&self) -> Range<i64> {

@@ -142,7 +142,7 @@ fn loss_without_a_local_copy_is_reported_until_the_object_is_back() {
     node.upload(12);
     node.run_until(|node| node.local_start() > 8);
     node.run(100);
-    assert_eq!(node.world.image().lost_offsets(node.partition).count(), 2);
+    assert_eq!(node.world.image().tiering.lost_offsets(node.partition).count(), 2);
 
     lost.into_iter().for_each(|(name, bytes)| ready(node.store.memory.put(&name, vec![bytes])));
     node.run_until(|node| node.lost().is_empty());

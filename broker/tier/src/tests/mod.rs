@@ -139,7 +139,7 @@ fn rate_is_limited_and_a_long_backlog_does_not_starve_other_partitions() {
     node.produce_to(partition(1, 1), 1);
     node.run(15);
     assert!((32..=64).contains(&node.range().end), "{:?}", node.range());
-    assert!(node.world.image().tier_pointer(partition(1, 1)).is_some());
+    assert!(node.world.image().tiering.pointer(partition(1, 1)).is_some());
     node.upload(0);
 }
 

@@ -174,7 +174,7 @@ impl Uploader {
         self.partitions.retain(|id, partition| {
             partition.due = None;
             partition.expired_below = None;
-            let Some(garbage) = partition.chain.observe(image.tier_pointer(*id).copied()) else {
+            let Some(garbage) = partition.chain.observe(image.tiering.pointer(*id).copied()) else {
                 return false;
             };
             self.shared.deletions.schedule(garbage);
@@ -197,7 +197,7 @@ impl Uploader {
         let record = image.partition(id).filter(|record| record.leader == Some(*broker))?;
         let settings = (*self.settings.entry(id.topic).or_insert_with(|| settings(image, id.topic)))?;
         let partition = self.partitions.entry(id).or_insert_with(|| {
-            let pointer = image.tier_pointer(id).copied();
+            let pointer = image.tiering.pointer(id).copied();
             // The uploads of this leader verify their own objects.
             let is_empty = pointer.is_none_or(|pointer| pointer.is_empty());
             let checks =
@@ -213,7 +213,7 @@ impl Uploader {
             settings,
             backlog,
             loss: losses.recorded(image, id),
-            consent: image.loss_consent(id),
+            consent: image.tiering.loss_consent(id),
             options,
             time,
         });

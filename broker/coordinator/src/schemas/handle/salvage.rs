@@ -37,7 +37,7 @@ impl Inner {
         let Leadership { partition, epoch, .. } = leadership;
         let replicas = &self.host.replicas;
         let log = replicas.log(partition).ok_or(RegistryError::NotLeader)?;
-        let uploaded_end = self.host.images.borrow().tier_pointer(partition).map(|pointer| pointer.end);
+        let uploaded_end = self.host.images.borrow().tiering.pointer(partition).map(|pointer| pointer.end);
         if log.first_damaged().zip(uploaded_end).is_none_or(|(corrupt, end)| corrupt >= end) {
             return self.scan_log(leadership);
         }

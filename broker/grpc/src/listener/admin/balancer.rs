@@ -28,8 +28,8 @@ impl Services {
         let response = match self.broker.admin().describe_balancer(&self.call_context(&request)).await {
             Ok(BalancerStatus { image, progress, paused }) => v1::DescribeBalancerResponse {
                 metadata_index: image.index.get(),
-                continuous: image.balances_continuously(),
-                broker_bytes_per_second: image.broker_bytes_per_second(),
+                continuous: image.balancer.is_continuous(image.cluster),
+                broker_bytes_per_second: image.balancer.broker_bytes_per_second(),
                 rebalancing: image.balancer.rebalance.is_some(),
                 cancelled: image.balancer.cancelled,
                 paused: paused.unwrap_or_default(),

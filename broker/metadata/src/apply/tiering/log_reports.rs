@@ -19,11 +19,6 @@ impl ClusterState {
         self.log_state(partition) == Some(LogState::Behind)
     }
 
-    /// Returns the loss that an operator has accepted, so that the partition's log can continue its pointer again.
-    pub fn loss_consent(&self, partition: TopicPartition) -> Option<LossConsent> {
-        self.tiering.logs.get(&partition)?.consent
-    }
-
     /// Whether an adoption needs the leader's report even if the log continues its pointer.
     pub fn adoption_needs_report(&self, partition: TopicPartition) -> bool {
         self.tiering.was_deposed
@@ -39,7 +34,7 @@ impl ClusterState {
     /// because a restart does not complete the log. So does a partition whose brokers are all down, perhaps with their disks.
     pub(super) fn needs_uploads(&self, partition: TopicPartition) -> bool {
         let is_down = self.feature_level.allows(Feature::BackupCatchUp)
-            && self.tier_pointer(partition).is_some_and(|pointer| !pointer.is_empty())
+            && self.tiering.pointer(partition).is_some_and(|pointer| !pointer.is_empty())
             && self
                 .partition(partition)
                 .is_some_and(|record| !record.replicas.iter().any(|broker| self.is_live(broker)));
@@ -47,16 +42,6 @@ impl ClusterState {
             || self.tiering.logs.get(&partition).is_some_and(|report| {
                 matches!((report.state, report.consent), (LogState::Behind, _) | (LogState::Diverged, None))
             })
-    }
-
-    /// Gives up the uploaded records that block the leader.
-    pub(crate) fn abandon_uploads(&mut self, partition: TopicPartition) {
-        if let Some(report) = self.tiering_mut().logs.get_mut(&partition) {
-            report.consent = Some(match report.state {
-                LogState::Behind => LossConsent::SkipUnreadable,
-                _ => LossConsent::ReplaceBackup,
-            });
-        }
     }
 
     pub(super) fn consent_to_replace_log(&mut self, partition: TopicPartition) {
@@ -78,7 +63,7 @@ impl ClusterState {
             }
             let continues = matches!(state, LogState::Continues { .. });
             // A log that an adoption could not replace needs a new decision.
-            let consent = self.loss_consent(partition).filter(|consent| {
+            let consent = self.tiering.loss_consent(partition).filter(|consent| {
                 !continues && (state, *consent) != (LogState::Diverged, LossConsent::ReplaceLog)
             });
             let is_needed = self.adoption_needs_report(partition);
@@ -92,11 +77,23 @@ impl ClusterState {
     }
 }
 
-pub(super) fn forget_topic(tiering: &mut TieringState, topic: TopicId) {
-    let at = |index| TopicPartition { topic, partition: PartitionIndex(index) };
-    let reported: Vec<_> =
-        tiering.logs.range(at(0)..=at(u32::MAX)).map(|(partition, _)| *partition).collect();
-    for partition in &reported {
-        tiering.logs.remove(partition);
+impl TieringState {
+    /// Gives up the uploaded records that block the leader.
+    pub(crate) fn abandon_uploads(&mut self, partition: TopicPartition) {
+        if let Some(report) = self.logs.get_mut(&partition) {
+            report.consent = Some(match report.state {
+                LogState::Behind => LossConsent::SkipUnreadable,
+                _ => LossConsent::ReplaceBackup,
+            });
+        }
+    }
+
+    pub(super) fn forget_log_reports(&mut self, topic: TopicId) {
+        let at = |index| TopicPartition { topic, partition: PartitionIndex(index) };
+        let reported: Vec<_> =
+            self.logs.range(at(0)..=at(u32::MAX)).map(|(partition, _)| *partition).collect();
+        for partition in &reported {
+            self.logs.remove(partition);
+        }
     }
 }

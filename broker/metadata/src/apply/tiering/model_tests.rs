@@ -37,7 +37,7 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<u32, &'static str> {
                 moves += u32::from(has_moved);
             }
         }
-        let manifest = cluster.state.tier_pointer(partition(1, 0)).and_then(|pointer| pointer.manifest);
+        let manifest = cluster.state.tiering.pointer(partition(1, 0)).and_then(|pointer| pointer.manifest);
         let cleanup = cluster.state.tiering.cleanups.get(&topic_id(1));
         if manifest.zip(cleanup).is_some_and(|(manifest, cleanup)| cleanup.covers(manifest.epoch)) {
             return Err("a cleanup covers the committed manifest");
@@ -48,9 +48,9 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<u32, &'static str> {
 
 /// Applies a command through its encoding, and returns whether the pointer moved.
 fn deliver(cluster: &mut Cluster, command: &Command) -> Result<bool, &'static str> {
-    let before = cluster.state.tier_pointer(partition(1, 0)).copied();
+    let before = cluster.state.tiering.pointer(partition(1, 0)).copied();
     cluster.apply(Command::decode(&command.encode(FeatureLevel::LATEST)).unwrap()).unwrap();
-    let after = cluster.state.tier_pointer(partition(1, 0)).copied();
+    let after = cluster.state.tiering.pointer(partition(1, 0)).copied();
     let has_fallen = before.is_some_and(|old| {
         after.is_none_or(|new| new.start < old.start || new.end < old.end || new.manifest < old.manifest)
     });

@@ -70,7 +70,7 @@ fn entry(cluster: &Cluster, topic: u128, offsets: Range<i64>) -> TierCommit {
         bytes: 100,
         ..TierPointer::empty(state.partition_tier_kind(partition).unwrap_or(TierKind::Tier))
     };
-    let base = state.tier_pointer(partition).map(TierPointer::base);
+    let base = state.tiering.pointer(partition).map(TierPointer::base);
     TierCommit { partition, leader_epoch: epoch, base, pointer }
 }
 
@@ -86,7 +86,7 @@ pub(super) fn raise(cluster: &Cluster, start: i64) -> Command {
 }
 
 pub(crate) fn offsets(cluster: &Cluster, topic: u128) -> Option<Range<i64>> {
-    cluster.state.tier_pointer(partition(topic, 0)).map(|pointer| pointer.start.get()..pointer.end.get())
+    cluster.state.tiering.pointer(partition(topic, 0)).map(|pointer| pointer.start.get()..pointer.end.get())
 }
 
 pub(crate) fn assert_survives_snapshot(state: &ClusterState) {
@@ -178,7 +178,7 @@ fn upload_in_flight_does_not_bring_deleted_records_back() {
         cluster.apply(late).unwrap();
         assert_eq!(offsets(&cluster, 1), Some(expected));
     }
-    let pointer = cluster.state.tier_pointer(partition(1, 0)).unwrap();
+    let pointer = cluster.state.tiering.pointer(partition(1, 0)).unwrap();
     assert_eq!((pointer.bytes, pointer.last_epoch), (0, None));
 }
 

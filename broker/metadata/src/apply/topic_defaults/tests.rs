@@ -96,7 +96,9 @@ fn configured_default_changes_only_when_all_brokers_agree() {
     for broker in 1..=3 {
         report(&mut cluster, broker, &[]);
     }
-    assert!(cluster.state.topic_defaults.is_empty() && cluster.state.reported_defaults.is_empty());
+    assert!(
+        cluster.state.topic_defaults.is_empty() && cluster.state.reported_defaults.iter().next().is_none()
+    );
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl Cluster {
 
     /// Commits a pointer for everything that the leader offers. No broker has applied it on return.
     pub(super) fn upload(&mut self, partition: TopicPartition) -> UploadRange {
-        let current = self.state.tier_pointer(partition).copied();
+        let current = self.state.tiering.pointer(partition).copied();
         let leader_epoch = self.record(partition).leader_epoch;
         let from = current.map_or(Offset::ZERO, |pointer| pointer.end);
         let range = self
@@ -59,7 +59,7 @@ impl Cluster {
         }];
         self.propose(Command::CommitTiers { broker: BrokerId(self.leader(partition)), commits })
             .expect("accepted");
-        assert_eq!(self.state.tier_pointer(partition).map(|pointer| pointer.end), Some(range.end));
+        assert_eq!(self.state.tiering.pointer(partition).map(|pointer| pointer.end), Some(range.end));
         range
     }
 

@@ -15,7 +15,7 @@ impl Reconciler {
         if Arc::ptr_eq(&image.tiering, &last.tiering) && !changes_policies {
             return;
         }
-        self.shared.tiers.has_store.store(image.has_store(), Ordering::Relaxed);
+        self.shared.tiers.has_store.store(image.tiering.has_store(), Ordering::Relaxed);
         if changes_policies {
             // New topics already have their policies.
             for (id, topic) in image.topics.iter().filter(|(id, _)| last.topics.contains_key(*id)) {

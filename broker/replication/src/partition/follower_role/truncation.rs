@@ -43,7 +43,7 @@ impl Partition {
                 );
                 self.shared.mark_diverged(self.log_id);
                 if let Role::Follower(followed) = &mut self.state.lock().role {
-                    self.retry_later(followed);
+                    followed.retry_later(self);
                 }
                 None
             }
@@ -57,7 +57,7 @@ impl Partition {
                     follower.leader, follower.high_watermark);
                 self.shared.mark_disputed(self.id, follower.leader_epoch);
                 if let Role::Follower(followed) = &mut self.state.lock().role {
-                    self.retry_later(followed);
+                    followed.retry_later(self);
                 }
                 None
             }
@@ -124,7 +124,7 @@ impl Partition {
         if let Err(error) = result {
             tracing::warn!(topic_id = %self.id.topic, partition = self.id.partition.get(), %error,
                 "cannot truncate the log yet");
-            return self.retry_later(followed);
+            return followed.retry_later(self);
         }
         followed.state.on_truncated(end);
         drop(state);

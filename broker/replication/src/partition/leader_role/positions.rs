@@ -1,7 +1,7 @@
 //! Handles the positions that followers report: starts their streams, and records their progress.
 
 use crate::{
-    partition::{Effects, Partition, Role, SenderQueue, State},
+    partition::{Effects, Partition, QueueEntry, Role, SenderQueue, State},
     protocol::{
         leader::FollowerReport,
         messages::{Position, PositionRejection, Push},
@@ -44,7 +44,7 @@ impl Partition {
         if sent > current || !leading.state.metadata.replicas.contains(sender.follower) {
             return sender.defer_position(position);
         }
-        match leading.is_current_stream(sender, position) {
+        match leading.streams.is_current(sender, position) {
             Some(false) => {}
             Some(true) => {
                 self.record_position(&mut state, sender, position, now, effects);
@@ -77,12 +77,12 @@ impl Partition {
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return sender.defer_position(position) };
         let same_epoch = leading.state.epoch() == position.stream_id.leader_epoch;
-        if !same_epoch || leading.is_current_stream(sender, position).is_some() {
+        if !same_epoch || leading.streams.is_current(sender, position).is_some() {
             return;
         }
         let produced_bytes = self.traffic.read().produced_bytes;
         if is_planted!(self.shared, StateBeforeDivergence) {
-            leading.begin(sender, position, produced_bytes);
+            leading.streams.begin(sender, position, produced_bytes);
             self.record_position(&mut state, sender, position, now, effects);
         }
         if let Err(response) = checked {
@@ -90,11 +90,13 @@ impl Partition {
             return reply(sender, effects, response);
         }
         let Role::Leader(leading) = &mut state.role else { return };
-        leading.begin(sender, position, produced_bytes);
+        leading.streams.begin(sender, position, produced_bytes);
         // While the follower is paused, its stream is in no queue and nothing queues it.
         let is_sent = !position.is_paused;
         let priority = leading.priority(sender.follower);
-        if is_sent && sender.push(self.queue_entry(&position.stream_id, 0), priority) {
+        let entry =
+            || QueueEntry { partition: Arc::clone(self), number: position.stream_id.number, bytes: 0 };
+        if is_sent && sender.push(entry(), priority) {
             effects.senders.push(Arc::clone(sender));
         }
         self.record_position(&mut state, sender, position, now, effects);

@@ -36,7 +36,7 @@ impl Partition {
     pub(super) fn uploaded_locally(&self) -> Option<(&Log, Offset)> {
         let log = self.log.as_ref()?;
         let state = self.state.lock();
-        let pointer = state.tiered()?.pointer?;
+        let pointer = state.tier.tiered()?.pointer?;
         let stable = log.stable_offset(state.high_watermark()?);
         drop(state);
         let end = if is_planted!(self.shared, LocalDeletionBeforeCommit) {
@@ -60,7 +60,7 @@ impl Partition {
         let local_start = log.start();
         let deletion = *self.shared.tiers.local_deletion.lock();
         let state = self.state.lock();
-        let Some(tier) = state.tiered() else { return local_start };
+        let Some(tier) = state.tier.tiered() else { return local_start };
         let allowed = match deletion {
             LocalDeletion::OnlyToCatchUp | LocalDeletion::Never | LocalDeletion::StoreMissing => {
                 return local_start;
@@ -82,14 +82,9 @@ impl Partition {
                 offsets: local_start..wanted,
                 purpose,
             };
-            self.request_proof(request);
+            self.shared.tiers.request_proof(self.log_id, request);
         }
         allowed
-    }
-
-    /// Returns how much of its leader's local start a follower may adopt at once. Local retention adopts the rest.
-    pub(in crate::partition) fn start_without_proof(&self, leader_start: Offset) -> Offset {
-        self.state.lock().deleted_below(leader_start)
     }
 
     /// Whether a follower that cannot continue its leader's local log may discard its log. During an outage it needs no
@@ -98,7 +93,7 @@ impl Partition {
         let deletion = *self.shared.tiers.local_deletion.lock();
         let local = log.start()..log.end();
         let state = self.state.lock();
-        let Some((tier, pointer)) = state.tiered().and_then(|tier| Some((tier, tier.pointer?))) else {
+        let Some((tier, pointer)) = state.tier.tiered().and_then(|tier| Some((tier, tier.pointer?))) else {
             return true;
         };
         let is_outage = matches!(deletion, LocalDeletion::OnlyToCatchUp | LocalDeletion::OnFullDisk);
@@ -109,32 +104,18 @@ impl Partition {
             return true;
         }
         let purpose = ProofPurpose::Discard;
-        self.request_proof(ProofRequest {
-            partition: self.id,
-            leader_epoch: tier.leader_epoch,
-            offsets: local,
-            purpose,
-        });
+        self.shared.tiers.request_proof(
+            self.log_id,
+            ProofRequest { partition: self.id, leader_epoch: tier.leader_epoch, offsets: local, purpose },
+        );
         false
-    }
-
-    /// Keeps the waiting request if it has the same start and reaches further.
-    fn request_proof(&self, request: ProofRequest) {
-        let mut requests = self.shared.tiers.proof_requests.lock();
-        let is_included = requests.get(&self.log_id).is_some_and(|waiting| {
-            waiting.leader_epoch == request.leader_epoch
-                && waiting.offsets.start == request.offsets.start
-                && waiting.offsets.end > request.offsets.end
-        });
-        if !is_included {
-            requests.insert(self.log_id, request);
-        }
     }
 
     /// See [`Replicas::grant_proof`](crate::Replicas::grant_proof).
     pub(crate) fn grant_proof(self: &Arc<Self>, proven: &ProofRequest, expires: Monotonic) {
         let mut state = self.state.lock();
-        let Some(tier) = state.tier.as_mut().filter(|tier| tier.leader_epoch == proven.leader_epoch) else {
+        let Some(tier) = state.tier.applied.as_mut().filter(|tier| tier.leader_epoch == proven.leader_epoch)
+        else {
             return;
         };
         let is_for_discarding = proven.purpose == ProofPurpose::Discard;

@@ -37,8 +37,8 @@ impl Partition {
 
     fn required_reset(&self, log: &Log, record: &PartitionRecord) -> Option<Reset> {
         let state = self.state.lock();
-        let tier = state.tier.as_ref()?;
-        let is_restoring = state.is_restoring();
+        let tier = state.tier.applied.as_ref()?;
+        let is_restoring = state.tier.is_restoring();
         let pointer = tier
             .pointer
             .filter(|pointer| pointer.kind == TierKind::Tier || is_restoring || tier.takes_backup)?;
@@ -136,12 +136,14 @@ impl Partition {
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
         let state = self.state.lock();
         match &state.role {
-            Role::Leader(leading) if state.is_restoring() => {
+            Role::Leader(leading) if state.tier.is_restoring() => {
                 leading.state.admit(Some(leader_epoch), Acks::Leader)?;
             }
             Role::Resetting(record) if record.leader_epoch == leader_epoch => {
                 // The backup may lack the tombstones for values that a follower still has.
-                if let Some(tier) = state.tier.as_ref().filter(|_| state.settings.log.compaction.is_some()) {
+                if let Some(tier) =
+                    state.tier.applied.as_ref().filter(|_| state.settings.log.compaction.is_some())
+                {
                     log.set_cleaning(Cleaning { dropped_below: tier.uploaded_end(), ..Cleaning::default() });
                 }
             }
@@ -151,7 +153,7 @@ impl Partition {
         let appended = log.append_all_as_follower(batches, Urgency::Backlog);
         let mut effects = Effects::default();
         if let Role::Leader(leading) = &mut self.state.lock().role {
-            self.push_records(leading, &mut effects);
+            leading.push_records(self, &mut effects);
         }
         effects.run();
         appended.map_err(|error| match error {

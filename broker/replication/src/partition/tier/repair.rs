@@ -13,15 +13,15 @@ impl Partition {
     pub(in crate::partition) fn awaits_store_repair(&self, offsets: Range<Offset>) -> bool {
         let log_start = self.log.as_ref().map_or(Offset::ZERO, Log::start);
         let state = self.state.lock();
-        let Some(tier) = &state.tier else { return false };
+        let Some(tier) = &state.tier.applied else { return false };
         self.shared.tiers.repairs_from_store.load(Ordering::Relaxed)
             && offsets.start < tier.uploaded_end()
-            && state.unrepairable_from.is_none_or(|from| offsets.end <= from || from < log_start)
+            && state.tier.unrepairable_from.is_none_or(|from| offsets.end <= from || from < log_start)
     }
 
     /// Records the first corrupt offset that the store could not repair, if any. Repairs run in the order of the offsets, so
     /// it also blocks those of later ranges, until it is deleted.
     pub(crate) fn set_unrepairable_from(&self, offset: Option<Offset>) {
-        self.state.lock().unrepairable_from = offset;
+        self.state.lock().tier.unrepairable_from = offset;
     }
 }

@@ -106,7 +106,7 @@ impl Partition {
 
     /// Raises a leader's local start to the pointer's start, and beyond it by the local retention limits.
     fn apply_local_retention(self: &Arc<Self>) {
-        let Some(policy) = self.state.lock().tiered().map(|tier| tier.policy) else { return };
+        let Some(policy) = self.state.lock().tier.tiered().map(|tier| tier.policy) else { return };
         let Ok((log, leader)) = self.read_view(None, false) else { return };
         let retention_ms = policy.local_retention_ms;
         let retention_bytes = policy.local_retention_bytes;
@@ -135,7 +135,8 @@ impl Partition {
         let proven = self
             .uploaded_locally()
             .map(|(_, bound)| self.deletable_towards(log, wanted.min(bound), ProofPurpose::Follow, false));
-        let start = self.start_without_proof(wanted).max(proven.unwrap_or_default());
+        let without_proof = self.state.lock().tier.deleted_below(wanted);
+        let start = without_proof.max(proven.unwrap_or_default());
         start > log.start() && self.raise_local_start(log, start)
     }
 
@@ -143,7 +144,7 @@ impl Partition {
     fn freeable(&self) -> Option<(&Log, Offset)> {
         let (log, end) = self.uploaded_locally()?;
         let state = self.state.lock();
-        let tier = state.tiered().filter(|tier| tier.policy.deletes_locally)?;
+        let tier = state.tier.tiered().filter(|tier| tier.policy.deletes_locally)?;
         // A corrupt log may get a proof for lost offsets that it cannot read either.
         let first_lost = tier.lost.first_within(log.start()..end).filter(|_| log.first_damaged().is_none());
         Some((log, first_lost.unwrap_or(end)))

@@ -11,7 +11,7 @@ impl Partition {
         sent: Option<LeaderEpoch>,
     ) -> Result<(&Log, LeaderEpoch, Offset), FetchError> {
         let (log, view) = self.read_view(sent, false)?;
-        let has_policy = self.state.lock().tier.is_some();
+        let has_policy = self.state.lock().tier.applied.is_some();
         // A new leader's log may be compacted beyond its high watermark. A backup that ended there would lack keys.
         if !has_policy || (view.visible_high_watermark.is_none() && !self.is_tiered()) {
             return Err(FetchError::NotAvailable);

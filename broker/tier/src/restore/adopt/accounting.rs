@@ -122,7 +122,7 @@ pub(super) async fn of_own_prefix(
 }
 
 fn is_unreachable(image: &ClusterState, upload: &Upload, keeps_logs: bool) -> bool {
-    let known = image.tier_pointer(upload.partition);
+    let known = image.tiering.pointer(upload.partition);
     if known.and_then(|known| known.manifest) >= Some(upload.id) {
         return false;
     }
@@ -165,7 +165,7 @@ pub(super) async fn of_rival(context: &Context, rival: ClusterId) -> Result<Aban
     let backup = catalog::newest(context, rival).await?.0.map(|stored| stored.backup);
     let image = context.host.image();
     let check = |upload: Upload| {
-        let known_end = image.tier_pointer(upload.partition).map_or(Offset::ZERO, |known| known.end);
+        let known_end = image.tiering.pointer(upload.partition).map_or(Offset::ZERO, |known| known.end);
         // Both may have written other records at the same offsets.
         let tier = upload.manifest.as_ref().filter(|manifest| !manifest.is_backup);
         let has_own_records =
@@ -183,7 +183,7 @@ async fn is_unrestored(context: &Context, upload: &Upload) -> Result<bool, TierE
         return Ok(true);
     }
     // A cluster between the ancestor and this one may have written other records at the same offsets.
-    let pointer = image.tier_pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
+    let pointer = image.tiering.pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
     let own = pointer.filter(|pointer| upload.has_records_from(pointer.start)).and_then(|own| own.manifest);
     let last = upload.manifest.as_ref().and_then(|manifest| manifest.objects.last());
     let is_source = image.tiering.restore.as_ref().is_some_and(|restore| restore.source == upload.id.cluster);

@@ -39,7 +39,7 @@ pub(super) async fn newer(
         let cleanup = image.tiering.cleanups.get(&topic.id).copied();
         searches.extend(topic.numbered().map(|(partition, _)| {
             let partition = TopicPartition { topic: topic.id, partition };
-            Search { cluster, partition, kind, known: image.tier_pointer(partition).copied(), cleanup }
+            Search { cluster, partition, kind, known: image.tiering.pointer(partition).copied(), cleanup }
         }));
     }
     searches.retain(|search| unwritten.as_ref().is_none_or(|logs| logs.contains(&search.partition)));
@@ -98,7 +98,7 @@ async fn unwritten_logs(
         let ranges = || uploads.iter().map(|(_, range)| range);
         if !ranges().any(|range| is_awaited(range.partition)) {
             let is_taken = |range: &&PartitionRange| {
-                let known = image.tier_pointer(range.partition);
+                let known = image.tiering.pointer(range.partition);
                 image
                     .log_state(range.partition)
                     .is_some_and(|log| is_unwritten(log, known, range.offsets.end))
@@ -148,7 +148,7 @@ fn keeps_later_records(log: Option<LogState>, pointer: &TierPointer) -> bool {
 fn may_replace_log(image: &ClusterState, partition: TopicPartition, kind: TierKind) -> bool {
     let holds_offsets = image.topic(partition.topic).is_some_and(|topic| topic.name == OFFSETS_TOPIC);
     let needs_store = image.waits_for_store(partition)
-        || image.tier_pointer(partition).is_some_and(|known| {
+        || image.tiering.pointer(partition).is_some_and(|known| {
             let loss = image.partition(partition).and_then(|record| record.loss_events.last());
             loss.is_some_and(|loss| follows_upload(loss, known) && may_lack_end(loss, known))
         });
@@ -193,7 +193,7 @@ async fn newer_pointer(
 /// Whether a pointer that is not committed yet has records that the recovered log may lack.
 fn is_ahead_of_log(image: &ClusterState, partition: TopicPartition, pointer: &TierPointer) -> bool {
     let mut losses = image.partition(partition).into_iter().flat_map(|record| &record.loss_events);
-    image.tier_pointer(partition).is_none_or(|known| known.end < pointer.end)
+    image.tiering.pointer(partition).is_none_or(|known| known.end < pointer.end)
         && losses.any(|loss| follows_upload(loss, pointer) && may_lack_end(loss, pointer))
 }
 

@@ -179,7 +179,7 @@ pub(super) async fn discard_later_history(
         let image = context.host.image();
         // Objects of a partition that the metadata lacks are only reported.
         let Some(record) = image.partition(partition) else { continue };
-        let own = image.tier_pointer(partition).and_then(|pointer| pointer.manifest);
+        let own = image.tiering.pointer(partition).and_then(|pointer| pointer.manifest);
         let manifests = listing.into_keys().filter(|(_, kind)| *kind == Kind::Manifest);
         let foreign = manifests.filter(|(id, _)| Some(*id) > own && id.epoch < record.leader_epoch);
         later.extend(foreign.map(|(id, kind)| kind.name(partition, id)));

@@ -32,11 +32,11 @@ impl CatchUp {
         has_store: bool,
     ) -> Result<(), DownloadError> {
         let image = context.host.image();
-        let skips = image.loss_consent(partition) == Some(LossConsent::SkipUnreadable);
+        let skips = image.tiering.loss_consent(partition) == Some(LossConsent::SkipUnreadable);
         let is_current = image.partition(partition).is_some_and(|record| record.leader_epoch == epoch);
         let download = Download::new(context, &image, partition, epoch, skips).filter(|_| is_current);
         let (mut download, pointer) =
-            download.zip(image.tier_pointer(partition)).ok_or(ProduceError::NotLeader)?;
+            download.zip(image.tiering.pointer(partition)).ok_or(ProduceError::NotLeader)?;
         download.kept_epoch = pointer.last_epoch.filter(|_| !skips);
         if skips && !has_store {
             return download.append_end(None).await;

@@ -40,7 +40,7 @@ impl World {
         {
             return Ok(Some(format!(
                 "R6: the uploads of {id} have stopped at {:?}",
-                latest.tier_pointer(id)
+                latest.tiering.pointer(id)
             )));
         }
         if let Some((id, loss)) = latest.tiering.lost.iter().next() {
@@ -50,7 +50,7 @@ impl World {
         if let Some(name) = bucket.objects.values().find_map(garbage) {
             return Ok(Some(format!(
                 "R4: the unused object {name} remains beside {:?}",
-                latest.tier_pointer(name.partition)
+                latest.tiering.pointer(name.partition)
             )));
         }
         for (id, pointer) in &latest.tiering.pointers {
@@ -80,7 +80,7 @@ impl World {
     /// partition does not upload.
     fn has_backlog(&self, id: TopicPartition, latest: &ClusterState) -> Option<bool> {
         latest.tier_policy(latest.topic(id.topic)?).filter(|policy| policy.uploads)?;
-        let end = latest.tier_pointer(id).map_or(Offset::ZERO, |pointer| pointer.end);
+        let end = latest.tiering.pointer(id).map_or(Offset::ZERO, |pointer| pointer.end);
         let leader =
             latest.partition(id)?.leader.and_then(|leader| self.machines.get(&leader)?.process.as_ref());
         let log = leader.and_then(|leader| leader.replicas.log(id));

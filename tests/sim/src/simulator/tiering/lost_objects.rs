@@ -130,10 +130,10 @@ impl World {
             // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof, unless the
             // loss is reported. A follower without a pointer cannot tell freed segments from deleted records.
             let is_discarded = log.start() == log.end() && log.start() >= before.end;
-            let has_pointer = process.image.tier_pointer(id).is_some_and(|known| known.manifest.is_some());
+            let has_pointer = process.image.tiering.pointer(id).is_some_and(|known| known.manifest.is_some());
             let is_disk_full =
                 self.machines.get(&process.id).is_some_and(|machine| machine.disk.has_capacity_limit());
-            let is_reported = process.image.lost_offsets(id).first_within(deleted.clone()).is_some();
+            let is_reported = process.image.tiering.lost_offsets(id).first_within(deleted.clone()).is_some();
             let is_rotten = self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.is_at(process.id));
             if deleted.is_empty()
                 || (may_seem_down && (is_disk_full || is_discarded) && !is_reported)
@@ -178,7 +178,7 @@ impl World {
 
     /// Returns the offsets within retention for which the committed manifest uses a log object or an index.
     fn offsets_of(&self, name: &ObjectName, latest: &ClusterState) -> Result<OffsetSet> {
-        let pointer = latest.tier_pointer(name.partition).filter(|pointer| !pointer.is_empty());
+        let pointer = latest.tiering.pointer(name.partition).filter(|pointer| !pointer.is_empty());
         let Some((pointer, manifest)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
             return Ok(OffsetSet::default());
         };
@@ -223,7 +223,7 @@ impl World {
     fn awaited_step(&self, name: &ObjectName, latest: &ClusterState) -> Result<Option<&'static str>> {
         let id = name.partition;
         let policy = latest.topic(id.topic).and_then(|topic| latest.tier_policy(topic));
-        let has_records = latest.tier_pointer(id).is_some_and(|pointer| !pointer.is_empty());
+        let has_records = latest.tiering.pointer(id).is_some_and(|pointer| !pointer.is_empty());
         let Some(policy) =
             policy.filter(|_| has_records && latest.feature_level.allows(Feature::LostObjects))
         else {
@@ -232,7 +232,7 @@ impl World {
         if policy.kind == TierKind::Backup {
             return Ok(policy.uploads.then_some("the leader does not write a new backup"));
         }
-        let reported = latest.lost_offsets(id);
+        let reported = latest.tiering.lost_offsets(id);
         if !matches!(name.kind, Kind::Log | Kind::Index) {
             let copies =
                 self.env.tiering.bucket.lost.keys().filter(|lost| lost.partition == id && lost.id == name.id);
@@ -264,7 +264,7 @@ impl World {
         let env = &mut self.env;
         let Some(Lost { bytes, .. }) = env.tiering.bucket.lost.remove(&name) else { return };
         env.log(format_args!("the operator puts {name} back"));
-        let is_reported = !env.quorum.latest().lost_offsets(name.partition).is_empty();
+        let is_reported = !env.quorum.latest().tiering.lost_offsets(name.partition).is_empty();
         env.tiering.coverage.record(Path::LossReported, is_reported);
         let stored = Stored { bytes, stored_at: env.now(), is_late: false, name: Some(name) };
         env.tiering.bucket.objects.insert(name.to_string(), stored);

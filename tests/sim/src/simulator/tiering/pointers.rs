@@ -72,8 +72,8 @@ impl World {
         }
         let before = std::mem::replace(&mut env.tiering.checked, Arc::clone(after));
         for id in partitions_of(&before).into_iter().chain(partitions_of(after)).collect::<BTreeSet<_>>() {
-            let old = before.tier_pointer(id);
-            let new = after.tier_pointer(id);
+            let old = before.tiering.pointer(id);
+            let new = after.tiering.pointer(id);
             if old != new {
                 env.log(format_args!(
                     "the pointer of {id} is {:?}",
@@ -95,8 +95,8 @@ fn check_partition(
     env: &mut Env,
 ) -> Result<()> {
     let kind_in = |image: &ClusterState| image.tier_kind(image.topic(id.topic)?);
-    let old = before.tier_pointer(id);
-    let new = after.tier_pointer(id);
+    let old = before.tiering.pointer(id);
+    let new = after.tiering.pointer(id);
     let now = env.now();
     let is_by_leader = is_proposed_by_leader(id, before, env);
     let oracle = env.oracle.partition(id);

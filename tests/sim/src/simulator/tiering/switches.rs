@@ -52,7 +52,7 @@ impl World {
         }
         let latest = self.env.quorum.latest();
         for id in partitions_of(&latest) {
-            let pointer = latest.tier_pointer(id).filter(|pointer| pointer.kind == TierKind::Tier);
+            let pointer = latest.tiering.pointer(id).filter(|pointer| pointer.kind == TierKind::Tier);
             let Some((pointer, record)) = pointer.zip(latest.partition(id)) else { continue };
             let Some(leader) = record.leader.filter(|_| !pointer.is_empty()) else { continue };
             let followers = record.isr.without(leader);

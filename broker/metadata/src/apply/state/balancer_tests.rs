@@ -29,11 +29,11 @@ fn assert_survives_a_snapshot(state: &ClusterState) {
 fn continuous_balancing_is_on_by_default_only_for_a_new_cluster() {
     let mut cluster = at_latest_level(1);
     cluster.state.cluster = Some(ClusterId(Uuid::new_v4()));
-    assert!(!cluster.state.balances_continuously(), "the first release formed it");
+    assert!(!cluster.state.balancer.is_continuous(cluster.state.cluster), "the first release formed it");
     cluster.state.cluster = Some(new_cluster_id(Uuid::new_v4()));
-    assert!(cluster.state.balances_continuously());
+    assert!(cluster.state.balancer.is_continuous(cluster.state.cluster));
     cluster.apply(switch(false)).unwrap();
-    assert!(!cluster.state.balances_continuously());
+    assert!(!cluster.state.balancer.is_continuous(cluster.state.cluster));
     assert_survives_a_snapshot(&cluster.state);
 }
 
