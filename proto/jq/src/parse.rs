@@ -3,77 +3,31 @@
 //! jaq's own parser lacks some forms, and gives `%` and `//` another precedence. This one also accepts everything that jaq's
 //! does, such as `1 < 2 == true` and `def @name`, because deployed functions may use it.
 
+mod bindings;
+mod operators;
+
 use crate::{
     scanner::Scanner,
-    tree::{self, Node, binary, bind, call, pipe, step, string},
+    tree::{Node, binary, pipe, step, string},
 };
-use cairn_pool::Jq;
 use jaq_core::{
     load::{
         Arena,
         lex::StrPart,
-        parse::{BinaryOp, Def, Pattern, Term},
+        parse::{BinaryOp, Def, Term},
     },
-    ops::{Cmp, Math},
     path::{Opt, Part},
 };
-use std::collections::HashSet;
+
+pub use operators::Precedence;
 
 /// The error is a message for the user.
 pub type Parsed<T> = Result<T, String>;
-
-/// Each operator with jq's precedence. A symbol comes before those that are its prefix.
-const OPERATORS: [(&str, u8, BinaryOp<&str>); 22] = [
-    ("==", 6, BinaryOp::Cmp(Cmp::Eq)),
-    ("!=", 6, BinaryOp::Cmp(Cmp::Ne)),
-    ("<=", 7, BinaryOp::Cmp(Cmp::Le)),
-    (">=", 7, BinaryOp::Cmp(Cmp::Ge)),
-    ("<", 7, BinaryOp::Cmp(Cmp::Lt)),
-    (">", 7, BinaryOp::Cmp(Cmp::Gt)),
-    ("=", 2, BinaryOp::Assign),
-    ("|=", 2, BinaryOp::Update),
-    ("//=", 2, BinaryOp::UpdateAlt),
-    ("+=", 2, BinaryOp::UpdateMath(Math::Add)),
-    ("-=", 2, BinaryOp::UpdateMath(Math::Sub)),
-    ("*=", 2, BinaryOp::UpdateMath(Math::Mul)),
-    ("/=", 2, BinaryOp::UpdateMath(Math::Div)),
-    ("%=", 2, BinaryOp::UpdateMath(Math::Rem)),
-    ("//", 1, BinaryOp::Alt),
-    ("or", 4, BinaryOp::Or),
-    ("and", 5, BinaryOp::And),
-    ("+", 8, BinaryOp::Math(Math::Add)),
-    ("-", 8, BinaryOp::Math(Math::Sub)),
-    ("*", 9, BinaryOp::Math(Math::Mul)),
-    ("/", 9, BinaryOp::Math(Math::Div)),
-    ("%", 9, BinaryOp::Math(Math::Rem)),
-];
-
-/// Operators up to this precedence associate to the right.
-const RIGHT_ASSOCIATIVE_MAX: u8 = 2;
 
 /// The greatest height of a [`bounded`] tree. It also limits the parser's recursion.
 const HEIGHT_MAX: usize = 4096;
 /// The greatest size of a [`bounded`] tree. Only the copies that `?//` makes can reach it within a function's 64 KiB.
 const SIZE_MAX: usize = 300_000;
-/// What a level of a pattern adds to the height. Each level visits all variables below it, so patterns must stay shallow.
-const PATTERN_HEIGHT: usize = 64;
-
-/// How tightly `//` and `%` bind.
-#[derive(Clone, Copy)]
-pub enum Precedence {
-    /// As in jq.
-    Jq,
-    /// As in release 0.1.1: `//` binds more tightly than the assignments, and `%` more tightly than `*` and `/`.
-    Jaq,
-}
-
-impl Precedence {
-    /// A worker of release 0.1.1 also runs a definition whose numbers are strings, and all workers must compute the same (decision 084).
-    #[must_use]
-    pub fn of(code: &Jq) -> Self {
-        if code.numbers_as_strings { Self::Jaq } else { Self::Jq }
-    }
-}
 
 /// Parses a whole expression. `arena` stores the literals that are not in the source.
 pub fn expression<'s>(source: &'s str, precedence: Precedence, arena: &'s Arena) -> Parsed<Node<'s>> {
@@ -165,60 +119,6 @@ impl<'s> Parser<'s> {
             }
             Ok(if parser.input.skip("|") { pipe(left, parser.pipeline(has_commas)?) } else { left })
         })
-    }
-
-    fn binding(&mut self, has_commas: bool) -> Parsed<Node<'s>> {
-        let source = self.operation(0)?;
-        if !self.input.skip("as") {
-            return Ok(source);
-        }
-        let mut fallible = Vec::new();
-        let mut last = self.pattern()?;
-        while self.input.skip("?//") {
-            fallible.push(last);
-            last = self.pattern()?;
-        }
-        self.input.expect("|")?;
-        let size_before = self.size;
-        let body = self.pipeline(has_commas)?;
-        if fallible.is_empty() {
-            return Ok(binary(source, BinaryOp::Pipe(Some(last)), body));
-        }
-        let names: Vec<_> =
-            fallible.iter_mut().chain([&mut last]).flat_map(tree::variables).map(|name| *name).collect();
-        // Each pattern gets a copy of the body.
-        self.size = self.size.saturating_add((self.size - size_before).saturating_mul(fallible.len()));
-        self.grow(names.len() + 2 * fallible.len())?;
-        Ok(bind(source, "$!source", alternatives(fallible, last, names, &body)))
-    }
-
-    /// Parses operands that are joined by operators of at least the given precedence.
-    fn operation(&mut self, precedence_min: u8) -> Parsed<Node<'s>> {
-        self.nested(1, |parser| parser.operators(precedence_min))
-    }
-
-    fn operators(&mut self, precedence_min: u8) -> Parsed<Node<'s>> {
-        let mut left = self.operand()?;
-        loop {
-            self.input.peek();
-            let mut ahead = self.input;
-            let Some((symbol, in_jq, operator)) = OPERATORS.iter().find(|(symbol, ..)| ahead.skip(symbol))
-            else {
-                return Ok(left);
-            };
-            let precedence = match (self.precedence, *symbol) {
-                (Precedence::Jaq, "//") => 3,
-                (Precedence::Jaq, "%") => 10,
-                _ => *in_jq,
-            };
-            if precedence < precedence_min {
-                return Ok(left);
-            }
-            self.input = ahead;
-            let right = self.operation(precedence + u8::from(precedence > RIGHT_ASSOCIATIVE_MAX))?;
-            left = binary(left, operator.clone(), right);
-            self.grow(1)?;
-        }
     }
 
     /// Parses a primary term with its suffixes. A `?` directly after an index covers only that index.
@@ -437,53 +337,4 @@ impl<'s> Parser<'s> {
             }
         }
     }
-
-    fn pattern(&mut self) -> Parsed<Pattern<&'s str>> {
-        self.nested(PATTERN_HEIGHT, Self::pattern_level)
-    }
-
-    fn pattern_level(&mut self) -> Parsed<Pattern<&'s str>> {
-        if self.input.skip("[") {
-            return Ok(Pattern::Arr(self.list(Self::pattern, ",", "]")?));
-        }
-        if !self.input.skip("{") {
-            return Ok(Pattern::Var(self.variable_name()?));
-        }
-        let mut fields: Vec<_> = self.fields(Self::pattern_field)?.into_iter().flatten().collect();
-        // If several fields bind one variable, jq uses the first and jaq the last.
-        let mut bound: HashSet<&str> = HashSet::new();
-        for (_, pattern) in &mut fields {
-            let (repeated, new): (Vec<_>, _) =
-                tree::variables(pattern).into_iter().partition(|name| bound.contains(**name));
-            repeated.into_iter().for_each(|name| *name = "$!unused");
-            bound.extend(new.into_iter().map(|name| *name));
-        }
-        Ok(Pattern::Obj(fields))
-    }
-
-    /// `$name: pattern` binds the field twice.
-    fn pattern_field(&mut self) -> Parsed<Vec<(Node<'s>, Pattern<&'s str>)>> {
-        let Some(name) = self.input.name("$") else {
-            let key = self.key()?;
-            self.input.expect(":")?;
-            return Ok(vec![(key, self.pattern()?)]);
-        };
-        let inner = if self.input.skip(":") { Some(self.pattern()?) } else { None };
-        let patterns = [Pattern::Var(name)].into_iter().chain(inner);
-        Ok(patterns.map(|pattern| (string(name.trim_start_matches('$')), pattern)).collect())
-    }
-}
-
-/// Expands `$!source as first ?// last | body`. An error moves on to the next pattern, and the other `names` are null.
-fn alternatives<'s>(
-    fallible: Vec<Pattern<&'s str>>,
-    last: Pattern<&'s str>,
-    names: Vec<&'s str>,
-    body: &Node<'s>,
-) -> Node<'s> {
-    let attempt = |pattern| binary(Term::Var("$!source"), BinaryOp::Pipe(Some(pattern)), body.clone());
-    let attempts = fallible.into_iter().rev().fold(attempt(last), |next, pattern| {
-        Term::TryCatch(attempt(pattern).into(), Some(pipe(Term::Var("$!input"), next).into()))
-    });
-    names.into_iter().fold(bind(Term::Id, "$!input", attempts), |rest, name| bind(call("null"), name, rest))
 }
