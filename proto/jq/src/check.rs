@@ -189,50 +189,59 @@ mod tests {
         );
     }
 
+    /// `?//` adds this to the height of its body. The copy of the body for each pattern is the deepest recursion.
+    const ALTERNATIVES: (&str, usize) = (". as [$a] ?// $a | ", 5);
+
+    fn assert_limit(deepest: usize, nested: impl Fn(usize) -> String) {
+        let shape = nested(1);
+        let at_limit = check_jq(&nested(deepest));
+        assert!(at_limit.is_ok(), "{shape}: {at_limit:?}");
+        let beyond = check_jq(&nested(deepest + 1));
+        assert!(matches!(beyond, Err(Rejection::TooComplex(_))), "{shape}: {beyond:?}");
+    }
+
     #[test]
     fn every_kind_of_nesting_ends_at_the_limit() {
-        for (start, open, middle, close) in [
-            ("", "(", ".", ")"),
-            ("", "[", ".", "]"),
-            ("", "{a:", ".", "}"),
-            ("", "{(", ".", "):1}"),
-            ("", "-", "1", ""),
-            ("", "try ", ".", ""),
-            ("", "map(", ".", ")"),
-            ("", "\"\\(", ".", ")\""),
-            ("", ".[", ".", "]"),
-            ("", "def f:", ".", ";f"),
-            ("", "if ", ".", " then . end"),
-            ("", "reduce ", ".", " as $a (.;.)"),
-            ("", "label $a|", ".", ""),
-            ("", ". as $a|", ".", ""),
-            ("", ".|", ".", ""),
-            ("", ".//", ".", ""),
-            ("", "", ".", ",."),
-            ("", "", "1", "+1"),
-            ("", "", ".a", ".a"),
-            ("", "", ".", "?"),
-            ("", "(", ".", ",.,.,.,.,.,.,.,.)"),
-            (". as ", "[", "$a", "]"),
-            (". as ", "{a:", "$a", "}"),
-            ("", ". as $a ?// $b|", ".", ""),
-            (". as $a", "", "", "?//$a"),
+        // The height is `base`, plus `step` for each repetition.
+        for (start, open, middle, close, base, step) in [
+            ("", "(", ".", ")", 3, 3),
+            ("", "[", ".", "]", 3, 3),
+            ("", "{a:", ".", "}", 3, 3),
+            ("", "{(", ".", "):1}", 3, 3),
+            ("", "-", "1", "", 3, 1),
+            ("", "try ", ".", "", 3, 1),
+            ("", "map(", ".", ")", 3, 3),
+            ("", "\"\\(", ".", ")\"", 3, 3),
+            ("", ".[", ".", "]", 3, 4),
+            ("", "def f:", ".", ";f", 3, 3),
+            ("", "if ", ".", " then . end", 3, 3),
+            ("", "reduce ", ".", " as $a (.;.)", 65, 2),
+            ("", "label $a|", ".", "", 3, 3),
+            ("", ". as $a|", ".", "", 64, 1),
+            ("", ".|", ".", "", 3, 1),
+            ("", ".//", ".", "", 3, 2),
+            ("", "", ".", ",.", 3, 1),
+            ("", "", "1", "+1", 4, 1),
+            ("", "", ".a", ".a", 4, 1),
+            ("", "", ".", "?", 3, 1),
+            ("", "(", ".", ",.,.,.,.,.,.,.,.)", 3, 11),
+            (". as ", "[", "$a", "]", 65, 64),
+            (". as ", "{a:", "$a", "}", 65, 64),
+            (". as $a", "", "", "?//$a", 66, 3),
         ] {
-            let nested = |count| {
-                let end = if start.is_empty() { "" } else { "|." };
-                format!("{start}{}{middle}{}{end}", open.repeat(count), close.repeat(count))
-            };
-            // The copy of a body for each pattern is the deepest recursion.
-            for prefix in ["", ". as [$a] ?// $a | "] {
-                let is_checked = |count| match check_jq(&format!("{prefix}{}", nested(count))) {
-                    Err(Rejection::TooComplex(_)) => false,
-                    result => result.map(|()| true).unwrap(),
-                };
-                let counts: Vec<usize> = (1..=4096).collect();
-                let deepest = counts.partition_point(|count| is_checked(*count));
-                assert!((8..4096).contains(&deepest), "{open}{middle}{close}: {deepest}");
+            let end = if start.is_empty() { "" } else { "|." };
+            for (prefix, added) in [("", 0), ALTERNATIVES] {
+                assert_limit((parse::HEIGHT_MAX - base - added) / step, |count| {
+                    format!("{prefix}{start}{}{middle}{}{end}", open.repeat(count), close.repeat(count))
+                });
             }
         }
+    }
+
+    #[test]
+    fn nested_alternatives_end_at_the_size_limit() {
+        // Each level doubles the size.
+        assert_limit(15, |count| format!("{}.", ". as $a ?// $b|".repeat(count)));
     }
 
     #[test]

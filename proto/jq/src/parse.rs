@@ -24,8 +24,8 @@ pub use operators::Precedence;
 /// The error is a message for the user.
 pub type Parsed<T> = Result<T, String>;
 
-/// The greatest height of a [`bounded`] tree. It also limits the parser's recursion.
-const HEIGHT_MAX: usize = 4096;
+/// The greatest height of a tree that passes the [check](crate::check()). It also limits the recursion of the check's parser.
+pub const HEIGHT_MAX: usize = 4096;
 /// The greatest size of a [`bounded`] tree. Only the copies that `?//` makes can reach it within a function's 64 KiB.
 const SIZE_MAX: usize = 300_000;
 

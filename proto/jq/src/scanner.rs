@@ -20,6 +20,11 @@ fn after_digits(text: &str) -> Option<&str> {
     (rest.len() < text.len()).then_some(rest)
 }
 
+/// Returns `text` without its suffix `rest`. Unlike `strip_suffix`, it does not compare the bytes.
+fn before<'s>(text: &'s str, rest: &str) -> &'s str {
+    text.get(..text.len() - rest.len()).unwrap_or_default()
+}
+
 impl<'s> Scanner<'s> {
     pub(crate) fn new(source: &'s str) -> Self {
         Self { source, rest: source }
@@ -27,7 +32,7 @@ impl<'s> Scanner<'s> {
 
     /// Moves to `rest`, which is a suffix of the remaining text, and returns what it passed.
     fn advance(&mut self, rest: &'s str) -> &'s str {
-        let passed = self.rest.strip_suffix(rest).unwrap_or_default();
+        let passed = before(self.rest, rest);
         self.rest = rest;
         passed
     }
@@ -105,7 +110,7 @@ impl<'s> Scanner<'s> {
     }
 
     fn passed(&self) -> &'s str {
-        self.source.strip_suffix(self.rest).unwrap_or_default()
+        before(self.source, self.rest)
     }
 
     /// Returns the number of the current line, from 1.

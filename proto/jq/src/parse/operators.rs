@@ -63,10 +63,10 @@ impl<'s> Parser<'s> {
     fn operators(&mut self, precedence_min: u8) -> Parsed<Node<'s>> {
         let mut left = self.operand()?;
         loop {
-            self.input.peek();
+            let rest = self.input.peek();
             let mut ahead = self.input;
-            let Some((symbol, in_jq, operator)) = OPERATORS.iter().find(|(symbol, ..)| ahead.skip(symbol))
-            else {
+            let mut candidates = OPERATORS.iter().filter(|(symbol, ..)| rest.starts_with(*symbol));
+            let Some((symbol, in_jq, operator)) = candidates.find(|(symbol, ..)| ahead.skip(symbol)) else {
                 return Ok(left);
             };
             let precedence = match (self.precedence, *symbol) {
