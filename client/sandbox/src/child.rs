@@ -26,8 +26,10 @@ use std::{
     thread,
 };
 
-/// A fixed size makes the depth of recursion independent of the worker's `ulimit`.
-const STACK_BYTES: usize = 16 << 20;
+/// The engine's smallest stack. An explicit size makes the depth of recursion independent of the worker's `ulimit`.
+const STACK_BYTES_MIN: usize = 16 << 20;
+/// The stack for one level of a jq expression. jaq compiles and runs it recursively, with up to 25 KiB in an unoptimized build.
+const STACK_BYTES_PER_LEVEL: usize = 32 << 10;
 
 /// Never returns if a [`Sandbox`](crate::Sandbox) started this process. Call it first in `main`.
 pub fn serve_if_child() {
@@ -63,7 +65,8 @@ pub(crate) fn serve(input: File, output: File) -> ! {
     let time = start.spec.limits.time;
     let host = Host::new(inbox, outbox.clone(), &start);
     let shared = outbox.clone();
-    let engine = thread::Builder::new().name("function".into()).stack_size(STACK_BYTES).spawn(move || {
+    let builder = thread::Builder::new().name("function".into()).stack_size(stack_bytes(&start.spec.code));
+    let engine = builder.spawn(move || {
         if let Err(error) = confine(&start.spec) {
             exit(&format!("cannot set the resource limits: {error}"));
         }
@@ -74,6 +77,14 @@ pub(crate) fn serve(input: File, output: File) -> ! {
         Ok(_) => outbox.watch(time),
         Err(error) => exit(&format!("cannot start a thread: {error}")),
     }
+}
+
+/// Returns a stack size that fits the highest tree that a broker's check accepts. Endless recursion fills the stack, which the
+/// memory limit does not count, so only a long expression gets a large one: each level takes at least one byte of the source.
+fn stack_bytes(code: &Code) -> usize {
+    let Code::Jq(code) = code else { return STACK_BYTES_MIN };
+    let longest = code.key.iter().chain(&code.route).map(String::len).fold(code.expression.len(), usize::max);
+    STACK_BYTES_MIN.max(longest.min(cairn_jq::parse::HEIGHT_MAX) * STACK_BYTES_PER_LEVEL)
 }
 
 /// Names the process for `top` and the kernel's log. Linux would call it `exe`, after the path that started it.

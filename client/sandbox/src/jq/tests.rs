@@ -6,7 +6,7 @@ use cairn_client::Header;
 use cairn_jq::{parse, tree::Signature};
 use jaq_core::load::{Arena, parse::Def};
 use proptest::prelude::*;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 fn jq(expression: &str) -> Jq {
     Jq { expression: expression.into(), ..Jq::default() }
@@ -365,5 +365,20 @@ fn check_of_the_brokers_agrees_with_the_compiler_on_scopes() {
             run(jq(expression), Vec::new()).is_ok(),
             "{expression}"
         );
+    }
+}
+
+#[test]
+fn highest_trees_that_pass_the_check_of_the_brokers_run() {
+    let stages = parse::HEIGHT_MAX - 6;
+    // The rewrite turns each slice into three levels, which is the most for any term.
+    for expression in [".|".repeat(stages) + ".", ".".to_owned() + &"[..:..]".repeat(stages)] {
+        for code in [jq(&expression), Jq { key: Some(expression.clone()), ..jq(".") }] {
+            cairn_jq::check(&code).unwrap();
+            let mut spec = testing::spec(Code::Jq(code), &["out"]);
+            spec.limits.time = Duration::from_secs(30);
+            let (outcomes, _) = testing::run(spec, vec![testing::input("null")]).unwrap();
+            assert_eq!(outcomes[0].as_ref().map(Vec::len), Ok(1));
+        }
     }
 }
