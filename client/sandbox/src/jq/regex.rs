@@ -1,6 +1,8 @@
 //! jq's regular expressions: Oniguruma's Perl syntax, on a backtracking matcher.
 //!
-//! The regex crates have neither lookaround nor backreferences, and give some patterns and flags another meaning.
+//! `fancy-regex` 0.22 differs from jq even in its Oniguruma mode: `$` does not match before a final newline, `\Q` is an error,
+//! `(a*)*` captures another round, and the flag `l` finds other matches. Its backtracking is also exponential on `^(a|aa)+\Z.`
+//! and fails after a million steps, whereas this matcher takes linear time there. `regex` has no lookaround or backreferences.
 
 mod classes;
 mod code;
