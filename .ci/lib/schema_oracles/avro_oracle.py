@@ -33,7 +33,7 @@ def decimal(precision: int, scale: int) -> Object:
     return {"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale}
 
 
-# The differences in docs/reference/schema-compatibility.md: writer, reader, Cairn's result, Apache Avro's result.
+# The intended differences: writer, reader, Cairn's result, Apache Avro's result.
 INTENDED: list[tuple[Any, Any, str, str]] = [
     (decimal(5, 2), decimal(5, 3), "incompatible", "compatible"),
     (decimal(5, 2), decimal(4, 2), "incompatible", "compatible"),
