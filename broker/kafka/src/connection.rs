@@ -1,11 +1,14 @@
 //! One client connection. Consecutive produce requests can be in flight together, and so can consecutive offset commits. As in
 //! Kafka, any other request completes before the next is processed. Responses are sent in request order.
 
+mod open;
+mod respond;
+mod write;
+
 use super::{
     Shared,
-    call::{Body, Call, DispatchError},
+    call::Body,
     close_reason::CloseReason,
-    data_path,
     dispatch::{Reply, Request, Throttle, context},
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
@@ -13,35 +16,22 @@ use super::{
     pending_commits::{COMMIT_BYTES_MAX, PendingCommits},
     timer::LazyTimer,
 };
-use bytes::{BufMut as _, BytesMut};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
-use cairn_proto::kafka::{ExtendedRequest, Frame};
-use cairn_service::{
-    AdmissionError, Context, Principal,
-    accept::ConnectionSlot,
-    admin_threads,
-    response_memory::SendProgress,
-    security::Client,
-    socket::{Socket, accept_client},
-};
+use cairn_proto::kafka::ExtendedRequest;
+use cairn_service::{Context, Principal, accept::ConnectionSlot, security::Client, socket::Socket};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{
     collections::VecDeque,
     future::pending,
-    io,
     pin::pin,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
+use tokio::{net::TcpStream, sync::watch};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum produce requests in flight. Reading pauses at this limit.
 const PENDING_MAX: usize = 256;
-/// Responses that are ready together are written together, up to about this size.
-const REPLY_BYTES: usize = 64 << 10;
-/// How long a connection stays open after a failed login. Some clients drop an error response that arrives together with the close.
-const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
 /// For this long, a new connection to a cut-off broker may request metadata, so that the client learns the other brokers.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(1);
 
@@ -67,7 +57,7 @@ pub(super) struct Connection {
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
     refresh: RefreshTracker,
-    /// See [`Call::starved`].
+    /// See [`Call::starved`](crate::call::Call::starved).
     starved: Option<TopicPartition>,
 }
 
@@ -140,58 +130,6 @@ impl Connection {
             Err(reason) => tracing::debug!(%peer, "Kafka connection closed: {reason}"),
             Ok(()) => {}
         }
-    }
-
-    /// Runs the TLS handshake, waits for the client's first bytes, and runs the login.
-    async fn open(
-        shared: &Arc<Shared>,
-        stream: TcpStream,
-        client: Arc<Client>,
-        slot: &mut ConnectionSlot,
-    ) -> Result<Box<Self>, CloseReason> {
-        let first_bytes = async {
-            let stream = accept_client(stream, &client, shared.broker.security()).await?;
-            let mut connection = Box::new(Self::new(Arc::clone(shared), stream, Arc::clone(&client)));
-            connection.frames.await_bytes(&mut connection.stream).await?;
-            Ok::<_, CloseReason>(connection)
-        };
-        let open = async {
-            let mut connection = tokio::select! {
-                biased;
-                connection = first_bytes => connection?,
-                () = slot.evicted() => return Err(CloseReason::Evicted),
-            };
-            slot.mark_active();
-            while client.session().is_none() {
-                let request = connection.next_login_request().await?;
-                let handled = match connection.start(request)? {
-                    Some(rest) => rest.await,
-                    None => Ok(()),
-                };
-                if let Err(CloseReason::Login(_)) = handled {
-                    let _ =
-                        timeout(FAILED_LOGIN_LINGER, connection.frames.disconnected(&mut connection.stream))
-                            .await;
-                }
-                handled?;
-            }
-            Ok(connection)
-        };
-        tokio::select! {
-            biased;
-            opened = open => opened,
-            () = client.login_overdue(shared.options.connections.handshake_timeout) => Err(CloseReason::LoginOverdue),
-            () = shared.broker.admission().draining().cancelled() => Err(DispatchError::from(AdmissionError::ShuttingDown).into()),
-        }
-    }
-
-    pub(super) async fn next_login_request(&mut self) -> Result<Request, CloseReason> {
-        let bytes = self
-            .frames
-            .next_of_login(&mut self.stream, &self.client)
-            .await?
-            .ok_or(CloseReason::Disconnected)?;
-        self.decode(ReceivedFrame { bytes, memory: None })
     }
 
     fn decode(&self, frame: ReceivedFrame) -> Result<Request, CloseReason> {
@@ -353,31 +291,6 @@ impl Connection {
         if is_stuck { Err(CloseReason::CutOff) } else { Ok(()) }
     }
 
-    async fn respond(&mut self, mut call: Call, body: Body) -> Result<(), CloseReason> {
-        self.flush_pending().await?;
-        *call.starved.get_mut() = self.starved;
-        let disconnected = self.frames.disconnected(&mut self.stream);
-        let Handled { frame, throttle, reads_remote, starved } = if data_path::includes(&call, &body) {
-            handle(call, body, disconnected).await?
-        } else {
-            handle_on_admin_threads(call, body, disconnected).await?
-        };
-        self.starved = starved;
-        self.apply_throttle(throttle).await;
-        if reads_remote { Box::pin(self.write_remote(frame)).await } else { self.write(frame).await }
-    }
-
-    /// Like [`Self::write`], but also fails if the client stops reading while others wait for the remote cache.
-    async fn write_remote(&mut self, frame: impl bytes::Buf) -> Result<(), CloseReason> {
-        let progress = SendProgress::default();
-        let _unsent = self.shared.broker.tier().map(|tier| progress.hold_remote(tier));
-        tokio::select! {
-            biased;
-            written = self.write_recorded(frame, Some(&progress)) => written,
-            () = progress.stalled() => Err(CloseReason::HoldsRemoteCache),
-        }
-    }
-
     async fn apply_throttle(&mut self, throttle: Option<Box<Throttle>>) {
         match throttle {
             Some(throttle) if throttle.delays_response => {
@@ -387,117 +300,4 @@ impl Connection {
             throttle => self.throttle = throttle,
         }
     }
-
-    /// Writes the response to the oldest request, and to the completed requests that follow it.
-    async fn send_completed(&mut self) -> Result<(), CloseReason> {
-        let mut replies = BytesMut::new();
-        if let Some(throttle) = self.commits.take_completed(&mut replies)? {
-            self.throttle = Some(throttle);
-        }
-        let mut oldest = self.pending.pop_front();
-        while let Some(complete) = oldest {
-            if let Some(frame) = complete.reply(&self.shared.broker)? {
-                replies.put(frame);
-            }
-            let more = replies.len() < REPLY_BYTES;
-            oldest = self.pending.pop_front_if(|next| more && next.is_complete());
-        }
-        self.write(replies).await
-    }
-
-    /// Waits for all in-flight requests and writes their responses.
-    async fn flush_pending(&mut self) -> Result<(), CloseReason> {
-        while let Some(oldest) = self.pending.front_mut() {
-            oldest.wait(&mut self.produce_timer).await;
-            self.send_completed().await?;
-        }
-        while !self.commits.is_empty() {
-            self.commits.wait().await;
-            self.send_completed().await?;
-        }
-        Ok(())
-    }
-
-    /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
-    /// idle timeout, or for the request timeout if its later requests hold memory.
-    pub(super) fn write(&mut self, bytes: impl bytes::Buf) -> impl Future<Output = Result<(), CloseReason>> {
-        self.write_recorded(bytes, None)
-    }
-
-    async fn write_recorded(
-        &mut self,
-        mut bytes: impl bytes::Buf,
-        progress: Option<&SendProgress>,
-    ) -> Result<(), CloseReason> {
-        // A small response nearly always fits in the socket's buffer, and then needs no timer.
-        if bytes.has_remaining()
-            && bytes.chunk().len() == bytes.remaining()
-            && let Some(count) = self.stream.write(bytes.chunk()).now_or_never()
-        {
-            bytes.advance(count?);
-        }
-        if !bytes.has_remaining()
-            && let Some(flushed) = self.stream.flush().now_or_never()
-        {
-            return Ok(flushed?);
-        }
-        let options = &self.shared.options;
-        let holds_memory = self.frames.holds_memory() || !self.commits.is_empty();
-        let limit = if holds_memory { options.request_timeout } else { options.idle_timeout };
-        while bytes.has_remaining() {
-            let written = timeout(limit, self.stream.write_buf(&mut bytes)).await;
-            let count = written.map_err(|_elapsed| CloseReason::WriteTimeout)??;
-            if count == 0 {
-                return Err(io::Error::from(io::ErrorKind::WriteZero).into());
-            }
-            if let Some(progress) = progress {
-                progress.record(count);
-            }
-        }
-        Ok(timeout(limit, self.stream.flush()).await.map_err(|_elapsed| CloseReason::WriteTimeout)??)
-    }
-}
-
-/// A response, and its effects on the connection.
-struct Handled {
-    frame: Frame,
-    throttle: Option<Box<Throttle>>,
-    reads_remote: bool,
-    starved: Option<TopicPartition>,
-}
-
-/// Runs a request's handler. A disconnection ends only its waits.
-async fn handle(
-    call: Call,
-    body: Body,
-    disconnected: impl Future<Output = ()>,
-) -> Result<Handled, CloseReason> {
-    let (frame, throttle) = tokio::select! {
-        biased;
-        response = call.respond(body) => response?,
-        () = disconnected => return Err(CloseReason::Disconnected),
-    };
-    Ok(Handled {
-        frame,
-        throttle,
-        reads_remote: call.reads_remote.into_inner(),
-        starved: call.starved.into_inner(),
-    })
-}
-
-/// Like [`handle`]. Waits for the handler to stop, so that it cannot store a session after its connection has ended.
-async fn handle_on_admin_threads(
-    call: Call,
-    body: Body,
-    disconnected: impl Future<Output = ()>,
-) -> Result<Handled, CloseReason> {
-    let cancel = CancellationToken::new();
-    let mut handler =
-        pin!(admin_threads::run(Box::pin(handle(call, body, cancel.clone().cancelled_owned()))));
-    tokio::select! {
-        biased;
-        handled = &mut handler => return handled,
-        () = disconnected => cancel.cancel(),
-    }
-    handler.await
 }
