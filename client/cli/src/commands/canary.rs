@@ -10,15 +10,14 @@ pub(crate) mod probe;
 mod topic;
 
 use crate::support::{
-    failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, output::Output, table::printable,
-    values::DurationArg,
+    failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, metrics_server, output::Output,
+    table::printable, values::DurationArg,
 };
 use metrics::Metrics;
 use probe::TOPIC;
 use serde_json::json;
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
-    net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::JoinSet,
@@ -54,19 +53,14 @@ pub(crate) async fn run(args: &CanaryArgs, global: &GlobalArgs, interrupt: Inter
     }
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
-    let cannot_listen = |error| {
-        Failure::failed(format!("cannot listen on {}: {error}", args.listen))
-            .advise("choose another address with --listen IP:PORT")
-    };
-    let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
-    let address = listener.local_addr().map_err(cannot_listen)?;
+    let metrics = Arc::new(Metrics::new());
+    let (address, server) = metrics_server::bind(args.listen, metrics::routes(Arc::clone(&metrics))).await?;
     output.print(&json!({ "metrics_address": address, "topic": TOPIC }), || {
         format!("probing through topic {TOPIC}; metrics at http://{address}/metrics\n")
     })?;
-    let metrics = Arc::new(Metrics::new());
     let (publish, targets) = watch::channel(Targets::new());
     tokio::select! {
-        served = metrics::serve(listener, Arc::clone(&metrics)) => served.map_err(cannot_listen),
+        () = server => Ok(()),
         never = refresh_targets(args, global, &metrics, publish) => match never {},
         never = start_probes(args, &metrics, targets) => match never {},
         () = interrupt.pressed() => Ok(()),

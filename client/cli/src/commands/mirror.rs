@@ -14,6 +14,7 @@ use crate::support::{
     failure::Failure,
     global_args::CommonOptions,
     interrupt::Interrupt,
+    metrics_server,
     output::Output,
     table::{bytes, counted, printable},
     warnings,
@@ -24,7 +25,6 @@ use connection::connect;
 use events::print_event;
 use serde_json::json;
 use tokio::{
-    net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::JoinSet,
@@ -56,15 +56,7 @@ async fn copy(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<
         request_stop.send_replace(true);
     });
     if let Some(address) = args.listen {
-        let cannot_listen = |error| {
-            Failure::failed(format!("cannot listen on {address}: {error}"))
-                .advise("choose another address with --listen IP:PORT")
-        };
-        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
-        let address = listener.local_addr().map_err(cannot_listen)?;
-        let event = json!({ "event": "listening", "metrics_address": address });
-        print(output, event, false, &format!("metrics at http://{address}/metrics"));
-        tasks.spawn(metrics::serve(listener, status.clone()));
+        tasks.spawn(metrics_server::listen(address, metrics::routes(status.clone()), output).await?);
     }
     let waits = !options.exit_at_end;
     let source = connect(&clusters.source, Side::Source, waits, output);

@@ -1,38 +1,25 @@
-//! The canary's metrics and the HTTP endpoint that serves them.
+//! The canary's metrics and its HTTP routes.
 
 use super::probe::Latencies;
-use axum::{
-    Router,
-    extract::State,
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::IntoResponse,
-    routing::get,
-};
+use crate::support::metrics_server::{self, Labels};
+use axum::{Router, extract::State, http::StatusCode, routing::get};
 use prometheus_client::{
-    encoding::text::encode,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::{Registry, Unit},
 };
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
-use tokio::net::TcpListener;
 
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Upper bounds in seconds. The latency SLO depends on the bound 0.25.
 const BUCKETS: [f64; 13] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-type Labels = Vec<(&'static str, String)>;
 type Histograms = Family<Labels, Histogram, fn() -> Histogram>;
 
 /// All metrics of one canary.
 #[derive(Debug)]
 pub(super) struct Metrics {
-    registry: Registry,
     probes: Family<Labels, Counter>,
     produce: Histograms,
     end_to_end: Histograms,
@@ -53,10 +40,17 @@ fn result_labels(broker: Option<u32>, succeeded: bool) -> Labels {
 impl Metrics {
     pub(super) fn new() -> Self {
         let histograms = || Histograms::new_with_constructor(|| Histogram::new(BUCKETS));
-        let produce = histograms();
-        let end_to_end = histograms();
-        let probes = Family::<Labels, Counter>::default();
-        let leads = Family::<Labels, Gauge>::default();
+        Self {
+            probes: Family::default(),
+            produce: histograms(),
+            end_to_end: histograms(),
+            leads: Family::default(),
+            has_succeeded: AtomicBool::new(false),
+        }
+    }
+
+    fn registry(&self) -> Registry {
+        let Self { probes, produce, end_to_end, leads, .. } = self;
         let mut registry = Registry::with_prefix("cairn_canary");
         registry.register("probes", "Finished probes of a broker's partition, by result", probes.clone());
         let help = "Time from sending a successful probe to its acknowledgement";
@@ -64,7 +58,7 @@ impl Metrics {
         let help = "Time from sending a successful probe to consuming it";
         registry.register_with_unit("end_to_end_latency", help, Unit::Seconds, end_to_end.clone());
         registry.register("broker_leads", "Whether the broker leads its canary partition", leads.clone());
-        Self { registry, probes, produce, end_to_end, leads, has_succeeded: AtomicBool::new(false) }
+        registry
     }
 
     /// Creates a broker's series at zero, so that `rate()` sees the first failure.
@@ -98,10 +92,10 @@ impl Metrics {
     }
 }
 
-/// Serves `/metrics` and `/readyz` until the future is dropped.
-pub(super) async fn serve(listener: TcpListener, metrics: Arc<Metrics>) -> io::Result<()> {
-    let router = Router::new().route("/metrics", get(scrape)).route("/readyz", get(readiness));
-    axum::serve(listener, router.with_state(metrics)).await
+/// Returns `/metrics` and `/readyz`.
+pub(super) fn routes(metrics: Arc<Metrics>) -> Router {
+    let readiness = get(readiness).with_state(Arc::clone(&metrics));
+    metrics_server::routes(move || metrics.registry()).route("/readyz", readiness)
 }
 
 /// The canary stays ready during an outage, so that no supervisor restarts it while it counts the failures.
@@ -111,10 +105,4 @@ async fn readiness(State(metrics): State<Arc<Metrics>>) -> StatusCode {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     }
-}
-
-async fn scrape(State(metrics): State<Arc<Metrics>>) -> Result<impl IntoResponse, StatusCode> {
-    let mut text = String::new();
-    encode(&mut text, &metrics.registry).or(Err(StatusCode::INTERNAL_SERVER_ERROR))?;
-    Ok(([(CONTENT_TYPE, OPEN_METRICS)], text))
 }

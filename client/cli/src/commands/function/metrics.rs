@@ -1,38 +1,18 @@
-//! Serves the state of the tables that a worker writes as Prometheus metrics.
+//! Reports the state of the tables that a worker writes as Prometheus metrics.
 
-use crate::support::values;
-use axum::{
-    Router,
-    extract::State,
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::IntoResponse,
-    routing::get,
+use crate::support::{
+    metrics_server::{self, Labels},
+    values,
 };
+use axum::Router;
 use cairn_function::{Monitor, WrittenTable};
 use prometheus_client::{
-    encoding::text::encode,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use tokio::net::TcpListener;
 
-type Labels = Vec<(&'static str, String)>;
-
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
-/// Serves `/metrics` until the future is dropped.
-pub(super) async fn serve(listener: TcpListener, pool: String, monitor: Monitor) {
-    let router = Router::new().route("/metrics", get(scrape)).with_state((pool, monitor));
-    // The server retries a failed `accept`, so it never returns.
-    drop(axum::serve(listener, router).await);
-}
-
-async fn scrape(State(state): State<(String, Monitor)>) -> Result<impl IntoResponse, StatusCode> {
-    let (pool, monitor) = state;
-    let mut text = String::new();
-    let registry = registry(&pool, &monitor.tables(), values::now_ms());
-    encode(&mut text, &registry).or(Err(StatusCode::INTERNAL_SERVER_ERROR))?;
-    Ok(([(CONTENT_TYPE, OPEN_METRICS)], text))
+pub(super) fn routes(pool: String, monitor: Monitor) -> Router {
+    metrics_server::routes(move || registry(&pool, &monitor.tables(), values::now_ms()))
 }
 
 fn registry(pool: &str, tables: &[WrittenTable], now_ms: i64) -> Registry {
@@ -73,6 +53,7 @@ fn registry(pool: &str, tables: &[WrittenTable], now_ms: i64) -> Registry {
 mod tests {
     use super::*;
     use cairn_pool::TableProgress;
+    use prometheus_client::encoding::text::encode;
 
     #[test]
     fn table_that_was_never_loaded_reports_only_its_failure() {

@@ -3,7 +3,7 @@
 use super::{metrics, target::PoolArg};
 use crate::support::{
     event_line::print, exit::Exit, failure::Failure, global_args::GlobalArgs, interrupt::Interrupt,
-    output::Output, session, values::DurationArg,
+    metrics_server, output::Output, session, values::DurationArg,
 };
 use cairn_client::Client;
 use cairn_function::{Event, Monitor, TableOptions, TableSettings, WorkerOptions, run_worker};
@@ -11,7 +11,6 @@ use cairn_sandbox::Launcher;
 use serde_json::json;
 use std::{io, net::SocketAddr, path::PathBuf, pin::pin, time::Duration};
 use tokio::{
-    net::TcpListener,
     signal::unix::{SignalKind, signal},
     task::JoinSet,
     time::sleep,
@@ -94,18 +93,6 @@ impl WorkerArgs {
     }
 }
 
-async fn listen(address: SocketAddr, output: Output) -> Result<TcpListener, Failure> {
-    let cannot_listen = |error: io::Error| {
-        Failure::failed(format!("cannot listen on {address}: {error}"))
-            .advise("choose another address with --listen IP:PORT")
-    };
-    let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
-    let address = listener.local_addr().map_err(cannot_listen)?;
-    let event = json!({ "event": "listening", "metrics_address": address });
-    print(output, event, false, &format!("metrics at http://{address}/metrics"));
-    Ok(listener)
-}
-
 /// Waits for the cluster, and runs the worker.
 pub(crate) async fn run(args: &WorkerArgs, global: &GlobalArgs, interrupt: Interrupt) -> Result<(), Failure> {
     let output = Output::new(global.output);
@@ -116,7 +103,8 @@ pub(crate) async fn run(args: &WorkerArgs, global: &GlobalArgs, interrupt: Inter
     let monitor = Monitor::default();
     let mut tasks = JoinSet::new();
     if let Some(address) = args.listen {
-        tasks.spawn(metrics::serve(listen(address, output).await?, args.pool.pool.clone(), monitor.clone()));
+        let routes = metrics::routes(args.pool.pool.clone(), monitor.clone());
+        tasks.spawn(metrics_server::listen(address, routes, output).await?);
     }
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;

@@ -11,6 +11,7 @@ use crate::support::{
     exit::Exit,
     failure::Failure,
     interrupt::Interrupt,
+    metrics_server,
     output::Output,
     table::{bytes, counted},
 };
@@ -20,7 +21,6 @@ use cairn_link_state::Activity;
 use serde_json::json;
 use std::time::Duration;
 use tokio::{
-    net::TcpListener,
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -41,15 +41,7 @@ pub(super) async fn copy(
         Status::new(move |event| print(output, json!(event), event.is_warning(), &event.to_string()));
     let mut tasks = JoinSet::new();
     if let Some(address) = args.listen {
-        let cannot_listen = |error| {
-            Failure::failed(format!("cannot listen on {address}: {error}"))
-                .advise("choose another address with --listen IP:PORT")
-        };
-        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
-        let address = listener.local_addr().map_err(cannot_listen)?;
-        let event = json!({ "event": "listening", "metrics_address": address });
-        print(output, event, false, &format!("metrics at http://{address}/metrics"));
-        tasks.spawn(metrics::serve(listener, status.clone()));
+        tasks.spawn(metrics_server::listen(address, metrics::routes(status.clone()), output).await?);
     }
     let clients = tokio::select! {
         clients = Box::pin(connect(clusters, &status)) => Some(clients?),

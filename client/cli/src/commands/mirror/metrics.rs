@@ -1,15 +1,9 @@
-//! Serves a mirror's progress as Prometheus metrics.
+//! Reports a mirror's progress as Prometheus metrics.
 
-use axum::{
-    Router,
-    extract::State,
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::IntoResponse,
-    routing::get,
-};
+use crate::support::metrics_server::{self, Labels};
+use axum::Router;
 use cairn_mirror::{Activity, Snapshot, Status};
 use prometheus_client::{
-    encoding::text::encode,
     metrics::{
         counter::{ConstCounter, Counter},
         family::Family,
@@ -17,22 +11,9 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use tokio::net::TcpListener;
 
-type Labels = Vec<(&'static str, String)>;
-
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
-/// Serves `/metrics` until the future is dropped.
-pub(super) async fn serve(listener: TcpListener, status: Status) {
-    // The server retries a failed `accept`, so it never returns.
-    drop(axum::serve(listener, Router::new().route("/metrics", get(scrape)).with_state(status)).await);
-}
-
-async fn scrape(State(status): State<Status>) -> Result<impl IntoResponse, StatusCode> {
-    let mut text = String::new();
-    encode(&mut text, &registry(&status.snapshot())).or(Err(StatusCode::INTERNAL_SERVER_ERROR))?;
-    Ok(([(CONTENT_TYPE, OPEN_METRICS)], text))
+pub(super) fn routes(status: Status) -> Router {
+    metrics_server::routes(move || registry(&status.snapshot()))
 }
 
 fn registry(snapshot: &Snapshot) -> Registry {
