@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_https::{Client, TcpConnector};
 use cairn_tls::Authorities;
 use futures_util::future::{Either, select};
 use http_body_util::{BodyExt as _, combinators::BoxBody};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Response};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{self, connect};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::client::legacy;
+use hyper_util::rt::TokioTimer;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -38,7 +38,7 @@ const RESPONSE_BYTES_MAX: usize = 2 << 30;
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    client: legacy::Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>,
+    client: Client<BoxBody<Bytes, HttpError>>,
     pub(super) reads: Limit,
     writes: Limit,
 }
@@ -46,21 +46,15 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new(authorities: &Authorities) -> Result<Self, String> {
         let tls = authorities.client_builder().map_err(|error| error.to_string())?.with_no_client_auth();
-        let mut tcp = connect::HttpConnector::new();
-        tcp.enforce_http(false);
+        let mut tcp = TcpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(tcp);
-        let client = legacy::Client::builder(TokioExecutor::new())
+        let client = cairn_https::client_builder()
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(limits::READ_CONNECTIONS)
             .http1_max_buf_size(128 << 10)
-            .build(connector);
+            .build(cairn_https::connector_with(tls, tcp));
         Ok(Self {
             client,
             reads: Limit::reads(limits::READ_CONNECTIONS),

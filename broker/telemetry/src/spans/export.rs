@@ -1,7 +1,7 @@
 //! Sets up the OTLP exporter from the standard `OTEL_*` variables. The library reads most of them. This module decides whether
 //! tracing is on, loads the certificates, and runs the exports on the broker's runtime.
 
-use crate::https;
+use cairn_https::{TcpConnector, connector_with};
 use cairn_security::{rustls::ClientConfig, tls};
 use opentelemetry::KeyValue;
 use opentelemetry_http::hyper::HyperClient;
@@ -119,7 +119,8 @@ pub(super) fn provider(broker_id: u32) -> Result<Option<SdkTracerProvider>, Stri
         Protocol::Http => {
             let timeout = otlp_setting(&variable, "TIMEOUT").and_then(|ms| ms.parse().ok());
             let timeout = timeout.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
-            let client = HyperClient::new(https::connector_with(files.for_http()?), timeout, None);
+            let client =
+                HyperClient::new(connector_with(files.for_http()?, TcpConnector::new()), timeout, None);
             SpanExporter::builder().with_http().with_http_client(client).build()
         }
     };

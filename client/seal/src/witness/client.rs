@@ -3,14 +3,10 @@
 use crate::{SealError, TileReader, WitnessKey, store::Published};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use cairn_https::{Client, root_cause};
 use cairn_tls::Authorities;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode, Uri, header::USER_AGENT};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
 use std::{error::Error, str::FromStr, sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::timeout};
 
@@ -55,7 +51,7 @@ pub(super) enum Failure {
     Unavailable(String),
 }
 
-pub(super) struct Http(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub(super) struct Http(Client<Full<Bytes>>);
 
 impl Http {
     /// Reads the system's certificates if a witness needs them, so it blocks.
@@ -66,12 +62,8 @@ impl Http {
             true => Authorities::system().map_err(|error| invalid(&error))?,
             false => Authorities::default(),
         };
-        let tls = authorities.client_builder().map_err(|error| invalid(&error))?.with_no_client_auth();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-        Ok(Self(
-            Client::builder(TokioExecutor::new()).http1_max_buf_size(RESPONSE_BYTES_MAX).build(connector),
-        ))
+        let connector = cairn_https::connector(&authorities).map_err(|error| invalid(&error))?;
+        Ok(Self(cairn_https::client_builder().http1_max_buf_size(RESPONSE_BYTES_MAX).build(connector)))
     }
 
     /// Requests a cosignature from a witness that is believed to know the tree at size `old`. Returns the verified response.
@@ -143,8 +135,4 @@ fn request_body(published: &Published, old: u64) -> Result<String, SealError> {
     let proof = TileReader::open(&published.dir, size, root)?.consistency_proof(old, size)?;
     let lines: String = proof.iter().map(|hash| STANDARD.encode(hash) + "\n").collect();
     Ok(format!("old {old}\n{lines}\n{}", published.signed))
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -12,6 +12,7 @@ use crate::support::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_client::Client;
+use cairn_https::root_cause;
 use cairn_link::SchemaImporter;
 use cairn_tls::Authorities;
 use futures_util::future::LocalBoxFuture;
@@ -20,12 +21,7 @@ use hyper::{
     Request, StatusCode, Uri,
     header::{AUTHORIZATION, HeaderValue},
 };
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{self, connect::HttpConnector},
-    rt::TokioExecutor,
-};
-use std::{cell::RefCell, error::Error, fmt::Display, time::Duration};
+use std::{cell::RefCell, fmt::Display, time::Duration};
 use tokio::time::timeout;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +35,7 @@ const ALL_FIELDS: &str = "Confluent-Accept-Unknown-Properties";
 pub(super) struct Registry {
     url: String,
     authorization: Option<HeaderValue>,
-    http: legacy::Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    http: cairn_https::Client<Empty<Bytes>>,
 }
 
 /// Returns the URL without its final slash. The error does not repeat it, because it may hold a password.
@@ -50,10 +46,6 @@ fn base_url(text: &str) -> Result<String, Failure> {
             .advise("put USER:PASSWORD into a file, and name it with --registry-user-file"));
     }
     Ok(text.trim_end_matches('/').to_owned())
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 impl Registry {
@@ -68,9 +60,7 @@ impl Registry {
             None if url.starts_with("http:") => Authorities::default(),
             None => Authorities::system().map_err(|error| invalid(&error))?,
         };
-        let tls = authorities.client_builder().map_err(|error| invalid(&error))?.with_no_client_auth();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let connector = cairn_https::connector(&authorities).map_err(|error| invalid(&error))?;
         let mut authorization = None;
         if let Some(path) = &args.registry_user_file {
             let text = format!("Basic {}", STANDARD.encode(read_secret(path)?));
@@ -78,11 +68,7 @@ impl Registry {
             value.set_sensitive(true);
             authorization = Some(value);
         }
-        Ok(Some(Self {
-            url,
-            authorization,
-            http: legacy::Client::builder(TokioExecutor::new()).build(connector),
-        }))
+        Ok(Some(Self { url, authorization, http: cairn_https::client_builder().build(connector) }))
     }
 
     async fn versions(&self) -> Result<RegistryCopy, String> {

@@ -7,14 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_https::{Client, root_cause};
 use cairn_objects::Backend;
 use cairn_tls::Authorities;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{Client, connect::HttpConnector};
-use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use serde_json::Value;
 use url::form_urlencoded;
@@ -69,7 +67,7 @@ pub(super) struct Signer {
 
 pub(super) struct Session {
     signer: Option<Signer>,
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Client<Full<Bytes>>,
     credentials_file: Option<PathBuf>,
     default_token_url: String,
     issued: Mutex<Option<Issued>>,
@@ -94,13 +92,11 @@ impl Session {
         let pem = ca_file.map(read_file).transpose().map_err(|error| unusable(&error))?;
         let authorities = pem.as_deref().map_or_else(Authorities::system, Authorities::parse);
         let authorities = authorities.map_err(|error| unusable(&error))?;
-        let tls = authorities.client_builder().map_err(|error| unusable(&error))?.with_no_client_auth();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let connector = cairn_https::connector(&authorities).map_err(|error| unusable(&error))?;
         Ok(Self {
             signer,
             // Requests are rare, and one on a connection that the server has closed would have an unknown outcome.
-            http: Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector),
+            http: cairn_https::client_builder().pool_max_idle_per_host(0).build(connector),
             credentials_file: credentials_file.map(Path::to_path_buf),
             default_token_url: format!("{base}/v1/oauth/tokens"),
             issued: Mutex::new(None),
@@ -211,13 +207,6 @@ impl Session {
         let body =
             Limited::new(response.into_body(), limit).collect().await.map_err(|error| error.to_string())?;
         Ok((status, body.to_bytes()))
-    }
-}
-
-fn root_cause(error: &dyn std::error::Error) -> String {
-    match error.source() {
-        Some(source) => root_cause(source),
-        None => error.to_string(),
     }
 }
 
