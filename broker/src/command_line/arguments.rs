@@ -22,8 +22,9 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
         if error.kind() != ErrorKind::DisplayHelp {
             return Err(error);
         }
-        let render = if arguments.iter().any(|word| word == "--help-all") { help::all } else { help::common };
-        command().override_help(render(&command(), help::width())).try_get_matches_from(&arguments)
+        let arrange =
+            if arguments.iter().any(|word| word == "--help-all") { help::all } else { help::common };
+        arrange(command()).try_get_matches_from(&arguments)
     })?;
     let flags = KEYS.iter().filter_map(|key| Some((key.name.to_owned(), flag(&matches, key)?))).collect();
     Ok(Arguments {
@@ -47,6 +48,7 @@ fn command() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .disable_version_flag(true)
         .disable_help_flag(true)
+        .next_help_heading("Flags")
         .arg(
             Arg::new("config")
                 .long("config")
@@ -90,7 +92,7 @@ fn command() -> Command {
         .arg(
             Arg::new("help-all")
                 .long("help-all")
-                .action(ArgAction::HelpLong)
+                .action(ArgAction::HelpShort)
                 .help("Print all flags, and the exit codes"),
         )
         .arg(Arg::new("version").short('V').long("version").action(ArgAction::Version).help("Print the version"));
@@ -160,7 +162,7 @@ mod tests {
         let help = |flag| parse_flags(&[flag]).expect_err("help").to_string();
         let common = help("--help");
         let all = help("--help-all");
-        assert_eq!(common.lines().filter(|line| line.starts_with("  --")).count(), 12, "{common}");
+        assert_eq!(common.lines().filter(|line| line.starts_with("      --")).count(), 12, "{common}");
         assert!(["--help-all", "registry", "/console/"].iter().all(|word| common.contains(word)), "{common}");
         assert!(KEYS.iter().all(|key| all.contains(&format!("--{} ", key.name))), "{all}");
     }
@@ -168,9 +170,10 @@ mod tests {
     #[test]
     fn help_fits_the_width() {
         for width in [40, 80, 120] {
-            for text in [help::common(&command(), width), help::all(&command(), width)] {
+            for command in [help::common(command()), help::all(command())] {
+                let text = command.term_width(width).render_help().to_string();
                 let fits = |line: &str| {
-                    line.len() <= width || !line.trim().contains(' ') || line.starts_with("  --")
+                    line.len() <= width || !line.trim().contains(' ') || line.starts_with("      --")
                 };
                 assert!(text.lines().all(fits), "{text}");
             }

@@ -50,6 +50,8 @@ Examples:
 /// Produce and consume records, and manage the topics, consumer groups and brokers of a Cairn cluster.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, after_help = exit::help(), arg_required_else_help = true)]
+// Wrapping would split the examples, which users copy.
+#[command(term_width = 0)]
 pub(crate) struct CommandLine {
     #[command(flatten)]
     pub(crate) options: CommonOptions,
