@@ -4,8 +4,8 @@
 //! caller replaces the connection. Both headers are optional, and older brokers ignore them.
 //!
 //! A handshake for each connection would not hold through a proxy that routes each call. A request that any broker may
-//! serve names only the cluster, because its address may be a load balancer. The check detects mistakes, and authenticates
-//! nobody.
+//! serve names only the cluster, because its address may be a load balancer. The check detects misrouted calls. It does not
+//! authenticate the caller or the broker.
 
 use std::{
     sync::{Arc, OnceLock},
