@@ -2,16 +2,27 @@
 //! release.
 
 pub use cairn_proto::dead_letter::{
-    Content, Deleted, HEADER_PREFIX, MIRROR_HEADER, Origin, REDRIVE_GROUP_SUFFIX, added_name, added_value,
-    belongs_to, is_copied, remove_mirror_headers, unsent_offsets,
+    Content, Deleted, HEADER_PREFIX, MIRROR_HEADER, Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies,
+    added_name, added_value, belongs_to, is_copied, remove_mirror_headers, unsent_offsets,
 };
 
-use crate::{ConsumedRecord, Header, Record};
+use crate::{ConsumedRecord, Header, Record, single_record::Stored};
 
 /// Returns the copy in a letter, or what a letter would copy from a record.
 #[must_use]
 pub fn content_of(record: &ConsumedRecord) -> Content {
     Content::new(record.key.clone(), record.value.clone(), &record.headers)
+}
+
+/// Converts what was read at the offset of a letter's original.
+#[must_use]
+pub fn original_of(stored: &Stored) -> Original {
+    match stored {
+        Stored::Record(record) => Original::Found(record.timestamp_ms, content_of(record)),
+        Stored::Expired => Original::Expired,
+        Stored::Absent => Original::Absent,
+        Stored::Corrupt(error) => Original::Unknown(format!("cannot read its original: {error}")),
+    }
 }
 
 /// Gives `record` the key and the value of `source`, and the headers that `is_kept` selects.

@@ -12,7 +12,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum Stored {
     /// The record.
     Record(ConsumedRecord),
-    /// The offset is before the log start or after the end, or was compacted, or holds a transaction marker.
+    /// The offset is before the log start, or compaction has removed its record.
+    Expired,
+    /// The log has not reached the offset, or has a transaction marker there.
     Absent,
     /// The batch is corrupt, as this error explains. A repair may restore it.
     Corrupt(ConsumeError),
@@ -41,12 +43,17 @@ pub async fn read_at(client: &Client, topic: &str, partition: u32, offset: i64) 
     let reader = client.consumer().isolation(Isolation::ReadUncommitted).buffer_bytes(1);
     let first = async {
         let mut reader = reader.assign_at(topic, partition, offset, None).build().await?;
-        next_run(&mut reader).await?.next().transpose()
+        let mut run = next_run(&mut reader).await?;
+        let is_compacted = run.compacted_from().is_some_and(|from| from <= offset);
+        Ok(match run.next().transpose()? {
+            Some(record) if record.offset == offset => Stored::Record(record),
+            _ if is_compacted => Stored::Expired,
+            _ => Stored::Absent,
+        })
     };
     match Box::pin(first).await {
-        Ok(Some(record)) if record.offset == offset => Ok(Stored::Record(record)),
-        Ok(_) => Ok(Stored::Absent),
-        Err(ConsumeError::OffsetOutOfRange { log_start, .. }) if offset < log_start => Ok(Stored::Absent),
+        Ok(stored) => Ok(stored),
+        Err(ConsumeError::OffsetOutOfRange { log_start, .. }) if offset < log_start => Ok(Stored::Expired),
         Err(error @ (ConsumeError::Damaged { .. } | ConsumeError::Corrupt { .. })) => {
             Ok(Stored::Corrupt(error))
         }

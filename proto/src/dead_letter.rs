@@ -2,9 +2,9 @@
 //!
 //! A letter's headers are those copied from its record, then the added ones, then one from each mirror that it has passed.
 //!
-//! Any writer of the dead-letter topic can make up a letter. If one of them may not write the redrive's target, the redrive uses a
-//! copy only if it equals the original, or if its user vouches for it. Letters have no signature, which another cluster could not
-//! verify after a failover.
+//! Any writer of the dead-letter topic can make up a letter. If one of them may not write the redrive's target, the redrive
+//! [compares](Content::verify) each copy with its original. Letters have no signature, which another cluster could not verify after a
+//! failover.
 
 mod progress;
 pub mod redrive;
@@ -75,9 +75,52 @@ impl Origin {
 /// What a dead letter copies from its record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    key: Option<Bytes>,
-    value: Option<Bytes>,
-    headers: Vec<(String, Option<Bytes>)>,
+    /// The record's key.
+    pub key: Option<Bytes>,
+    /// The record's value.
+    pub value: Option<Bytes>,
+    /// The names and values of the record's own headers.
+    pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+/// What a topic has at the offset of a letter's original.
+#[derive(Clone, Debug)]
+pub enum Original {
+    /// A record with this timestamp and content.
+    Found(i64, Content),
+    /// Retention, a deletion or compaction has removed the record.
+    Expired,
+    /// The partition does not exist, has not reached the offset, or has a transaction marker there.
+    Absent,
+    /// The original may exist, but cannot be read now, for this reason.
+    Unknown(String),
+}
+
+/// The copies that a redrive's user vouches for, besides those that equal their originals.
+///
+/// Only the user can tell that a mirror or a restore has changed the offsets, because a forger can write every header of a letter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TrustedCopies {
+    /// No others.
+    #[default]
+    None,
+    /// Those whose originals have [expired](Original::Expired).
+    Expired,
+    /// Every copy. The redrive reads no original for them.
+    All,
+}
+
+impl FromStr for TrustedCopies {
+    type Err = &'static str;
+
+    /// Parses the value of `--trust-copies`.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "expired" => Ok(Self::Expired),
+            "all" => Ok(Self::All),
+            _ => Err("expected 'expired' or 'all'"),
+        }
+    }
 }
 
 impl Content {
@@ -89,19 +132,37 @@ impl Content {
         Self { key, value, headers: headers.collect() }
     }
 
-    /// Compares a letter's copy with the record at its offset in `topic`, if there is one.
+    /// Decides whether a redrive may use this copy, given what `topic` has at the offset of its original.
     ///
     /// # Errors
-    /// Explains to the user why the redrive has not used the copy.
-    pub fn verify(&self, topic: &str, original: Option<&Self>) -> Result<(), String> {
-        let finding = match original {
-            Some(original) if original == self => return Ok(()),
-            Some(_) => "has a different record",
-            None => "has no readable record",
+    /// Explains why not, and names the narrowest option that accepts the copy.
+    pub fn verify(&self, topic: &str, original: &Original, trusted: TrustedCopies) -> Result<(), String> {
+        let contradiction = match original {
+            _ if trusted == TrustedCopies::All => return Ok(()),
+            Original::Found(_, content) if content == self => return Ok(()),
+            Original::Expired if trusted == TrustedCopies::Expired => return Ok(()),
+            Original::Expired => {
+                return Err(format!(
+                    "its original in topic '{topic}' has expired, and a user with fewer permissions may have written the letter; if it is genuine, add --trust-copies"
+                ));
+            }
+            Original::Unknown(reason) => {
+                return Err(format!(
+                    "{reason}; if that persists and the letter is genuine, run the command with --trust-copies=all"
+                ));
+            }
+            Original::Found(..) => "a different record",
+            Original::Absent => "no record",
         };
         Err(format!(
-            "topic '{topic}' {finding} at its offset, and a user with fewer permissions may have written the letter; if it is genuine, add --trust-copies"
+            "topic '{topic}' has {contradiction} at its offset, so the letter may be forged; if a mirror or a restore has changed the offsets, run the command with --trust-copies=all"
         ))
+    }
+
+    fn bytes(&self) -> usize {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers: usize = self.headers.iter().map(|(name, value)| name.len() + length(value)).sum();
+        length(&self.key) + length(&self.value) + headers
     }
 }
 
@@ -140,4 +201,28 @@ pub fn remove_mirror_headers(headers: &mut Headers) -> bool {
     kept.truncate(kept.len() - appended);
     *headers = kept.into_iter().collect();
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_copy_names_the_narrowest_option_that_accepts_it() {
+        let content = |value: &'static str| Content { value: Some(value.into()), ..Content::default() };
+        let cases = [
+            (Original::Found(0, content("job")), [None, None]),
+            (Original::Expired, [Some("--trust-copies"), None]),
+            (Original::Found(0, content("other")), [Some("--trust-copies=all"); 2]),
+            (Original::Absent, [Some("--trust-copies=all"); 2]),
+            (Original::Unknown("corrupt".into()), [Some("--trust-copies=all"); 2]),
+        ];
+        for (original, advice) in cases {
+            let verify = |trusted| content("job").verify("jobs", &original, trusted).err();
+            for (trusted, option) in [TrustedCopies::None, TrustedCopies::Expired].into_iter().zip(advice) {
+                assert_eq!(verify(trusted).as_deref().and_then(|text| text.rsplit(' ').next()), option);
+            }
+            assert_eq!(verify(TrustedCopies::All), None);
+        }
+    }
 }

@@ -54,7 +54,7 @@ pub struct RedriveOptions {
     /// Of the letters that a mirror has copied from another cluster, retry those with this timestamp or a later one, and skip the
     /// others permanently. Without it or `all`, the redrive fails at the first such letter.
     pub mirrored_since_ms: Option<i64>,
-    /// Which checks to omit.
+    /// What the caller vouches for.
     pub trust: RedriveTrust,
 }
 
@@ -162,7 +162,7 @@ impl Redrive {
             described => described?.summary,
         };
         Box::pin(options.trust.check_definition(&admin, pool, &definition.spec)).await?;
-        let verifies_copies = Box::pin(options.trust.verifies_copies(&admin, &definition.spec)).await?;
+        let trusted_copies = Box::pin(options.trust.trusted_copies(&admin, &definition.spec)).await?;
         let bookmark = Bookmark {
             group: redrive_group(pool, name, &input),
             topic: topic.clone(),
@@ -190,7 +190,7 @@ impl Redrive {
             offsets_total: position.iter().zip(&ends).map(|(start, end)| end.abs_diff(*start)).sum(),
             ..RedriveSummary::default()
         };
-        let runner = Box::pin(Runner::start(client, pool, name, definition, verifies_copies)).await?;
+        let runner = Box::pin(Runner::start(client, pool, name, definition, trusted_copies)).await?;
         let group = cairn_pool::group(pool, name);
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
         Ok(Self {

@@ -5,26 +5,18 @@ use std::collections::BTreeSet;
 
 /// The most unsent letters that one partition keeps. Their offsets must fit in the 4,096 bytes of a commit's metadata.
 pub(super) const UNSENT_MAX: usize = 200;
-/// Follows the offsets in the metadata. Their parser ignores it, also in released versions.
-const UNVERIFIED_SUFFIX: &str = ",unverified";
 
 /// Every letter before `next` is finished, except those in `unsent`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) next: i64,
     pub(super) unsent: BTreeSet<i64>,
-    /// Whether a copy has failed its comparison. Revoking its writer's permission must not make it trusted.
-    pub(super) has_unverified: bool,
 }
 
 impl Progress {
     /// Reads a committed offset and its metadata.
     pub(super) fn parse(next: i64, metadata: &str) -> Self {
-        Self {
-            next,
-            unsent: unsent_offsets(metadata).collect(),
-            has_unverified: metadata.ends_with(UNVERIFIED_SUFFIX),
-        }
+        Self { next, unsent: unsent_offsets(metadata).collect() }
     }
 
     /// The metadata to commit with `next`.
@@ -33,8 +25,12 @@ impl Progress {
             return String::new();
         }
         let offsets: Vec<String> = self.unsent.iter().map(ToString::to_string).collect();
-        let suffix = if self.has_unverified { UNVERIFIED_SUFFIX } else { "" };
-        format!("{UNSENT_PREFIX}{}{suffix}", offsets.join(","))
+        format!("{UNSENT_PREFIX}{}", offsets.join(","))
+    }
+
+    /// Whether `unsent` has no room for another letter.
+    pub(super) fn is_full(&self) -> bool {
+        self.unsent.len() >= UNSENT_MAX
     }
 
     /// Moves to the log start, and returns the unsent letters that were deleted.
@@ -50,7 +46,7 @@ impl Progress {
         self.unsent.range(from..).next().map_or(new, |first| new.min(*first))
     }
 
-    /// Takes the letter at `offset` for an attempt, which must put it back into `unsent` if it fails. Returns false if the
+    /// Takes the letter at `offset` for an attempt, which must list it in `unsent` until it has an outcome. Returns false if the
     /// letter is finished.
     pub(super) fn take(&mut self, offset: i64) -> bool {
         self.unsent.remove(&offset) || offset >= self.next
@@ -63,7 +59,7 @@ mod tests {
 
     #[test]
     fn unsent_letters_are_due_again_and_their_neighbours_are_not() {
-        let stored = Progress { next: 10, unsent: [3, 7].into(), has_unverified: true };
+        let stored = Progress { next: 10, unsent: [3, 7].into() };
         let mut progress = Progress::parse(10, &stored.metadata());
         assert_eq!(progress, stored);
         assert_eq!(progress.start_at(4), BTreeSet::from([3]));
@@ -82,6 +78,6 @@ mod tests {
     #[test]
     fn longest_list_fits_in_a_commit() {
         let unsent = (0..).take(UNSENT_MAX).map(|back: i64| i64::MAX - back).collect();
-        assert!(Progress { next: i64::MAX, unsent, has_unverified: true }.metadata().len() <= 4096);
+        assert!(Progress { next: i64::MAX, unsent }.metadata().len() <= 4096);
     }
 }

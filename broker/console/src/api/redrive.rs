@@ -1,4 +1,4 @@
-//! Redrives a queue's dead letters as the caller. It shares its decisions, its position and its lock with `cairn queue redrive`.
+//! Redrives a queue's dead letters as the caller. It shares its loop, its position and its lock with `cairn queue redrive`.
 //!
 //! `cairn_proto::dead_letter::redrive` states the guarantees. This module reads, sends and commits.
 
@@ -20,9 +20,10 @@ use axum::{
 };
 use cairn_proto::{
     dead_letter::{
-        Content, REDRIVE_GROUP_SUFFIX, is_copied,
-        redrive::{Choice, Letter, Options, Pass, Position, Redrive, Source},
-        remove_mirror_headers,
+        Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies,
+        redrive::{
+            Io, Letter, NeedsMaxAge, Options, Outgoing, Page, Pass, Position, Redrive, Report, Source,
+        },
     },
     record::{Header, Headers},
     v1::{self, ErrorCode, read_records_request::Start},
@@ -52,15 +53,8 @@ pub(super) struct RedriveOptions {
     max_age: Option<String>,
     /// Gives up the dead letters that cannot be sent, instead of keeping them for the next run.
     discard_unsent: bool,
-    /// Sends the copies in the dead letters even if their topic no longer has the same records.
+    /// Sends a dead letter's copy if its original has expired. A copy that the topic contradicts is not sent.
     trust_copies: bool,
-}
-
-/// A record to send, with the offset of its letter.
-struct Outgoing {
-    offset: i64,
-    topic: String,
-    record: v1::NewRecord,
 }
 
 /// One request's work. It holds the lock.
@@ -69,8 +63,6 @@ struct Sender {
     dead_letter_topic: String,
     lock: Lock,
     deadline: Duration,
-    outgoing: Vec<Outgoing>,
-    redrive: Redrive,
 }
 
 /// Returns a record's headers in the form that `cairn_proto::dead_letter` reads.
@@ -82,19 +74,21 @@ pub(crate) fn headers_of(record: &v1::StoredRecord) -> Headers {
     record.headers.iter().map(header).collect()
 }
 
-/// Copies a record for its original partition, without the headers of a dead letter.
-fn copy(partition: u32, source: v1::StoredRecord, headers: &Headers) -> v1::NewRecord {
-    let headers = headers.iter().filter(is_copied).map(|header| v1::RecordHeader {
-        key: String::from_utf8_lossy(&header.key).into_owned(),
-        value: header.value,
-        ..Default::default()
-    });
+fn letter_of(record: v1::StoredRecord) -> Letter {
+    let headers = headers_of(&record);
+    Letter::new(record.offset, record.timestamp_ms, record.key, record.value, headers)
+}
+
+fn record_of(outgoing: &Outgoing) -> v1::NewRecord {
+    let content = outgoing.content.clone();
+    let headers =
+        content.headers.into_iter().map(|(key, value)| v1::RecordHeader { key, value, ..Default::default() });
     v1::NewRecord {
-        key: source.key,
-        value: source.value,
+        key: content.key,
+        value: content.value,
         headers: headers.collect(),
         timestamp_ms: None,
-        partition: Some(partition),
+        partition: Some(outgoing.partition),
     }
 }
 
@@ -123,43 +117,60 @@ impl Caller {
 
 impl Sender {
     /// Returns false if the time has run out first.
-    async fn run(&mut self, queue: &str, partitions: u32) -> Result<bool> {
-        let group = format!("{queue}{REDRIVE_GROUP_SUFFIX}");
-        let positions = self.caller.redrive_positions(&group, &self.dead_letter_topic).await?;
+    async fn run(
+        &mut self,
+        redrive: &Redrive,
+        group: &str,
+        partitions: u32,
+        report: &mut Report,
+    ) -> Result<bool> {
+        let positions = self.caller.redrive_positions(group, &self.dead_letter_topic).await?;
         let numbers = Vec::from_iter(0..partitions);
         let logs = self.caller.committed_ranges(&self.dead_letter_topic, &numbers).await?;
-        for (partition, log) in numbers.into_iter().zip(logs) {
-            let pass = self.redrive.begin(partition, log, &positions);
-            if !Box::pin(self.run_pass(pass)).await? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Box::pin(redrive.run(self, &positions, logs, report)).await
     }
 
-    async fn run_pass(&mut self, mut pass: Pass) -> Result<bool> {
-        if pass.needs_commit {
-            self.lock.commit(pass.position()).await?;
+    /// Sends records of one partition, and confirms their letters.
+    async fn send_batch(&mut self, topic: &str, batch: &[Outgoing], pass: &mut Pass<'_>) -> Result<()> {
+        self.lock.confirm().await?;
+        let request = v1::SendRecordsRequest {
+            topic: topic.to_owned(),
+            records: batch.iter().map(record_of).collect(),
+        };
+        // The call's own deadline starts only after any wait for the request quota.
+        let sent = timeout(SEND_TIMEOUT, self.caller.call_with(None, SEND_TIMEOUT, SEND, request)).await;
+        let response = sent.map_err(|_elapsed| {
+            Problem::new(
+                ErrorCode::OutcomeUnknown,
+                format!("topic {topic} did not confirm the records in time"),
+            )
+        })??;
+        Problem::check(response.error, &response.message)?;
+        for outgoing in batch {
+            pass.confirm(outgoing.offset);
         }
-        let mut position = pass.first_due(0);
-        while position < pass.end {
-            if self.caller.backend.elapsed() >= self.deadline {
-                return Ok(false);
-            }
-            let page = self.read(pass.partition, position).await?;
-            let next_offset = page.next_offset;
-            let stopped_at = Box::pin(self.send_page(page.records, &mut pass)).await?;
-            pass.advance(stopped_at.unwrap_or(next_offset));
-            self.lock.commit(pass.position()).await?;
-            if stopped_at.is_some() {
-                break;
-            }
-            position = pass.first_due(next_offset);
-        }
-        Ok(true)
+        Ok(())
+    }
+}
+
+impl Io for Sender {
+    type Error = Problem;
+
+    fn needs_max_age(error: NeedsMaxAge) -> Problem {
+        Problem::conflict(format!(
+            "{error}: set the maximum age to the time since the last redrive, or to a longer time to send them all"
+        ))
     }
 
-    async fn read(&self, partition: u32, offset: i64) -> Result<v1::ReadRecordsResponse> {
+    fn now_ms(&self) -> i64 {
+        self.caller.backend.now_ms()
+    }
+
+    fn has_time(&self) -> bool {
+        self.caller.backend.elapsed() < self.deadline
+    }
+
+    async fn read(&mut self, partition: u32, offset: i64) -> Result<Page<Problem>> {
         let request = v1::ReadRecordsRequest {
             topic: self.dead_letter_topic.clone(),
             partition,
@@ -176,126 +187,44 @@ impl Sender {
                 format!("partition {partition} of the dead-letter topic does not serve offset {offset} yet");
             return Err(Problem::new(ErrorCode::OffsetNotAvailable, detail));
         }
-        Ok(page)
+        Ok(Page {
+            letters: Box::new(page.records.into_iter().map(letter_of).map(Ok)),
+            next_offset: page.next_offset,
+        })
     }
 
-    /// Sends the due letters of a page. After an error it commits those that were confirmed.
-    async fn send_page(&mut self, records: Vec<v1::StoredRecord>, pass: &mut Pass) -> Result<Option<i64>> {
-        let redriven = self.redrive.report.redriven;
-        let result = Box::pin(self.send_due(records, pass)).await;
-        if result.is_err() {
-            for outgoing in &self.outgoing {
-                pass.keep(outgoing.offset);
-            }
-            if let Some(position) = self.redrive.position_after_error(pass, redriven) {
-                // The first error matters more. Without the commit, the next request only repeats records.
-                let _ = self.lock.commit(position).await;
-            }
-        }
-        result
+    async fn read_original(&mut self, origin: &Origin, has_copy: bool) -> Result<Original> {
+        // The lookups for one page may outlast the lock's session.
+        self.lock.confirm().await?;
+        read_original(&self.caller, origin, has_copy).await
     }
 
-    /// Returns the offset at which it stopped, if the list of unsent letters is full.
-    async fn send_due(&mut self, records: Vec<v1::StoredRecord>, pass: &mut Pass) -> Result<Option<i64>> {
-        for record in records {
-            // Flush before the letter is taken, so that an error leaves it due.
-            if pass.must_await(self.outgoing.len()) {
-                self.flush(pass).await?;
-            }
-            let offset = record.offset;
-            let mut headers = headers_of(&record);
-            remove_mirror_headers(&mut headers);
-            let content = Content::new(record.key.clone(), record.value.clone(), &headers);
-            let letter = Letter { offset, timestamp_ms: record.timestamp_ms, content, headers };
-            let is_due = self.redrive.take(pass, &letter, self.caller.backend.now_ms()).map_err(|error| {
-                Problem::conflict(format!(
-                    "{error}: set the maximum age to the time since the last redrive, or to a longer time to send them all"
-                ))
-            })?;
-            if !is_due {
-                continue;
-            }
-            if self.redrive.stops_at(pass, offset) {
-                self.flush(pass).await?;
-                return Ok(Some(offset));
-            }
-            match self.redrive.choose(pass, &letter) {
-                Some(Choice::Copy(origin)) => {
-                    let record = copy(origin.partition, record, &letter.headers);
-                    self.outgoing.push(Outgoing { offset, topic: origin.topic, record });
-                    pass.advance(offset + 1);
-                }
-                Some(Choice::Original(origin)) => {
-                    let (found, original) =
-                        read_original(&self.caller, &origin).await.inspect_err(|_| pass.keep(offset))?;
-                    let is_accepted = self.redrive.accepts_original(pass, &letter, &origin, found);
-                    let Some(original) = original.filter(|_| is_accepted) else { continue };
-                    let headers = headers_of(&original);
-                    let record = copy(origin.partition, original, &headers);
-                    self.outgoing.push(Outgoing { offset, topic: origin.topic, record });
-                    pass.advance(offset + 1);
-                    // The page's size does not limit the originals, so the request keeps only one in memory.
-                    self.flush(pass).await?;
-                }
-                None => {}
-            }
-        }
-        self.flush(pass).await?;
-        Ok(None)
-    }
-
-    /// Sends one batch to each partition. If a topic rejects a batch, it sends those records one by one, to find the cause. After an
-    /// error, `pass` lists the letters that were not confirmed.
-    async fn flush(&mut self, pass: &mut Pass) -> Result<()> {
-        let mut batches = BTreeMap::<(String, Option<u32>), Vec<Outgoing>>::new();
-        for outgoing in std::mem::take(&mut self.outgoing) {
-            pass.keep(outgoing.offset);
-            batches.entry((outgoing.topic.clone(), outgoing.record.partition)).or_default().push(outgoing);
+    /// Sends one batch to each partition. If a topic rejects a batch, it sends those records one by one, to find the cause.
+    async fn send(&mut self, records: Vec<Outgoing>, pass: &mut Pass<'_>) -> Result<()> {
+        let mut batches = BTreeMap::<(String, u32), Vec<Outgoing>>::new();
+        for outgoing in records {
+            batches.entry((outgoing.topic.clone(), outgoing.partition)).or_default().push(outgoing);
         }
         for ((topic, _), batch) in batches {
             if batch.len() > 1 {
-                let records: Vec<v1::NewRecord> =
-                    batch.iter().map(|outgoing| outgoing.record.clone()).collect();
-                match self.send(&topic, records).await {
-                    Ok(()) => {
-                        for outgoing in &batch {
-                            pass.finish(outgoing.offset);
-                        }
-                        continue;
-                    }
+                match self.send_batch(&topic, &batch, pass).await {
+                    Ok(()) => continue,
                     Err(problem) if is_about_a_record(&problem) => {}
                     Err(problem) => return Err(problem),
                 }
             }
-            for Outgoing { offset, record, .. } in batch {
-                match self.send(&topic, vec![record]).await {
-                    Ok(()) => pass.finish(offset),
-                    Err(problem) if is_about_a_record(&problem) => {
-                        pass.finish(offset);
-                        self.redrive.skip(pass, offset, problem.detail);
-                    }
-                    Err(problem) => return Err(problem),
+            for outgoing in &batch {
+                match self.send_batch(&topic, std::slice::from_ref(outgoing), pass).await {
+                    Err(problem) if is_about_a_record(&problem) => pass.skip(outgoing.offset, problem.detail),
+                    result => result?,
                 }
             }
         }
         Ok(())
     }
 
-    async fn send(&mut self, topic: &str, records: Vec<v1::NewRecord>) -> Result<()> {
-        self.lock.confirm().await?;
-        let count = records.len() as u64;
-        let request = v1::SendRecordsRequest { topic: topic.to_owned(), records };
-        // The call's own deadline starts only after any wait for the request quota.
-        let sent = timeout(SEND_TIMEOUT, self.caller.call_with(None, SEND_TIMEOUT, SEND, request)).await;
-        let response = sent.map_err(|_elapsed| {
-            Problem::new(
-                ErrorCode::OutcomeUnknown,
-                format!("topic {topic} did not confirm the records in time"),
-            )
-        })??;
-        Problem::check(response.error, &response.message)?;
-        self.redrive.report.redriven += count;
-        Ok(())
+    async fn commit(&mut self, position: Position) -> Result<()> {
+        self.lock.commit(position).await
     }
 }
 
@@ -316,7 +245,7 @@ pub(super) async fn redrive_queue(
         max_age,
         discard_unsent: request.discard_unsent,
         trust_offsets: false,
-        trust_copies: request.trust_copies,
+        trust_copies: if request.trust_copies { TrustedCopies::Expired } else { TrustedCopies::None },
     };
     let queue = caller.describe_queue(&name).await?;
     let topic = queue.dead_letter_topic;
@@ -348,14 +277,13 @@ pub(super) async fn redrive_queue(
         dead_letter_topic: topic,
         lock,
         deadline: caller.backend.elapsed() + WORK_TIME,
-        outgoing: Vec::new(),
-        redrive: Redrive::new(&name, options, sources),
     };
-    let result = Box::pin(sender.run(&name, partitions)).await;
+    let redrive = Redrive { queue: name, options, sources };
+    let mut report = Report::default();
+    let result = Box::pin(sender.run(&redrive, &group, partitions, &mut report)).await;
     sender.lock.release().await;
-    let report = &sender.redrive.report;
-    let redriven = conclude(result, report, options.discard_unsent)?;
-    Ok(([(NOTE_HEADER, format!("the redrive {}", summary(report)))], Json(redriven)).into_response())
+    let redriven = conclude(result, &report, options.discard_unsent)?;
+    Ok(([(NOTE_HEADER, format!("the redrive {}", summary(&report)))], Json(redriven)).into_response())
 }
 
 /// Rejects a number without a unit, because a wrong guess would give letters up permanently.

@@ -94,7 +94,7 @@ pub(super) async fn of_queue(caller: Caller, Query(query): Query<LettersQuery>) 
         p { "The records that no redrive has sent return to their partitions. Every other reader of those topics gets them again too." }
         (field("Maximum age", "max_age", Kind::Text, "none; 3d gives up older letters"))
         label.check { input type="checkbox" name="discard_unsent" data-kind="flag"; "Give up the letters that cannot be sent" }
-        label.check { input type="checkbox" name="trust_copies" data-kind="flag"; "Trust copies that their topic no longer has" }
+        label.check { input type="checkbox" name="trust_copies" data-kind="flag"; "Trust copies whose originals have expired" }
     };
     let redrive = Action::new("POST", format!("queues/{}/redrive", escape(name)))
         .needs(&caller, Need::group(Operation::Read, &group))

@@ -2,8 +2,8 @@
 
 use crate::{PoolError, letter::Letter, load_module, records::output_record};
 use cairn_client::{
-    AdminError, Client, ConsumeError, ConsumedRecord, Record,
-    dead_letter::content_of,
+    AdminError, Client, ConsumeError, Record,
+    dead_letter::{TrustedCopies, content_of, original_of},
     single_record::{ReadError, Stored, read_at},
 };
 use cairn_pool::Definition;
@@ -61,7 +61,7 @@ pub(super) struct Runner {
     outputs: Vec<Arc<str>>,
     spec: cairn_sandbox::Spec,
     sandbox: Sandbox,
-    verifies_copies: bool,
+    trusted_copies: TrustedCopies,
 }
 
 impl Runner {
@@ -70,13 +70,13 @@ impl Runner {
         pool: &str,
         name: &str,
         definition: Definition,
-        verifies_copies: bool,
+        trusted_copies: TrustedCopies,
     ) -> Result<Self, PoolError> {
         let module = Box::pin(load_module(client, pool, name, &definition)).await?;
         let spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
         let sandbox = start_sandbox(client, &spec).await?;
         let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
-        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox, verifies_copies })
+        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox, trusted_copies })
     }
 
     /// Fails only for a cause that is not the record's fault, such as an outage.
@@ -112,46 +112,48 @@ impl Runner {
 
     /// Returns the record that failed, or why it is missing.
     async fn input(&self, letter: &mut Letter) -> Result<Result<Input, String>, PoolError> {
-        let copy = match letter.copy() {
-            Some(copy) if !self.verifies_copies => return Ok(Ok(copy)),
-            copy => copy,
-        };
-        let original = Box::pin(self.original(letter)).await?;
-        if copy.is_some() {
-            let content = original.as_ref().map(content_of);
-            if let Err(reason) =
-                content_of(&letter.record).verify(&self.definition.spec.input, content.as_ref())
-            {
-                return Ok(Err(reason));
+        let topic = self.definition.spec.input.as_str();
+        let original = if let Some(copy) = letter.copy() {
+            if self.trusted_copies == TrustedCopies::All {
+                return Ok(Ok(copy));
             }
-        }
-        let Some(original) = original else {
-            return Ok(Err(
-                "the dead letter has no copy of the record, and the input topic no longer has it".into(),
-            ));
+            let stored = Box::pin(self.read_original(letter)).await?;
+            let verified =
+                content_of(&letter.record).verify(topic, &original_of(&stored), self.trusted_copies);
+            match (verified, stored) {
+                (Err(reason), _) => return Ok(Err(reason)),
+                (Ok(()), Stored::Record(original)) => original,
+                (Ok(()), _) => return Ok(Ok(copy)),
+            }
+        } else {
+            // Without the timestamp, a record of a recreated topic could pass for the original.
+            let is_same_topic = letter.timestamp_ms.is_some()
+                || self.client.admin().routed_topic_id(topic).await?.as_ref()
+                    == Some(&self.definition.input_topic_id);
+            let stored =
+                if is_same_topic { Box::pin(self.read_original(letter)).await? } else { Stored::Absent };
+            match stored {
+                Stored::Record(original) if letter.is_about(&original) => original,
+                // A missing letter is appended again, so a redrive after a repair retries it.
+                _ => {
+                    let reason =
+                        "the dead letter has no copy of the record, and the input topic no longer has it";
+                    return Ok(Err(reason.into()));
+                }
+            }
         };
         letter.timestamp_ms = Some(original.timestamp_ms);
         Ok(Ok(Input::from(&original)))
     }
 
-    /// Reads the record that failed from the input topic. Returns `None` if it is gone.
-    async fn original(&self, letter: &Letter) -> Result<Option<ConsumedRecord>, PoolError> {
-        let topic = self.definition.spec.input.as_str();
-        if letter.timestamp_ms.is_none() {
-            // Without the timestamp, a record of a recreated topic could pass for the original.
-            let topic_id = self.client.admin().routed_topic_id(topic).await?;
-            if topic_id.as_ref() != Some(&self.definition.input_topic_id) {
-                return Ok(None);
-            }
-        }
-        match read_at(&self.client, topic, letter.partition, letter.offset).await {
-            Ok(Stored::Record(record)) => Ok(Some(record).filter(|record| letter.is_about(record))),
-            // A missing letter is appended again, so a redrive after a repair retries it.
-            Ok(Stored::Absent | Stored::Corrupt(_))
-            | Err(
+    /// Reads what the input topic has at the offset of the record that failed.
+    async fn read_original(&self, letter: &Letter) -> Result<Stored, PoolError> {
+        match read_at(&self.client, &self.definition.spec.input, letter.partition, letter.offset).await {
+            Ok(stored) => Ok(stored),
+            Err(
                 ReadError::Admin(AdminError::UnknownTopic { .. } | AdminError::UnknownPartition { .. })
                 | ReadError::Consume(ConsumeError::UnknownTopic { .. } | ConsumeError::UnknownPartition { .. }),
-            ) => Ok(None),
+            ) => Ok(Stored::Absent),
             Err(ReadError::Admin(error)) => Err(error.into()),
             Err(ReadError::Consume(error)) => Err(error.into()),
         }

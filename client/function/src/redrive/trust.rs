@@ -2,7 +2,7 @@
 //! the writers of the dead-letter topic choose its input.
 
 use crate::PoolError;
-use cairn_client::Admin;
+use cairn_client::{Admin, dead_letter::TrustedCopies};
 use cairn_pool::{Spec, definitions_topic, status_topic};
 
 /// What the caller of a redrive vouches for.
@@ -10,8 +10,8 @@ use cairn_pool::{Spec, definitions_topic, status_topic};
 pub struct RedriveTrust {
     /// The function may use its topics, whatever the permissions of its pool's users.
     pub definition: bool,
-    /// The copies in the letters are genuine.
-    pub copies: bool,
+    /// These copies in the letters are genuine.
+    pub copies: TrustedCopies,
 }
 
 impl RedriveTrust {
@@ -34,9 +34,12 @@ impl RedriveTrust {
         restricted.map_or(Ok(()), |topic| Err(PoolError::RestrictedTopic(topic)))
     }
 
-    /// Whether each copy must equal its original.
-    pub(super) async fn verifies_copies(self, admin: &Admin, spec: &Spec) -> Result<bool, PoolError> {
-        Ok(!self.copies
-            && !admin.compare_writers(&spec.dead_letter_topic, &[], &spec.outputs).await?.is_empty())
+    /// Returns the copies that need not equal their originals. That is all of them if every writer of letters may write the outputs.
+    pub(super) async fn trusted_copies(self, admin: &Admin, spec: &Spec) -> Result<TrustedCopies, PoolError> {
+        if self.copies == TrustedCopies::All {
+            return Ok(TrustedCopies::All);
+        }
+        let restricted = admin.compare_writers(&spec.dead_letter_topic, &[], &spec.outputs).await?;
+        Ok(if restricted.is_empty() { TrustedCopies::All } else { self.copies })
     }
 }

@@ -8,6 +8,7 @@ use super::{
     function::{Shared, now_ms},
 };
 use crate::{PoolError, Redrive, RedriveOptions, RedriveSummary, RedriveTrust, records::Rejection};
+use cairn_client::dead_letter::TrustedCopies;
 use cairn_pool::{RedriveProgress, RedriveRequest};
 use cairn_values::text::printable;
 use std::{collections::BTreeMap, convert::Infallible, future::pending};
@@ -52,7 +53,7 @@ async fn run(shared: &Shared, name: &str, request: &RedriveRequest) {
         all: false,
         mirrored_since_ms: None,
         // The worker runs this definition anyway.
-        trust: RedriveTrust { definition: true, copies: false },
+        trust: RedriveTrust { definition: true, copies: TrustedCopies::None },
     };
     let (progress, result) = match Box::pin(Redrive::open(&shared.client, &options)).await {
         Ok(mut redrive) => {

@@ -3,7 +3,7 @@
 use crate::function_deploy::{expect, run};
 use crate::security::{PASSWORD, Secured, TOPIC, USER, cairn};
 use anyhow::Result;
-use cairn_client::{Operation, Pattern, Record};
+use cairn_client::{AclFilter, Operation, Pattern, Record};
 use cairn_tests::command_line::CommandLine;
 
 fn login(secured: &Secured, name: &str, password: &str) -> CommandLine {
@@ -13,11 +13,18 @@ fn login(secured: &Secured, name: &str, password: &str) -> CommandLine {
         .with_variable("CAIRN_PASSWORD", password)
 }
 
-/// Writes three letters as [`USER`]: one equals the record `1` at offset 0, one differs from it, and one has no original.
+/// Leaves [`TOPIC`] with an expired record at offset 0, and the record `1` at offset 1.
+fn write_originals(admin: &CommandLine) -> Result<()> {
+    run(admin, "seq 0 1 | cairn produce present")?;
+    run(admin, "cairn topic delete-records present --partition 0 --before 1")?;
+    Ok(())
+}
+
+/// Writes four letters as [`USER`]. `1` equals its original, and the original of `2` has expired. The topic contradicts `3` and `4`.
 async fn write_letters(secured: &Secured, topic: &str, group: &str) -> Result<()> {
     secured.grant(&[(Operation::Write, Pattern::topic(topic))]).await?;
     let producer = secured.user_client().await?.producer().build().await?;
-    for (value, offset) in [("1", "0"), ("2", "0"), ("3", "99")] {
+    for (value, offset) in [("1", "1"), ("2", "0"), ("3", "1"), ("4", "99")] {
         let mut letter = Record::to(topic).partition(0).value(value);
         for (name, text) in [("group", group), ("topic", TOPIC), ("partition", "0"), ("offset", offset)] {
             letter = letter.header(format!("__dlq.errors.{name}"), text.to_owned());
@@ -38,18 +45,29 @@ async fn queue_redrive_keeps_unconfirmed_copies_until_the_user_trusts_them() -> 
     let [_, _, http] = secured.http()?;
     let values = || run(admin, "cairn consume present --from beginning --exit-at-end 2>/dev/null");
     secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;
-    run(admin, "echo 1 | cairn produce present && cairn queue config workers --dead-letter-topic dead")?;
+    write_originals(admin)?;
+    run(admin, "cairn queue config workers --dead-letter-topic dead")?;
 
+    // The forger loses its ACL before the first redrive.
     write_letters(&secured, "dead", "workers").await?;
-    expect(admin, "cairn queue redrive workers", 1, "2 dead letters cannot be sent")?;
+    secured.admin.delete_acls(AclFilter::default()).await?;
+    expect(admin, "cairn queue redrive workers", 1, "3 dead letters cannot be sent")?;
     assert_eq!(values()?, "1\n1\n");
-    run(admin, "cairn queue redrive workers --trust-copies")?;
+    expect(admin, "cairn queue redrive workers --trust-copies", 1, "2 dead letters cannot be sent")?;
+    assert_eq!(values()?, "1\n1\n2\n");
+    run(admin, "cairn queue redrive workers --trust-copies=all")?;
+    assert_eq!(values()?, "1\n1\n2\n3\n4\n");
 
+    // The forger loses its ACL between two redrives.
     write_letters(&secured, "dead", "workers").await?;
     let redrive = "POST queues/workers/redrive";
     assert!(http.error(redrive, "{}").await?.starts_with("409"));
-    assert_eq!(values()?, "1\n1\n2\n3\n1\n");
-    assert_eq!(http.ok(redrive, r#"{"trust_copies": true}"#).await?["redriven"], 2);
+    secured.admin.delete_acls(AclFilter::default()).await?;
+    assert!(http.error(redrive, "{}").await?.starts_with("409"));
+    assert_eq!(values()?, "1\n1\n2\n3\n4\n1\n");
+    let done = http.ok(redrive, r#"{"trust_copies": true, "discard_unsent": true}"#).await?;
+    assert_eq!([&done["redriven"], &done["discarded"]], [1, 2]);
+    assert_eq!(values()?, "1\n1\n2\n3\n4\n1\n2\n");
     Ok(())
 }
 
@@ -57,15 +75,17 @@ async fn queue_redrive_keeps_unconfirmed_copies_until_the_user_trusts_them() -> 
 async fn function_redrive_checks_the_writers_of_its_letters_and_of_its_definition() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let admin = &login(&secured, "admin", &secured.files.admin_password()?);
-    run(admin, "echo 1 | cairn produce present && cairn topic create out -p 1")?;
+    write_originals(admin)?;
+    run(admin, "cairn topic create out -p 1")?;
     run(admin, "cairn function deploy f --from present --to out --jq .")?;
     write_letters(&secured, "f-dead-letters", "cairn-function-f").await?;
-    expect(admin, "cairn function redrive f", 1, "2 dead letters could not be processed")?;
+    expect(admin, "cairn function redrive f", 1, "3 dead letters could not be processed")?;
+    expect(admin, "cairn function redrive f --trust-copies", 1, "2 dead letters could not be processed")?;
 
     run(admin, "cairn acl allow app --operation all --topic cairn-function --prefixed")?;
-    expect(admin, "cairn function redrive f --trust-copies", 1, "--trust-definition")?;
-    run(admin, "cairn function redrive f --trust-copies --trust-definition")?;
-    expect(admin, "cairn consume out -n 3", 0, "1\n2\n3\n")?;
+    expect(admin, "cairn function redrive f --trust-copies=all", 1, "--trust-definition")?;
+    run(admin, "cairn function redrive f --trust-copies=all --trust-definition")?;
+    expect(admin, "cairn consume out -n 4", 0, "1\n2\n3\n4\n")?;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Reads the record that a dead letter without a trusted copy stands for.
 //!
 //! The hosting broker's metadata may lag, and `Records.Read` hides open and aborted transactions. An absent record therefore proves
-//! little. It counts as gone only if it lies before the log start of the very topic that the letter names.
+//! little. A letter without a copy is finished only if its original lies before the log start of the very topic that it names.
 
 use super::headers_of;
 use crate::{
@@ -10,17 +10,11 @@ use crate::{
     problem::{Problem, Result},
 };
 use cairn_proto::{
-    dead_letter::{
-        Content, Origin,
-        redrive::{Original, is_topic_deleted},
-    },
+    dead_letter::{Content, Origin, Original, redrive::is_topic_deleted},
     v1::{self, ErrorCode, read_records_request::Start},
 };
 
-/// What the lookup has found, and the record if there is one.
-type Lookup = (Original, Option<v1::StoredRecord>);
-
-pub(super) async fn read_original(caller: &Caller, origin: &Origin) -> Result<Lookup> {
+pub(super) async fn read_original(caller: &Caller, origin: &Origin, has_copy: bool) -> Result<Original> {
     let topic_id = current_id(caller, &origin.topic)?;
     if origin.offset < 0 || is_topic_deleted(origin, topic_id.as_deref()) {
         return Ok(not_found());
@@ -38,38 +32,34 @@ pub(super) async fn read_original(caller: &Caller, origin: &Origin) -> Result<Lo
     if current_id(caller, &origin.topic)? != topic_id {
         return Ok(not_found());
     }
-    interpret(origin, page)
+    interpret(origin, has_copy, page)
 }
 
 fn current_id(caller: &Caller, topic: &str) -> Result<Option<String>> {
     Ok(caller.backend.routing(topic)?.map(|routing| topic_id_text(&routing.topic_id)))
 }
 
-fn not_found() -> Lookup {
-    (
-        Original::Unknown(
-            "its original was not found, and only cairn queue redrive can tell whether it is gone".into(),
-        ),
-        None,
+fn not_found() -> Original {
+    Original::Unknown(
+        "its original was not found, and only cairn queue redrive can tell whether it is gone".into(),
     )
 }
 
-fn interpret(origin: &Origin, mut page: v1::ReadRecordsResponse) -> Result<Lookup> {
+fn interpret(origin: &Origin, has_copy: bool, mut page: v1::ReadRecordsResponse) -> Result<Original> {
+    let is_before_start = origin.offset < page.log_start_offset;
     Ok(match page.error() {
-        ErrorCode::OffsetOutOfRange if origin.topic_id.is_some() && origin.offset < page.log_start_offset => {
-            (Original::Gone, None)
+        ErrorCode::OffsetOutOfRange if is_before_start && (has_copy || origin.topic_id.is_some()) => {
+            Original::Expired
         }
+        ErrorCode::OffsetOutOfRange if has_copy => Original::Absent,
         ErrorCode::OffsetOutOfRange => not_found(),
-        ErrorCode::Damaged => {
-            (Original::Unknown(format!("cannot read its original: {}", page.message)), None)
-        }
+        ErrorCode::Damaged => Original::Unknown(format!("cannot read its original: {}", page.message)),
         _ => {
             Problem::check(page.error, &page.message)?;
             match page.records.pop().filter(|record| record.offset == origin.offset) {
                 Some(record) => {
-                    let content =
-                        Content::new(record.key.clone(), record.value.clone(), &headers_of(&record));
-                    (Original::Found(record.timestamp_ms, content), Some(record))
+                    let headers = headers_of(&record);
+                    Original::Found(record.timestamp_ms, Content::new(record.key, record.value, &headers))
                 }
                 None => not_found(),
             }
@@ -93,10 +83,10 @@ mod tests {
                 records,
                 ..Default::default()
             };
-            interpret(&origin, page).map(|lookup| lookup.0)
+            interpret(&origin, false, page)
         };
         assert!(matches!(find(Some("a"), ErrorCode::None, 0, 5), Ok(Original::Found(..))));
-        assert!(matches!(find(Some("a"), ErrorCode::OffsetOutOfRange, 6, 0), Ok(Original::Gone)));
+        assert!(matches!(find(Some("a"), ErrorCode::OffsetOutOfRange, 6, 0), Ok(Original::Expired)));
         assert!(matches!(find(None, ErrorCode::OffsetOutOfRange, 6, 0), Ok(Original::Unknown(_))));
         assert!(matches!(find(Some("a"), ErrorCode::OffsetOutOfRange, 0, 0), Ok(Original::Unknown(_))));
         assert!(matches!(find(Some("a"), ErrorCode::None, 0, 6), Ok(Original::Unknown(_))));

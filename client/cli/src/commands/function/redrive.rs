@@ -9,7 +9,7 @@ use crate::support::{
     table::{counted, printable},
     values::now_ms,
 };
-use cairn_client::TransactionError;
+use cairn_client::{TransactionError, dead_letter::TrustedCopies};
 use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust};
 use cairn_pool::{definitions_topic, group, redrive_id};
 use cairn_proto::access::NOT_AUTHORIZED;
@@ -30,9 +30,9 @@ pub(crate) struct RedriveArgs {
     /// Of the dead letters that a mirror copied, retry those since this time, such as 3d or "2026-12-25 10:00" (UTC), and give up the older ones
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
     mirrored_since: Option<i64>,
-    /// Use the copies in the dead letters even if the input no longer has the same records
-    #[arg(long)]
-    trust_copies: bool,
+    /// Use a dead letter's copy if its original has expired; with =all, use every copy without a comparison, as after a mirror or a restore has changed the offsets
+    #[arg(long, value_name = "expired|all", num_args = 0..=1, require_equals = true, default_missing_value = "expired")]
+    trust_copies: Option<TrustedCopies>,
     /// Run the function with your permissions, even on topics that its pool's workers and deployers may not use
     #[arg(long)]
     trust_definition: bool,
@@ -60,7 +60,10 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         dry_run: args.dry_run,
         all: args.all,
         mirrored_since_ms: args.mirrored_since,
-        trust: RedriveTrust { definition: args.trust_definition, copies: args.trust_copies },
+        trust: RedriveTrust {
+            definition: args.trust_definition,
+            copies: args.trust_copies.unwrap_or_default(),
+        },
     };
     let opened = Box::pin(Redrive::open(&session.client, &options)).await;
     let mut redrive = opened.map_err(|error| explain(error, &options))?;

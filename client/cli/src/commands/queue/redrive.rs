@@ -1,6 +1,6 @@
 //! `cairn queue redrive`: appends a queue's dead letters to the partitions that they came from.
 //!
-//! `cairn_proto::dead_letter::redrive` makes the decisions, and states the guarantees. This module reads, sends and commits.
+//! `cairn_proto::dead_letter::redrive` has the loop, and states the guarantees. This module reads, sends and commits.
 
 mod advice;
 mod lock;
@@ -16,14 +16,14 @@ use crate::support::{
 };
 use advice::{no_topic, not_a_queue};
 use cairn_client::{
-    AdminError, Client, ConsumedRecord, Delivery, OffsetAt, ProduceError, Producer, Record, RecordRun,
-    StartAt,
-    dead_letter::{Origin, REDRIVE_GROUP_SUFFIX, content_of, copy_content, is_copied, remove_mirror_headers},
+    AdminError, Client, ConsumedRecord, Consumer, OffsetAt, ProduceError, Producer, Record, StartAt,
+    dead_letter::{Deleted, Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies, original_of},
     group_lock::GroupLock,
-    single_record::{Stored, next_run, read_at},
+    single_record::{next_run, read_at},
 };
 use cairn_proto::dead_letter::redrive::{
-    Choice, Letter, Options, Original, Pass, Position, Redrive, Report, Source, is_topic_deleted,
+    Io, Letter, NeedsMaxAge, Options, Outgoing, Page, Pass, Position, Redrive, Report, Source,
+    is_topic_deleted,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,9 +44,9 @@ pub(crate) struct RedriveArgs {
     /// For a dead letter without a copy or a topic id, send the record at its offset even if the topic may have been recreated
     #[arg(long)]
     trust_offsets: bool,
-    /// Send the copies in the dead letters even if their topic no longer has the same records
-    #[arg(long)]
-    trust_copies: bool,
+    /// Use a dead letter's copy if its original has expired; with =all, use every copy without a comparison, as after a mirror or a restore has changed the offsets
+    #[arg(long, value_name = "expired|all", num_args = 0..=1, require_equals = true, default_missing_value = "expired")]
+    trust_copies: Option<TrustedCopies>,
 }
 
 struct Sender<'a> {
@@ -58,9 +58,8 @@ struct Sender<'a> {
     output: Output,
     /// For each topic whose originals were needed, whether the client's routes are known to be current.
     has_current_routes: BTreeMap<String, bool>,
-    /// The copies that await their acknowledgement, each with its letter's offset.
-    in_flight: Vec<(i64, Result<Delivery, ProduceError>)>,
-    redrive: Redrive,
+    /// The consumer that read the last page.
+    reader: Option<Consumer>,
 }
 
 pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Failure> {
@@ -86,7 +85,7 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         max_age: args.max_age.map(|age| age.0),
         discard_unsent: args.discard_unsent,
         trust_offsets: args.trust_offsets,
-        trust_copies: args.trust_copies,
+        trust_copies: args.trust_copies.unwrap_or_default(),
     };
     let sources = queue.partitions.into_iter().map(|read| Source {
         has_failures: read.dead + read.unfinished > 0,
@@ -94,17 +93,18 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         topic: read.topic,
         partition: read.partition,
     });
-    let mut sender = Sender {
+    let redrive = Redrive { queue: args.name.clone(), options, sources: sources.collect() };
+    let sender = Sender {
         client,
         producer,
         dead_letter_topic: &topic,
         lock: lock.as_ref(),
         output: session.output,
         has_current_routes: BTreeMap::new(),
-        in_flight: Vec::new(),
-        redrive: Redrive::new(&args.name, options, sources.collect()),
+        reader: None,
     };
-    let work = Box::pin(sender.read_all(&position_group, partitions));
+    let mut done = Report::default();
+    let work = Box::pin(sender.run(&redrive, &position_group, partitions, &mut done));
     let result = match &lock {
         Some(held) => tokio::select! {
             result = work => result,
@@ -112,7 +112,6 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         },
         None => work.await,
     };
-    let done = sender.into_report();
     if let Some(lock) = lock {
         lock.release().await;
     }
@@ -122,13 +121,15 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
 }
 
 impl Sender<'_> {
-    /// Drops the producer, so that it sends nothing after the lock is released.
-    fn into_report(self) -> Report {
-        self.redrive.report
-    }
-
-    /// Reads the stored position, which the lock keeps from changing, and sends the due letters of all partitions.
-    async fn read_all(&mut self, position_group: &str, partitions: u32) -> Result<(), Failure> {
+    /// Reads the stored position, which the lock keeps from changing, and sends the due letters. It consumes the producer, which
+    /// must send nothing after the lock is released.
+    async fn run(
+        mut self,
+        redrive: &Redrive,
+        position_group: &str,
+        partitions: u32,
+        report: &mut Report,
+    ) -> Result<(), Failure> {
         let admin = self.client.admin();
         let topic = self.dead_letter_topic;
         let group = lock::describe_group(self.client, position_group).await?;
@@ -145,134 +146,10 @@ impl Sender<'_> {
         // Fix the ends first: a record that fails again must wait for the next run.
         let ends = admin.last_stable_offsets(topic, &numbers).await?;
         let starts = admin.list_offsets(topic, &numbers, OffsetAt::Earliest).await?;
-        for (start, end) in starts.iter().zip(&ends) {
-            let log = start.offset.unwrap_or(0)..end.offset.unwrap_or(0);
-            let pass = self.redrive.begin(start.partition, log, &positions);
-            Box::pin(self.read(pass)).await?;
-        }
+        let logs =
+            starts.iter().zip(&ends).map(|(start, end)| start.offset.unwrap_or(0)..end.offset.unwrap_or(0));
+        Box::pin(redrive.run(&mut self, &positions, logs.collect(), report)).await?;
         Ok(())
-    }
-
-    /// Sends the due letters of one partition, and commits its position after each run of records.
-    async fn read(&mut self, mut pass: Pass) -> Result<(), Failure> {
-        if let Some(deleted) = &pass.deleted {
-            deleted_letters::warn(self.output, self.dead_letter_topic, deleted);
-        }
-        if pass.needs_commit {
-            self.commit(pass.position()).await?;
-        }
-        let mut position = pass.first_due(0);
-        let reader = self.client.consumer().assign(self.dead_letter_topic, [pass.partition]);
-        let mut reader = reader.from(StartAt::Offset(position)).build().await?;
-        while position < pass.end {
-            let letters = next_run(&mut reader).await?;
-            position = letters.next_offset();
-            let stopped_at = Box::pin(self.send(letters, &mut pass)).await?;
-            pass.advance(stopped_at.unwrap_or(position));
-            self.commit(pass.position()).await?;
-            if stopped_at.is_some() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    async fn commit(&self, position: Position) -> Result<(), Failure> {
-        let Some(held) = self.lock else { return Ok(()) };
-        let Position { partition, offset, metadata } = position;
-        held.commit(partition, offset, metadata).await.map_err(lock::failure)
-    }
-
-    /// Sends the due letters of one run, and waits for their copies. After an error it commits those that were confirmed.
-    async fn send(&mut self, records: RecordRun, pass: &mut Pass) -> Result<Option<i64>, Failure> {
-        let redriven = self.redrive.report.redriven;
-        let started = Box::pin(self.start_copies(records, pass)).await;
-        let awaited = self.await_copies(pass).await.map_err(Failure::from);
-        let result = started.and_then(|stopped_at| awaited.map(|()| stopped_at));
-        if result.is_err()
-            && let Some(position) = self.redrive.position_after_error(pass, redriven)
-        {
-            // The first error matters more. Without the commit, the next run only repeats records.
-            let _ = self.commit(position).await;
-        }
-        result
-    }
-
-    /// Returns the offset at which it stopped, if the list of unsent letters is full.
-    async fn start_copies(&mut self, records: RecordRun, pass: &mut Pass) -> Result<Option<i64>, Failure> {
-        for record in records {
-            // Wait before the letter is taken, so that an error leaves it due.
-            if pass.must_await(self.in_flight.len()) {
-                self.await_copies(pass).await?;
-            }
-            let mut record = record?;
-            remove_mirror_headers(&mut record.headers);
-            let letter = Letter {
-                offset: record.offset,
-                timestamp_ms: record.timestamp_ms,
-                content: content_of(&record),
-                headers: record.headers.clone(),
-            };
-            let is_due = self.redrive.take(pass, &letter, now_ms()).map_err(|error| {
-                Failure::failed(error.to_string()).advise(
-                    "pass --max-age with the time since the last redrive, or a longer time to send them all",
-                )
-            })?;
-            if !is_due {
-                continue;
-            }
-            if self.redrive.stops_at(pass, letter.offset) {
-                return Ok(Some(letter.offset));
-            }
-            let chosen = match self.redrive.choose(pass, &letter) {
-                Some(Choice::Copy(origin)) => Some(copy(origin, &record)),
-                Some(Choice::Original(origin)) => {
-                    let original = Box::pin(self.copy_original(pass, &letter, origin)).await;
-                    original.inspect_err(|_| pass.keep(letter.offset))?
-                }
-                None => None,
-            };
-            let Some(chosen) = chosen else { continue };
-            match self.lock {
-                Some(held) => {
-                    held.confirm().await.inspect_err(|_| pass.keep(letter.offset)).map_err(lock::failure)?;
-                    let delivery = self.producer.send(chosen).await;
-                    self.in_flight.push((letter.offset, delivery));
-                    pass.advance(letter.offset + 1);
-                }
-                None => self.redrive.report.redriven += 1,
-            }
-        }
-        Ok(None)
-    }
-
-    /// Reads the record of a letter that has no trusted copy. Returns `None` if the redrive must not send it.
-    async fn copy_original(
-        &mut self,
-        pass: &mut Pass,
-        letter: &Letter,
-        origin: Origin,
-    ) -> Result<Option<Record>, Failure> {
-        let is_current = self.sync_routes(&origin.topic).await?;
-        let topic_id = self.client.admin().routed_topic_id(&origin.topic).await?;
-        let stored = if is_topic_deleted(&origin, topic_id.as_deref()) {
-            Stored::Absent
-        } else {
-            read_at(self.client, &origin.topic, origin.partition, origin.offset).await?
-        };
-        let found = match &stored {
-            Stored::Record(record) => Original::Found(record.timestamp_ms, content_of(record)),
-            Stored::Absent if is_current => Original::Gone,
-            Stored::Absent => {
-                Original::Unknown("its original was not found, but no reachable broker has a quorum".into())
-            }
-            Stored::Corrupt(error) => Original::Unknown(format!("cannot read its original: {error}")),
-        };
-        let is_accepted = self.redrive.accepts_original(pass, letter, &origin, found);
-        Ok(match stored {
-            Stored::Record(record) if is_accepted => Some(copy(origin, &record)),
-            _ => None,
-        })
     }
 
     /// Returns whether the routes of `topic` are current. A cut-off broker may know only an earlier topic of that name.
@@ -288,29 +165,110 @@ impl Sender<'_> {
         self.has_current_routes.insert(topic.to_owned(), is_current);
         Ok(is_current)
     }
+}
 
-    /// Waits for all copies in flight. Returns the first error that is not about one record, and keeps the letters that got one.
-    async fn await_copies(&mut self, pass: &mut Pass) -> Result<(), ProduceError> {
+impl Io for Sender<'_> {
+    type Error = Failure;
+
+    fn needs_max_age(error: NeedsMaxAge) -> Failure {
+        Failure::failed(error.to_string())
+            .advise("pass --max-age with the time since the last redrive, or a longer time to send them all")
+    }
+
+    fn now_ms(&self) -> i64 {
+        now_ms()
+    }
+
+    fn on_deleted(&self, deleted: &Deleted) {
+        deleted_letters::warn(self.output, self.dead_letter_topic, deleted);
+    }
+
+    async fn read(&mut self, partition: u32, offset: i64) -> Result<Page<Failure>, Failure> {
+        let topic = self.dead_letter_topic;
+        let current = self.reader.take().filter(|reader| reader.position(topic, partition) == Some(offset));
+        let reader = if let Some(reader) = current {
+            reader
+        } else {
+            let builder = self.client.consumer().assign(topic, [partition]).from(StartAt::Offset(offset));
+            Box::pin(builder.build()).await?
+        };
+        let run = Box::pin(next_run(self.reader.insert(reader))).await?;
+        let next_offset = run.next_offset();
+        let letters = run.map(|record| record.map(letter_of).map_err(Failure::from));
+        Ok(Page { letters: Box::new(letters), next_offset })
+    }
+
+    async fn read_original(&mut self, origin: &Origin, _has_copy: bool) -> Result<Original, Failure> {
+        let is_current = self.sync_routes(&origin.topic).await?;
+        let topic_id = self.client.admin().routed_topic_id(&origin.topic).await?;
+        let original = if is_topic_deleted(origin, topic_id.as_deref()) {
+            Original::Absent
+        } else {
+            original_of(
+                &Box::pin(read_at(self.client, &origin.topic, origin.partition, origin.offset)).await?,
+            )
+        };
+        Ok(match original {
+            Original::Expired | Original::Absent if !is_current => {
+                Original::Unknown("its original was not found, but no reachable broker has a quorum".into())
+            }
+            original => original,
+        })
+    }
+
+    async fn send(&mut self, records: Vec<Outgoing>, pass: &mut Pass<'_>) -> Result<(), Failure> {
         let mut first_error = None;
-        for (offset, delivery) in std::mem::take(&mut self.in_flight) {
+        let mut in_flight = Vec::new();
+        for outgoing in records {
+            let offset = outgoing.offset;
+            let Some(held) = self.lock else {
+                pass.confirm(offset);
+                continue;
+            };
+            if let Err(error) = Box::pin(held.confirm()).await {
+                first_error = Some(lock::failure(error));
+                break;
+            }
+            in_flight.push((offset, self.producer.send(record_of(outgoing)).await));
+        }
+        for (offset, delivery) in in_flight {
             match async { delivery?.await }.await {
-                Ok(_) => self.redrive.report.redriven += 1,
+                Ok(_) => pass.confirm(offset),
                 Err(
                     error @ (ProduceError::RecordTooLarge { .. }
                     | ProduceError::InvalidRecord { .. }
                     | ProduceError::Refused { code: "BATCH_TOO_LARGE" | "INVALID_RECORD", .. }),
-                ) => self.redrive.skip(pass, offset, error.to_string()),
-                Err(error) => {
-                    pass.keep(offset);
-                    first_error = first_error.or(Some(error));
-                }
+                ) => pass.skip(offset, error.to_string()),
+                Err(error) => first_error = first_error.or_else(|| Some(error.into())),
             }
         }
         first_error.map_or(Ok(()), Err)
     }
+
+    async fn commit(&mut self, position: Position) -> Result<(), Failure> {
+        let Some(held) = self.lock else { return Ok(()) };
+        let Position { partition, offset, metadata } = position;
+        held.commit(partition, offset, metadata).await.map_err(lock::failure)
+    }
 }
 
-/// Copies a record for the original partition, without the headers of a dead letter.
-fn copy(origin: Origin, source: &ConsumedRecord) -> Record {
-    copy_content(Record::to(origin.topic).partition(origin.partition), source, is_copied)
+fn letter_of(record: ConsumedRecord) -> Letter {
+    Letter::new(record.offset, record.timestamp_ms, record.key, record.value, record.headers)
+}
+
+fn record_of(Outgoing { topic, partition, content, .. }: Outgoing) -> Record {
+    let mut record = Record::to(topic).partition(partition);
+    if let Some(key) = content.key {
+        record = record.key(key);
+    }
+    if let Some(value) = content.value {
+        record = record.value(value);
+    }
+    for (name, value) in content.headers {
+        record = match value {
+            Some(value) => record.header(name, value),
+            None => record.null_header(name),
+        };
+    }
+    record
 }
