@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAGIC: &[u8; 8] = b"CAIRNBAK";
 /// The newest format that this build reads.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 /// The most partitions in one command, which keeps it below the quorum's size limit.
 const PARTITIONS_PER_COMMAND: u16 = 4000;
 /// The most ACLs in one command.
@@ -107,7 +107,12 @@ impl Backup {
 
     /// Encodes the backup as an object.
     pub fn encode(&self) -> Vec<u8> {
-        let format = if is_first_level(&self.feature_level) { 1 } else { FORMAT };
+        // Each level has its own format, so that a build of a lower level does not take new fields for corruption.
+        let format = match self.feature_level {
+            level if is_first_level(&level) => 1,
+            level if !level.allows(Feature::MetadataFormat6) => 2,
+            _ => FORMAT,
+        };
         let mut body = format.to_be_bytes().to_vec();
         if let Err(error) = serde_json::to_writer(&mut body, self) {
             panic!("a backup always has a JSON form: {error}");
@@ -191,8 +196,9 @@ impl Backup {
             values: values.iter().map(|(key, value)| (*key, Some(*value))).collect(),
         });
         let secret = self.security.secret.clone().map(SecurityChange::CreateSecret);
+        let removed = self.security.removed_acls.removals().cloned().map(SecurityChange::RememberRemovedAcls);
         // Users come last, so that none logs in before the ACLs that deny it something.
-        acls.chain(quotas).chain(secret).chain(users).collect()
+        acls.chain(removed).chain(quotas).chain(secret).chain(users).collect()
     }
 }
 

@@ -45,6 +45,7 @@ pub use model::record::{
 };
 pub use model::registration::Registration;
 pub use model::rejection::Rejection;
+pub use model::removed_acls::RemovedAcls;
 pub use model::restore::{Restore, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic};
 pub use model::schemas::{SCHEMAS_TOPIC, SchemaIds, schemas_topic_configs};
 pub use model::security::{ClusterSecret, QuotaValues, Quotas, SecurityChange, SecurityState, User};

@@ -232,7 +232,7 @@ pub const STATES: &[State] = &[
         mirror: Omitted(""),
         link: Named(MoveStep::Access, "`run --acls` copies them; a missing one stops `--all`"),
         trust: trust::CLUSTER,
-        code: &["SecurityState.acls"],
+        code: &["SecurityState.acls", "SecurityState.removed_acls"],
     },
     State {
         name: "the ACL mode",

@@ -2,7 +2,10 @@
 
 use crate::{ClusterState, NamedEndpoints, Outcome, Rejection, SecurityChange, SecurityState, User};
 use cairn_access::{Acl, Bootstrap, Credential, Mechanism, QuotaEntity, QuotaKey, QuotaValue, check_name};
-use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
+use cairn_base::{
+    ids::{BrokerEpoch, BrokerId, MetadataIndex},
+    levels::Feature,
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The most users, the most ACLs and the most entities with quotas.
@@ -12,6 +15,12 @@ impl ClusterState {
     pub(crate) fn alter_security(&mut self, change: &SecurityChange) -> Result<Outcome, Rejection> {
         let index = self.index;
         let security = Arc::make_mut(&mut self.security);
+        if let SecurityChange::DeleteAcls(acls) = change
+            && self.feature_level.allows(Feature::MetadataFormat6)
+        {
+            let removed = acls.iter().filter(|acl| security.acls.contains(acl)).cloned().collect();
+            security.removed_acls.push(removed);
+        }
         security.apply(index, change).map_err(Rejection::Invalid)?;
         let counts = [
             ("users", security.users.len()),
@@ -52,6 +61,7 @@ impl SecurityState {
             SecurityChange::DeleteAcls(acls) => {
                 acls.iter().for_each(|acl| Arc::make_mut(&mut self.acls).remove(acl))
             }
+            SecurityChange::RememberRemovedAcls(acls) => self.removed_acls.push(acls.clone()),
             SecurityChange::SetAclMode(mode) => self.acl_mode = *mode,
             SecurityChange::AlterQuotas { entity, values } => self.alter_quotas(entity, values)?,
             SecurityChange::CreateSecret(_) if self.secret.is_some() => {}
@@ -257,6 +267,24 @@ mod tests {
         let state = snapshot::decode::<()>(&snapshot::encode::<()>(&cluster.state, None)).unwrap().0;
         assert_eq!(state.security.secret, Some(ClusterSecret("hunter2".into())));
         assert!(!format!("{:?}", state.security).contains("hunter2"));
+    }
+
+    #[test]
+    fn removed_acl_is_remembered_only_from_level_five() {
+        let write = |topic: &str| Acl::allow("User:a", Operation::Write, Pattern::topic(topic));
+        for (level, expected) in [(4, vec![]), (5, vec![vec![write("t")]])] {
+            let mut cluster = Cluster::with_brokers(1);
+            let brokers = cluster.state.registrations().collect();
+            cluster.apply(Command::RaiseLevel { level: FeatureLevel(level), brokers }).unwrap();
+            let create = SecurityChange::CreateAcls(vec![write("t")]);
+            for change in [create, SecurityChange::DeleteAcls(vec![write("t"), write("absent")])] {
+                cluster.apply(Command::AlterSecurity(change)).unwrap();
+            }
+            let state = snapshot::decode::<()>(&snapshot::encode::<()>(&cluster.state, None)).unwrap().0;
+            assert_eq!(Vec::from_iter(state.security.removed_acls.removals().cloned()), expected);
+            let restore = SecurityChange::RememberRemovedAcls(vec![write("t")]);
+            assert_eq!(cluster.apply(Command::AlterSecurity(restore)).is_ok(), level == 5);
+        }
     }
 
     #[test]

@@ -95,8 +95,8 @@ fn any_corrupt_byte_or_truncation_is_detected() {
 }
 
 #[test]
-fn level_three_keeps_its_format() {
-    for (level, format) in [(3, 1), (4, 2)] {
+fn each_level_keeps_its_format() {
+    for (level, format) in [(3, 1), (4, 2), (5, 3)] {
         let backup = Backup { feature_level: FeatureLevel(level), ..Backup::of(&source().state).unwrap() };
         let object = backup.encode();
         assert_eq!(object[12..16], [0, 0, 0, format]);
@@ -130,14 +130,19 @@ fn backup_lacks_the_first_login_secret_which_stays() {
 }
 
 #[test]
-fn restore_carries_the_secret() {
+fn restore_carries_the_secret_and_the_removed_acls() {
     let secret = crate::ClusterSecret("hunter2".into());
     let mut source = source();
     source.apply(Command::AlterSecurity(SecurityChange::CreateSecret(secret.clone()))).unwrap();
+    let acls = vec![Acl::allow("User:former", Operation::Write, Pattern::topic("t"))];
+    for change in [SecurityChange::CreateAcls(acls.clone()), SecurityChange::DeleteAcls(acls.clone())] {
+        source.apply(Command::AlterSecurity(change)).unwrap();
+    }
     let backup = Backup::decode(&Backup::of(&source.state).unwrap().encode()).unwrap();
     let mut target = target(8);
     assert!(restore(&mut target, &backup, usize::MAX));
     assert_eq!(target.state.security.secret, Some(secret));
+    assert_eq!(Vec::from_iter(target.state.security.removed_acls.removals()), [&acls]);
 }
 
 #[test]

@@ -72,7 +72,14 @@ impl Acls {
         self.count
     }
 
-    pub(crate) fn insert(&mut self, acl: Acl) {
+    /// Whether the set has this ACL.
+    pub(crate) fn contains(&self, acl: &Acl) -> bool {
+        let acls = self.by_principal.get(&acl.principal).and_then(|names| names.get(&acl.pattern.name));
+        acls.is_some_and(|acls| acls.contains(acl))
+    }
+
+    /// Adds an ACL, unless the set has it.
+    pub fn insert(&mut self, acl: Acl) {
         let names = self.by_principal.entry(acl.principal.clone()).or_default();
         let pattern = acl.pattern.clone();
         if names.entry(pattern.name.clone()).or_default().insert(acl).is_none() {

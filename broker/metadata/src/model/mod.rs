@@ -20,6 +20,7 @@ pub(crate) mod proposal;
 pub(crate) mod record;
 pub(crate) mod registration;
 pub(crate) mod rejection;
+pub(crate) mod removed_acls;
 pub(crate) mod restore;
 pub(crate) mod schemas;
 pub(crate) mod security;

@@ -1,6 +1,6 @@
 //! The cluster's users, ACLs and quotas, and the changes to them.
 
-use super::acls::Acls;
+use super::{acls::Acls, removed_acls::RemovedAcls};
 use cairn_access::{
     Acl, AclMode, Bootstrap, Credential, EntityName, Mechanism, QuotaEntity, QuotaKey, QuotaValue,
 };
@@ -30,6 +30,9 @@ pub struct SecurityState {
     /// The ACLs.
     #[serde(with = "shared")]
     pub acls: Arc<Acls>,
+    /// The ACLs that were removed at feature level 5 or later.
+    #[serde(default, skip_serializing_if = "RemovedAcls::is_empty")]
+    pub removed_acls: RemovedAcls,
     /// The quotas.
     pub quotas: Quotas,
     /// Encrypts the texts that only a topic's readers may see. The first such text creates it, and it never changes.
@@ -149,6 +152,8 @@ pub enum SecurityChange {
     CreateSecret(ClusterSecret),
     /// Stores the secret that signs logins, unless the cluster has one.
     CreateLoginSecret(ClusterSecret),
+    /// Restores one entry of [`SecurityState::removed_acls`].
+    RememberRemovedAcls(Vec<Acl>),
 }
 
 mod shared {

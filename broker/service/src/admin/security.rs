@@ -315,7 +315,9 @@ fn audit_of(change: &SecurityChange) -> Audit {
                 .detail(format!("user {name:?}"))
         }
         SecurityChange::CreateAcls(acls) => listed("create_acls", acls),
-        SecurityChange::DeleteAcls(acls) => listed("delete_acls", acls),
+        SecurityChange::DeleteAcls(acls) | SecurityChange::RememberRemovedAcls(acls) => {
+            listed("delete_acls", acls)
+        }
         SecurityChange::SetAclMode(mode) => Audit::begin("set_acl_mode").detail(mode),
         SecurityChange::AlterQuotas { entity, values } => {
             let values = values

@@ -66,6 +66,9 @@ impl ClusterState {
             Command::AlterSecurity(crate::SecurityChange::CreateLoginSecret(_)) => {
                 self.require(Feature::MetadataFormat6, "the secret for logins")
             }
+            Command::AlterSecurity(crate::SecurityChange::RememberRemovedAcls(_)) => {
+                self.require(Feature::MetadataFormat6, "a restore of removed ACLs")
+            }
             Command::AlterTiering(Ownership(crate::OwnershipChange::Claim(claim)))
                 if claim.anchor.is_some() =>
             {
