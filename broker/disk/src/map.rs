@@ -1,4 +1,4 @@
-//! Memory maps. This is the only file that uses them and the only one with `unsafe` code. A [`FileMap`] is a shared
+//! Memory maps. This is the only file that uses them and the broker's only one with `unsafe` code. A [`FileMap`] is a shared
 //! read-only map of a file. Callers never see it, only [`Bytes`] that keep it alive. An [`AlignedBuffer`] is anonymous
 //! memory aligned for direct writes.
 //!

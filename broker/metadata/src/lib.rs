@@ -16,6 +16,7 @@ pub mod snapshot;
 pub mod testing;
 
 pub use apply::deletions::{DeletionRisk, DeletionRule};
+pub use apply::reported_defaults::ReportedDefaults;
 pub use apply::state::ClusterState;
 pub use backup::{Backup, BackupDecodeError};
 pub use controller::explain::{Reason, explain};

@@ -17,7 +17,7 @@ pub(crate) mod placement;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
 mod recovery_election;
-mod reported_defaults;
+pub(crate) mod reported_defaults;
 mod restore;
 mod schemas;
 mod security;

@@ -3,10 +3,11 @@
 use crate::{BrokerRecord, topic_config::Values};
 use cairn_base::ids::BrokerId;
 use imbl::OrdMap;
+use std::ops::Deref;
 
 /// The topic defaults in each broker's configuration, as last reported. A broker without any has no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ReportedDefaults(OrdMap<BrokerId, Values>);
+pub struct ReportedDefaults(OrdMap<BrokerId, Values>);
 
 /// What every broker's configuration says about one setting.
 pub(super) enum Agreed<'a> {
@@ -47,9 +48,13 @@ impl ReportedDefaults {
         let first = reports.next()?;
         reports.all(|other| other == first).then(|| first.map_or(Agreed::Unset, Agreed::Value))
     }
+}
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&BrokerId, &Values)> {
-        self.0.iter()
+impl Deref for ReportedDefaults {
+    type Target = OrdMap<BrokerId, Values>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 

@@ -2,6 +2,7 @@
 //! state. Clones share unchanged data.
 
 pub(crate) mod feature_level;
+mod released;
 
 use super::reported_defaults::ReportedDefaults;
 use crate::{
@@ -49,7 +50,7 @@ pub struct ClusterState {
     /// The cluster-wide defaults of topic settings.
     pub topic_defaults: Arc<TopicDefaults>,
     /// The topic defaults in each broker's configuration, as last reported.
-    pub(crate) reported_defaults: ReportedDefaults,
+    pub reported_defaults: ReportedDefaults,
     /// The settings of each consumer group that has any.
     pub group_configs: OrdMap<String, Values>,
     /// The rates of replication throttles.

@@ -13,9 +13,9 @@ const BROKER_BYTES_PER_SECOND_DEFAULT: u64 = 100 << 20;
 #[serde(deny_unknown_fields, default)]
 pub struct BalancerState {
     /// The operator's choice, if any.
-    continuous: Option<bool>,
+    pub continuous: Option<bool>,
     /// The operator's choice, if any.
-    broker_bytes_per_second: Option<u64>,
+    pub broker_bytes_per_second: Option<u64>,
     /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
     /// Whether the last rebalance was cancelled.
