@@ -1,16 +1,19 @@
 //! Recognizes the commits of a second catalog in which a table is registered. Does no I/O.
 //!
-//! Both catalogs write `NUMBER-UUID.metadata.json` to one directory. An unknown file proves nothing, because a commit that loses a
-//! race can leave one too. Only a file that another one names as its predecessor was committed, so a fork shows at its second commit.
+//! Both catalogs write `NUMBER-UUID.metadata.json` to one directory, and then point to it in their own databases. A commit that
+//! loses a race or crashes between those steps can leave the same files as a fork's first commit, and no file names its catalog.
+//! Only a file that another one names as its predecessor was committed, so a fork shows at its second commit.
+//!
+//! To treat each unknown file as a fork would stop the expiry of healthy tables, and keep their deleted rows on disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::metadata::Metadata;
 
 /// Bounds the metadata files that one audit reads.
 const SUSPECTS_MAX: usize = 4;
 
-/// Returns the metadata files among `names` that may follow a commit of another catalog, the highest version first. `log` has the
+/// Returns the metadata files among `names` that may follow a commit of another catalog, the likeliest first. `log` has the
 /// table's earlier metadata files, the oldest first. `keeps_old_versions` says that the table does not delete those before the log.
 pub(super) fn suspects<'a>(
     names: impl IntoIterator<Item = &'a String>,
@@ -24,18 +27,29 @@ pub(super) fn suspects<'a>(
         }
     }
     // A catalog may keep the versions before the log. They reach it without a gap, and only a second file of a version is odd.
-    let oldest = log.first().and_then(|name| version_of(name)).filter(|_| keeps_old_versions).unwrap_or(0);
+    let oldest = log.first().and_then(|name| version_of(name)).unwrap_or(0);
+    let mut maybe_own = HashSet::new();
     // Version 0 is also the first that a catalog commits after one of the form `vNUMBER`.
     for version in (1..oldest).rev() {
         let Some(files) = unknown.get(&version) else { break };
         if files.len() == 1 {
-            unknown.remove(&version);
+            maybe_own.insert(version);
         }
     }
-    let follows_unknown =
-        |version: u64| version.checked_sub(1).is_some_and(|last| unknown.contains_key(&last));
-    let successors = unknown.iter().rev().filter(|(version, _)| follows_unknown(**version));
-    successors.flat_map(|(_, files)| files).take(SUSPECTS_MAX).map(|name| (*name).clone()).collect()
+    let mut likely = Vec::<&String>::new();
+    // A catalog can also keep versions that the table tells it to delete. They must not displace an older fork.
+    let mut unlikely = Vec::<&String>::new();
+    for (version, files) in unknown.iter().rev() {
+        let Some(previous) = version.checked_sub(1).filter(|last| unknown.contains_key(last)) else {
+            continue;
+        };
+        if !maybe_own.contains(version) && !maybe_own.contains(&previous) {
+            likely.extend(files);
+        } else if !keeps_old_versions {
+            unlikely.extend(files);
+        }
+    }
+    likely.into_iter().chain(unlikely).take(SUSPECTS_MAX).cloned().collect()
 }
 
 /// Whether `committed` is a version of the same table with a snapshot that `own` can never have had.
@@ -56,7 +70,6 @@ fn version_of(name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::HashSet;
 
     #[test]
     fn only_consecutive_unknown_versions_are_suspects() {
@@ -70,6 +83,7 @@ mod tests {
             HashSet::<String>::from_iter(suspects(&names, &log, true)),
             HashSet::from([name(13, "other"), name(13, "own")])
         );
+        assert!(suspects(&names, &log, false).contains(&name(13, "other")));
         names.retain(|name| !name.contains("own") || log.contains(name));
         assert_eq!(suspects(&names, &log, true), [name(13, "other")]);
         names.extend((14..99).map(|version| name(version, "other")));
