@@ -2,8 +2,8 @@
 
 use crate::snapshot::Snapshot;
 use cairn_pool::{
-    Counters, DEFINITIONS_PARTITION, Fault, FunctionState, FunctionView, Loss, Pool, TableLoss,
-    TableProgress, TableView, definitions_topic, pool_of_topic, status_topic,
+    Counters, DEFINITIONS_PARTITION, EXPIRY_SUSPENDED, Fault, FunctionState, FunctionView, Loss, Pool,
+    TableLoss, TableProgress, TableView, definitions_topic, pool_of_topic, status_topic,
 };
 use cairn_proto::v1::TopicOutage;
 use cairn_values::text::printable;
@@ -56,6 +56,8 @@ pub struct TableReport {
     pub recent_failures: u64,
     /// The last error. Its message can quote a record.
     pub error: Option<Fault>,
+    /// Whether the error comes from the audit of the table's files, which does not stop its writer.
+    pub has_failed_audit: bool,
     /// The losses since the table was last created, changed, paused or resumed.
     pub losses: Vec<TableLoss>,
     /// The time since which the table may lack new records, if it is paused or behind.
@@ -77,6 +79,10 @@ impl TableReport {
             state: view.state,
             input: view.definition.map(|definition| definition.spec.input),
             recent_failures,
+            has_failed_audit: view
+                .error
+                .as_ref()
+                .is_some_and(|error| error.message.starts_with(EXPIRY_SUSPENDED)),
             error: view.error.map(shorten),
             losses,
             incomplete_since_ms,

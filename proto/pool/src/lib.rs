@@ -59,7 +59,7 @@ pub use table::{
     COMMIT_INTERVAL_DEFAULT, PartitionBy, StartFrom, TableDefinition, TableFormat, TableSource, TableSpec,
     TableStart,
 };
-pub use table_status::{LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
+pub use table_status::{EXPIRY_SUSPENDED, LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
 pub use table_view::TableView;
 pub use topics::{DEAD_LETTER_MARKER, NeededTopic, can_store_definitions, needed_topics, pool_topics};
 pub use validate::{CHUNK_BYTES, Invalid, MODULE_BYTES_MAX, OUTPUT_TOPICS_MAX};

@@ -38,6 +38,13 @@ impl Lake {
         Ok(directory.join(format!("v{}.metadata.json", version.trim())))
     }
 
+    /// Returns a file in one of the table's directories whose name contains `part`.
+    fn find_file(&self, directory: &str, part: &str) -> Result<PathBuf> {
+        let mut entries = fs::read_dir(self.0.path().join("t").join(directory))?.flatten();
+        let found = entries.find(|entry| entry.file_name().to_string_lossy().contains(part));
+        Ok(found.with_context(|| format!("no name in {directory} contains {part}"))?.path())
+    }
+
     /// Waits until the table has all its input. Requires this many rows in its status and in its current snapshot.
     async fn expect_rows(&self, site: &Site, rows: u64) -> Result<Value> {
         wait_for(site, "/counters/rows", rows).await?;
@@ -192,7 +199,7 @@ async fn table_that_another_engine_rolls_back_regains_the_later_records() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_that_has_lost_a_data_file_is_failing_and_keeps_its_history() -> Result<()> {
+async fn restarted_writer_expires_nothing_until_an_audit_finds_no_damage() -> Result<()> {
     let site = Site::start().await?;
     let lake = Lake::new()?;
     let load = || -> Result<Value> { Ok(serde_json::from_slice(&fs::read(lake.metadata_file()?)?)?) };
@@ -201,27 +208,49 @@ async fn table_that_has_lost_a_data_file_is_failing_and_keeps_its_history() -> R
     lake.create_table(&site)?;
     let worker = lake.worker(&site)?;
     lake.expect_rows(&site, 1).await?;
+    worker.terminate()?;
 
-    site.run("cairn table pause t")?;
-    let file = fs::read_dir(lake.0.path().join("t/data"))?.next().context("no data file")??.path();
-    let content = fs::read(&file)?;
-    fs::remove_file(&file)?;
     let mut metadata = load()?;
     metadata["properties"]["history.expire.max-snapshot-age-ms"] = json!("0");
     fs::write(lake.metadata_file()?, metadata.to_string())?;
-    site.run("cairn table resume t")?;
-    wait_for(&site, "/state", "failing").await?;
-    let first = load()?["snapshots"][0].clone();
-    for rows in 2..4 {
-        site.write("in", objects(rows - 1..rows)).await?;
-        let described = lake.expect_rows(&site, rows.into()).await?;
-        let names_file = error_of(&described).contains(&*file.to_string_lossy());
-        ensure!(described["state"] == "failing" && names_file, "{described}");
-    }
-    assert_eq!(load()?["snapshots"][0], first);
+    let first = &metadata["snapshots"][0];
+    // A commit keeps the previous snapshot, so only the second one can expire the first.
+    let expect_history_and_error = async |rows: u32, error: &str| -> Result<()> {
+        for id in rows..rows + 2 {
+            site.write("in", objects(id..id + 1)).await?;
+            lake.expect_rows(&site, u64::from(id) + 1).await?;
+        }
+        ensure!(load()?["snapshots"][0] == *first, "the first snapshot has expired");
+        let is_shown = async || {
+            let described = wait_for(&site, "/state", "failing").await?;
+            Ok(error_of(&described).contains(error).then_some(()))
+        };
+        eventually(error, is_shown).await?;
+        ensure!(site.cairn.run(["doctor", "--output", "json"])?.text()?.contains("still appends"));
+        Ok(())
+    };
+
+    // Only the audit reads this manifest. The writer has no result until the second audit has failed too, after 10 s.
+    let manifest = lake.find_file("metadata", "-m")?;
+    let entries = fs::read(&manifest)?;
+    fs::write(&manifest, vec![0; entries.len()])?;
+    let file = lake.find_file("data", ".parquet")?;
+    let worker = lake.worker(&site)?;
+    expect_history_and_error(1, "cannot audit").await?;
+
+    let content = fs::read(&file)?;
+    fs::remove_file(&file)?;
+    fs::write(&manifest, entries)?;
+    site.run("cairn table pause t && cairn table resume t")?;
+    expect_history_and_error(3, &file.to_string_lossy()).await?;
 
     fs::write(&file, content)?;
     site.run("cairn table pause t && cairn table resume t")?;
     wait_for(&site, "/state", "running").await?;
+    let has_expired = async || {
+        site.write("in", objects(0..1)).await?;
+        Ok((load()?["snapshots"][0] != *first).then_some(()))
+    };
+    eventually("the expiry", has_expired).await?;
     worker.terminate()
 }

@@ -17,6 +17,7 @@ use super::staging::read_list;
 use super::warehouse::Warehouse;
 
 const PAUSE_MIN: Duration = Duration::from_secs(60);
+const PAUSE_AFTER_ERROR_MIN: Duration = Duration::from_secs(10);
 /// Bounds the average rate of requests, however large the table is.
 const PAUSE_PER_REQUEST: Duration = Duration::from_secs(2);
 const NAMES_PER_REQUEST: usize = 1000;
@@ -39,11 +40,9 @@ impl Audit {
     pub async fn run(warehouse: &Warehouse, catalog: Option<&RestCatalog>, target: &str) -> Self {
         let mut auditor = Auditor { warehouse, sizes: HashMap::new(), requests: 0, probes: 0 };
         let damage = Box::pin(auditor.find_damage(catalog, target)).await;
-        if let Err(error) = &damage {
-            tracing::warn!("cannot check the files of the Iceberg table {target}: {error}");
-        }
+        let pause_min = damage.as_ref().map_or(PAUSE_AFTER_ERROR_MIN, |_| PAUSE_MIN);
         let requests = u32::try_from(auditor.requests + auditor.probes).unwrap_or(u32::MAX);
-        Self { damage, pause: PAUSE_PER_REQUEST.saturating_mul(requests).max(PAUSE_MIN) }
+        Self { damage, pause: PAUSE_PER_REQUEST.saturating_mul(requests).max(pause_min) }
     }
 }
 

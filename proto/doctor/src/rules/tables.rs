@@ -82,6 +82,14 @@ pub(super) fn blocked(snapshot: &Snapshot) -> Vec<Finding> {
                     ),
                     describe,
                 ),
+            FunctionState::Failing if table.report.has_failed_audit => table
+                .finding(FindingId::TableFailing, "has failed the audit of its files")
+                .evidence(table.report.error.as_ref().map(Fault::to_string))
+                .impact("the worker still appends, but expires no snapshot, so the table's metadata grows; queries that need a lost file fail")
+                .remedy(
+                    "Remove the cause of the error. The next audit clears this finding; to run it at once, pause and resume the table.",
+                    describe,
+                ),
             FunctionState::Failing if !table.report.input.as_deref().is_some_and(has_outage) => table
                 .blocked(FindingId::TableFailing, "keeps failing", NO_ERROR)
                 .remedy("Remove the cause of the error. The worker retries, and skips no record.", table.command("logs")),

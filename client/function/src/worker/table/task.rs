@@ -33,7 +33,7 @@ struct Health {
     stall: Option<Failure>,
     /// Why all partitions wait for slow work. It is no fault of this worker, so another would not do better.
     wait: Option<Failure>,
-    /// What the last audit has found. The writer continues, and another would find the same.
+    /// What the last audit has found, or why audits keep failing. The writer continues.
     damage: Option<Failure>,
     is_audited: bool,
     /// The fault that the status shows.
@@ -209,15 +209,12 @@ impl<'a> Task<'a> {
         self.show(&mut health);
     }
 
+    /// Records the result of an audit.
     pub(super) fn set_damage(&self, damage: Option<Failure>) {
         let mut health = self.health.lock();
+        health.is_audited = true;
         health.damage = damage;
         self.show(&mut health);
-    }
-
-    /// Records that an audit has ended, with or without a result.
-    pub(super) fn mark_audited(&self) {
-        self.health.lock().is_audited = true;
     }
 
     pub(super) fn may_expire(&self) -> bool {

@@ -119,6 +119,8 @@ async fn pause_grows_with_the_requests_of_an_audit() {
     let world = World::without_catalog();
     let mut table = prepared(&world).await;
     assert_eq!(world.audit().await.pause, Duration::from_secs(60));
+    world.faults.arm(0, Fault::Fail);
+    assert_eq!(world.audit().await.pause, Duration::from_secs(10));
     for _ in 0..46 {
         commit(&mut table, 1, 0).await;
     }

@@ -3,8 +3,8 @@
 use super::*;
 use crate::PoolReport;
 use cairn_pool::{
-    Fault, Heartbeat, LossCause, Pool, Status, TableDefinition, TableFormat, TableLoss, TableProgress,
-    TableSpec, TableStatus, WorkerState,
+    EXPIRY_SUSPENDED, Fault, Heartbeat, LossCause, Pool, Status, TableDefinition, TableFormat, TableLoss,
+    TableProgress, TableSpec, TableStatus, WorkerState,
 };
 
 /// A table in the pool `p` with one worker.
@@ -53,6 +53,20 @@ fn blocked_table_has_one_finding_unless_it_is_paused() {
         table.runs_tables = false;
         table.definition.paused = true;
     });
+}
+
+#[test]
+fn damaged_table_is_not_said_to_lack_records() {
+    let findings = check(&["table-failing"], |cluster| {
+        add_table(cluster, |table| {
+            table.status.state = WorkerState::Failing;
+            table.status.error =
+                Some(Fault { message: format!("{EXPIRY_SUSPENDED}: forked"), ..Fault::default() });
+        });
+        cluster.redact();
+    });
+    let text = format!("{findings:?}");
+    assert!(text.contains("still appends") && !text.contains("lack"), "{text}");
 }
 
 #[test]
