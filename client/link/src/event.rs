@@ -17,6 +17,9 @@ pub enum Event {
         source_kind: SourceKind,
         /// The source's cluster id.
         source_cluster: String,
+        /// The pattern of an earlier `--exclude`, if it applies because this instance has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        stored_exclude: Option<String>,
     },
     /// The link has begun to copy a topic, or its added partitions.
     Copying {
@@ -90,8 +93,10 @@ impl Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Started { name, source_kind, source_cluster } => {
-                write!(f, "link {name} copies from {source_kind} cluster {source_cluster}")
+            Self::Started { name, source_kind, source_cluster, stored_exclude } => {
+                write!(f, "link {name} copies from {source_kind} cluster {source_cluster}")?;
+                let Some(pattern) = stored_exclude else { return Ok(()) };
+                write!(f, "; --regex omits the topics that match the stored --exclude {pattern}")
             }
             Self::Copying { topic, partitions } => write!(f, "copying {topic}; partitions: {partitions}"),
             Self::Replaced { topic } => write!(f, "deleted the copy of {topic}, to copy it again"),

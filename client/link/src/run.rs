@@ -133,10 +133,13 @@ async fn start(context: &Context, source: &dyn Source, options: &Options) -> Res
         exclude: None,
     });
     options.update(&mut definition);
+    let stored_exclude =
+        definition.exclude.clone().filter(|_| options.include.is_some() && options.exclude.is_none());
     context.define(source, definition).await?;
     let changes = context.store.with(|state| schemas::on_start(state, options.imports_schemas));
     context.store.write(changes).await?;
-    context.status.report(Event::Started { name: context.name.clone(), source_kind, source_cluster });
+    let name = context.name.clone();
+    context.status.report(Event::Started { name, source_kind, source_cluster, stored_exclude });
     for topic in &options.replace {
         Box::pin(replace(context, source, topic, options)).await?;
     }
