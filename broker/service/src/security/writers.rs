@@ -83,7 +83,7 @@ impl<'a> Writers<'a> {
         let affects_a_writer = |denial: &&Acl| {
             covers(denial, operation, target)
                 && grants.iter().any(|grant| may_share_a_client(grant, denial))
-                && decide(acls, denial, Operation::Write, self.topic) != Some(Permission::Deny)
+                && !covers(denial, Operation::Write, self.topic)
         };
         grants.iter().all(|grant| decide(acls, grant, operation, target) == Some(Permission::Allow))
             && !self.denials.iter().take(*denial_count).any(affects_a_writer)
@@ -127,6 +127,7 @@ mod tests {
         for (acls, removals, expected) in [
             (vec![], vec![vec![dead()]], false),
             (vec![dead(), deny("User:a", "dead")], vec![], false),
+            (vec![allow("User:*", "*"), deny("User:b", "jobs"), deny("User:b", "dead")], vec![], false),
             (vec![], vec![vec![dead(), jobs()]], true),
             (vec![], vec![vec![dead()], vec![jobs()]], true),
             (vec![], vec![vec![jobs()], vec![dead()]], false),

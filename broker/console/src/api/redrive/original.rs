@@ -41,7 +41,7 @@ fn current_id(caller: &Caller, topic: &str) -> Result<Option<String>> {
 
 fn not_found() -> Original {
     Original::Unknown(
-        "its original was not found, and only cairn queue redrive can tell whether it is gone".into(),
+        "its original was not found, and only cairn queue redrive can tell whether it is gone, so run that command first".into(),
     )
 }
 
