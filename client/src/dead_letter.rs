@@ -27,25 +27,26 @@ pub fn original_of(stored: &Stored) -> Original {
 
 /// Gives `record` the key and the value of `source`, and the headers that `is_kept` selects.
 #[must_use]
-pub fn copy_content(
-    mut record: Record,
-    source: &ConsumedRecord,
-    is_kept: impl Fn(&Header) -> bool,
-) -> Record {
-    if let Some(key) = &source.key {
-        record = record.key(key.clone());
+pub fn copy_content(record: Record, source: &ConsumedRecord, is_kept: impl Fn(&Header) -> bool) -> Record {
+    let kept = source.headers.iter().filter(is_kept);
+    let headers =
+        kept.map(|header| (String::from_utf8_lossy(&header.key).into_owned(), header.value)).collect();
+    with_content(record, Content { key: source.key.clone(), value: source.value.clone(), headers })
+}
+
+/// Gives `record` this key, value and headers.
+#[must_use]
+pub fn with_content(mut record: Record, content: Content) -> Record {
+    if let Some(key) = content.key {
+        record = record.key(key);
     }
-    if let Some(value) = &source.value {
-        record = record.value(value.clone());
+    if let Some(value) = content.value {
+        record = record.value(value);
     }
-    for header in source.headers.iter().filter(is_kept) {
-        let key = String::from_utf8_lossy(&header.key);
-        record = match header.value {
-            Some(value) => record.header(key, value),
-            None => record.null_header(key),
-        };
-    }
-    record
+    content.headers.into_iter().fold(record, |record, (name, value)| match value {
+        Some(value) => record.header(name, value),
+        None => record.null_header(name),
+    })
 }
 
 #[cfg(test)]

@@ -116,20 +116,6 @@ impl Caller {
 }
 
 impl Sender {
-    /// Returns false if the time has run out first.
-    async fn run(
-        &mut self,
-        redrive: &Redrive,
-        group: &str,
-        partitions: u32,
-        report: &mut Report,
-    ) -> Result<bool> {
-        let positions = self.caller.redrive_positions(group, &self.dead_letter_topic).await?;
-        let numbers = Vec::from_iter(0..partitions);
-        let logs = self.caller.committed_ranges(&self.dead_letter_topic, &numbers).await?;
-        Box::pin(redrive.run(self, &positions, logs, report)).await
-    }
-
     /// Sends records of one partition, and confirms their letters.
     async fn send_batch(&mut self, topic: &str, batch: &[Outgoing], pass: &mut Pass<'_>) -> Result<()> {
         self.lock.confirm().await?;
@@ -206,17 +192,13 @@ impl Io for Sender {
             batches.entry((outgoing.topic.clone(), outgoing.partition)).or_default().push(outgoing);
         }
         for ((topic, _), batch) in batches {
-            if batch.len() > 1 {
-                match self.send_batch(&topic, &batch, pass).await {
-                    Ok(()) => continue,
-                    Err(problem) if is_about_a_record(&problem) => {}
-                    Err(problem) => return Err(problem),
-                }
-            }
-            for outgoing in &batch {
-                match self.send_batch(&topic, std::slice::from_ref(outgoing), pass).await {
-                    Err(problem) if is_about_a_record(&problem) => pass.skip(outgoing.offset, problem.detail),
-                    result => result?,
+            let mut parts = vec![batch.as_slice()];
+            while let Some(part) = parts.pop() {
+                match (self.send_batch(&topic, part, pass).await, part) {
+                    (Err(problem), _) if !is_about_a_record(&problem) => return Err(problem),
+                    (Err(problem), [rejected]) => pass.skip(rejected.offset, problem.detail),
+                    (Err(_), _) => parts.extend(part.chunks(1).rev()),
+                    (Ok(()), _) => {}
                 }
             }
         }
@@ -272,15 +254,16 @@ pub(super) async fn redrive_queue(
     let _permit = caller.shared.waits.try_acquire().or(Err(Problem::busy("long polls and streams")))?;
     let group = format!("{name}{REDRIVE_GROUP_SUFFIX}");
     let lock = Box::pin(Lock::acquire(&caller, &group, &topic, partitions)).await?;
-    let mut sender = Sender {
-        caller: caller.clone(),
-        dead_letter_topic: topic,
-        lock,
-        deadline: caller.backend.elapsed() + WORK_TIME,
-    };
+    let deadline = caller.backend.elapsed() + WORK_TIME;
+    let mut sender = Sender { caller: caller.clone(), dead_letter_topic: topic.clone(), lock, deadline };
     let redrive = Redrive { queue: name, options, sources };
     let mut report = Report::default();
-    let result = Box::pin(sender.run(&redrive, &group, partitions, &mut report)).await;
+    let result = Box::pin(async {
+        let positions = caller.redrive_positions(&group, &topic).await?;
+        let logs = caller.committed_ranges(&topic, &Vec::from_iter(0..partitions)).await?;
+        redrive.run(&mut sender, &positions, logs, &mut report).await
+    })
+    .await;
     sender.lock.release().await;
     let redriven = conclude(result, &report, options.discard_unsent)?;
     Ok(([(NOTE_HEADER, format!("the redrive {}", summary(&report)))], Json(redriven)).into_response())

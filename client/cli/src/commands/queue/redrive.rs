@@ -16,8 +16,11 @@ use crate::support::{
 };
 use advice::{no_topic, not_a_queue};
 use cairn_client::{
-    AdminError, Client, ConsumedRecord, Consumer, OffsetAt, ProduceError, Producer, Record, StartAt,
-    dead_letter::{Deleted, Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies, original_of},
+    AdminError, Client, ConsumedRecord, Consumer, GroupOffset, OffsetAt, ProduceError, Producer, Record,
+    StartAt,
+    dead_letter::{
+        Deleted, Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies, original_of, with_content,
+    },
     group_lock::GroupLock,
     single_record::{next_run, read_at},
 };
@@ -94,17 +97,31 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         partition: read.partition,
     });
     let redrive = Redrive { queue: args.name.clone(), options, sources: sources.collect() };
-    let sender = Sender {
-        client,
-        producer,
-        dead_letter_topic: &topic,
-        lock: lock.as_ref(),
-        output: session.output,
-        has_current_routes: BTreeMap::new(),
-        reader: None,
-    };
     let mut done = Report::default();
-    let work = Box::pin(sender.run(&redrive, &position_group, partitions, &mut done));
+    // The future owns the producer, which must send nothing after the lock is released.
+    let work = Box::pin(async {
+        let group = lock::describe_group(client, &position_group).await?;
+        let positions: Vec<Position> = (group.into_iter().flat_map(|group| group.offsets))
+            .filter(|entry| entry.topic == topic)
+            .map(|GroupOffset { partition, offset, metadata, .. }| Position { partition, offset, metadata })
+            .collect();
+        let numbers = Vec::from_iter(0..partitions);
+        // Fix the ends first: a record that fails again must wait for the next run.
+        let ends = admin.last_stable_offsets(&topic, &numbers).await?;
+        let starts = admin.list_offsets(&topic, &numbers, OffsetAt::Earliest).await?;
+        let logs =
+            starts.iter().zip(&ends).map(|(start, end)| start.offset.unwrap_or(0)..end.offset.unwrap_or(0));
+        let mut sender = Sender {
+            client,
+            producer,
+            dead_letter_topic: &topic,
+            lock: lock.as_ref(),
+            output: session.output,
+            has_current_routes: BTreeMap::new(),
+            reader: None,
+        };
+        Box::pin(redrive.run(&mut sender, &positions, logs.collect(), &mut done)).await
+    });
     let result = match &lock {
         Some(held) => tokio::select! {
             result = work => result,
@@ -121,37 +138,6 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
 }
 
 impl Sender<'_> {
-    /// Reads the stored position, which the lock keeps from changing, and sends the due letters. It consumes the producer, which
-    /// must send nothing after the lock is released.
-    async fn run(
-        mut self,
-        redrive: &Redrive,
-        position_group: &str,
-        partitions: u32,
-        report: &mut Report,
-    ) -> Result<(), Failure> {
-        let admin = self.client.admin();
-        let topic = self.dead_letter_topic;
-        let group = lock::describe_group(self.client, position_group).await?;
-        let committed = group.into_iter().flat_map(|group| group.offsets);
-        let positions: Vec<Position> = committed
-            .filter(|entry| entry.topic == topic)
-            .map(|entry| Position {
-                partition: entry.partition,
-                offset: entry.offset,
-                metadata: entry.metadata,
-            })
-            .collect();
-        let numbers = Vec::from_iter(0..partitions);
-        // Fix the ends first: a record that fails again must wait for the next run.
-        let ends = admin.last_stable_offsets(topic, &numbers).await?;
-        let starts = admin.list_offsets(topic, &numbers, OffsetAt::Earliest).await?;
-        let logs =
-            starts.iter().zip(&ends).map(|(start, end)| start.offset.unwrap_or(0)..end.offset.unwrap_or(0));
-        Box::pin(redrive.run(&mut self, &positions, logs.collect(), report)).await?;
-        Ok(())
-    }
-
     /// Returns whether the routes of `topic` are current. A cut-off broker may know only an earlier topic of that name.
     async fn sync_routes(&mut self, topic: &str) -> Result<bool, AdminError> {
         if let Some(is_current) = self.has_current_routes.get(topic) {
@@ -186,12 +172,8 @@ impl Io for Sender<'_> {
     async fn read(&mut self, partition: u32, offset: i64) -> Result<Page<Failure>, Failure> {
         let topic = self.dead_letter_topic;
         let current = self.reader.take().filter(|reader| reader.position(topic, partition) == Some(offset));
-        let reader = if let Some(reader) = current {
-            reader
-        } else {
-            let builder = self.client.consumer().assign(topic, [partition]).from(StartAt::Offset(offset));
-            Box::pin(builder.build()).await?
-        };
+        let builder = self.client.consumer().assign(topic, [partition]).from(StartAt::Offset(offset));
+        let reader = if let Some(reader) = current { reader } else { Box::pin(builder.build()).await? };
         let run = Box::pin(next_run(self.reader.insert(reader))).await?;
         let next_offset = run.next_offset();
         let letters = run.map(|record| record.map(letter_of).map_err(Failure::from));
@@ -219,8 +201,7 @@ impl Io for Sender<'_> {
     async fn send(&mut self, records: Vec<Outgoing>, pass: &mut Pass<'_>) -> Result<(), Failure> {
         let mut first_error = None;
         let mut in_flight = Vec::new();
-        for outgoing in records {
-            let offset = outgoing.offset;
+        for Outgoing { offset, topic, partition, content } in records {
             let Some(held) = self.lock else {
                 pass.confirm(offset);
                 continue;
@@ -229,7 +210,8 @@ impl Io for Sender<'_> {
                 first_error = Some(lock::failure(error));
                 break;
             }
-            in_flight.push((offset, self.producer.send(record_of(outgoing)).await));
+            let record = with_content(Record::to(topic).partition(partition), content);
+            in_flight.push((offset, self.producer.send(record).await));
         }
         for (offset, delivery) in in_flight {
             match async { delivery?.await }.await {
@@ -254,21 +236,4 @@ impl Io for Sender<'_> {
 
 fn letter_of(record: ConsumedRecord) -> Letter {
     Letter::new(record.offset, record.timestamp_ms, record.key, record.value, record.headers)
-}
-
-fn record_of(Outgoing { topic, partition, content, .. }: Outgoing) -> Record {
-    let mut record = Record::to(topic).partition(partition);
-    if let Some(key) = content.key {
-        record = record.key(key);
-    }
-    if let Some(value) = content.value {
-        record = record.value(value);
-    }
-    for (name, value) in content.headers {
-        record = match value {
-            Some(value) => record.header(name, value),
-            None => record.null_header(name),
-        };
-    }
-    record
 }
