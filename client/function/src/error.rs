@@ -62,7 +62,7 @@ pub enum PoolError {
     MirroredLetters(String),
     /// A redrive would run the function with a permission on this topic that its pool's users lack.
     #[error(
-        "the function would use your permission on topic {0}, which some workers and deployers of its pool lack"
+        "the function would use your permission on topic {0}, which some current or former workers and deployers of its pool lack"
     )]
     RestrictedTopic(String),
     /// A topic's leader sent nothing for too long.
