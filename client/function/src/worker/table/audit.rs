@@ -29,7 +29,12 @@ pub(super) async fn repeat(task: &Task<'_>) -> Infallible {
                 task.set_damage(Some(failure(&format!("{summary}: {error}"), summary)));
             }
             // A concurrent expiry can cause one error, so the last result stays. A new writer has none, and expires nothing.
-            Err(_) => has_failed = true,
+            Err(error) => {
+                tracing::warn!(
+                    "cannot audit the files of the Iceberg table {destination}, retrying: {error}"
+                );
+                has_failed = true;
+            }
         }
         sleep(audit.pause).await;
     }
