@@ -403,6 +403,7 @@ async fn omitted_options_keep_their_stored_values() -> Result<()> {
     for (options, count) in [("", 1), ("--exclude=", 2)] {
         let plan = pair.command(&format!("run old --regex ord.* {options} --dry-run"), 0)?.json()?;
         assert_eq!(plan["topics"].as_array().map(Vec::len), Some(count), "{plan}");
+        assert_eq!(plan.to_string().contains("stored --exclude"), options.is_empty(), "{plan}");
     }
     let _link = pair.run_link("--regex ord.* --reset-config segment.ms")?;
     eventually("the stored options", async || {

@@ -109,6 +109,11 @@ impl Options {
         definition.expects_acls = self.copies_acls.unwrap_or(definition.expects_acls);
     }
 
+    /// Whether the pattern of an earlier `--exclude` applies.
+    pub(crate) fn needs_stored_exclude(&self) -> bool {
+        self.include.is_some() && self.exclude.is_none()
+    }
+
     /// Returns the options that an instance must repeat, and that this one has.
     pub(crate) fn repeated(&self) -> BTreeSet<String> {
         let choices = [

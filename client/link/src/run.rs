@@ -133,8 +133,7 @@ async fn start(context: &Context, source: &dyn Source, options: &Options) -> Res
         exclude: None,
     });
     options.update(&mut definition);
-    let stored_exclude =
-        definition.exclude.clone().filter(|_| options.include.is_some() && options.exclude.is_none());
+    let stored_exclude = definition.exclude.clone().filter(|_| options.needs_stored_exclude());
     context.define(source, definition).await?;
     let changes = context.store.with(|state| schemas::on_start(state, options.imports_schemas));
     context.store.write(changes).await?;
@@ -209,6 +208,11 @@ pub(crate) async fn plan(
     let mut report = Report::new(true);
     let omissions = context.store.with(|state| options.omissions(state));
     report.notes.extend(omissions.into_iter().filter_map(|(_, problem)| problem).map(str::to_owned));
+    if options.needs_stored_exclude()
+        && let Some(pattern) = context.excluded_pattern()?
+    {
+        report.notes.insert(format!("--regex omits the topics that match the stored --exclude {pattern}"));
+    }
     for (name, topic) in names.iter().zip(source.describe(&names).await) {
         let Some(topic) = topic? else {
             report.add(name, "deleted on the source", 0, Vec::new());

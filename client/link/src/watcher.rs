@@ -73,7 +73,7 @@ pub(crate) async fn selection(
     options: &Options,
 ) -> Result<BTreeMap<String, bool>, LinkError> {
     let mut options = options.clone();
-    if options.include.is_some() && options.exclude.is_none() {
+    if options.needs_stored_exclude() {
         options.exclude = context.excluded_pattern()?;
     }
     let listed = source.topic_names().await?;
