@@ -5,7 +5,6 @@
 # Prefix any other download or build with `outside`.
 # shellcheck source=.ci/lib/common.sh
 source .ci/lib/common.sh
-export -f fail need # for .ci/build-release
 umask 022 # Some servers run as nobody.
 export CAIRN_PROFILE='' PYTHONDONTWRITEBYTECODE=1
 # A broker warns about unknown CAIRN_ variables, and a nested script needs its own scratch directory.
