@@ -9,7 +9,7 @@ from statistics import median
 
 from catalogue import WORKLOADS
 from clusters import ROOT
-from workloads import ASYNC_CAIRN, FLOOR, KAFKA, NATS, SYNCED_NATS, Figures
+from workloads import ASYNC_CAIRN, FLOOR, KAFKA, Figures
 
 # The figures of each round, by system. The first system is compared with the others.
 Rounds = dict[str, list[Figures]]
@@ -26,16 +26,11 @@ CAIRN = "Cairn"
 VOLUME = "volume"
 VOLUME_ROWS = [name for name in WORKLOADS if name.startswith("volume-")]
 # The figures that the README repeats.
-HEADLINES = {
-    "steady-1": ("p99, ms", "broker CPU, cores"),
+HEADLINES: dict[str, tuple[str, ...]] = {
+    "small-1": ("records/s",),
+    "steady-1": ("p99, ms",),
     "volume-12-1": ("MB/s",),
-    "flood-small-1": ("requests/s",),
-    "flood-batches-1": ("requests/s",),
-    "flood-lone-1": ("p50, ms",),
-    "steady-3": ("p99, ms", "broker CPU, cores"),
-    "volume-12-3": ("MB/s",),
-    "flood-small-3": ("requests/s",),
-    "flood-batches-3": ("requests/s",),
+    "failover-3": ("pause, ms",),
 }
 # The chart's columns, each with a pattern for the labels of its figures.
 PANELS = {"rate": r"\w+/s$", "broker CPU": "broker CPU", "p50": "p50,", "p99": "p99,"}
@@ -184,4 +179,4 @@ def write(name: str, block: str) -> None:
         replace_block(PAGE if f"<!-- {name} -->" in PAGE.read_text() else RESULTS, name, block)
     tables = read_tables()
     PAGE.with_suffix(".svg").write_text(chart(list(tables.values())))
-    replace_block(README, "headlines", summary(tables | read_volume_rows(), HEADLINES, (CAIRN, SYNCED_NATS, ASYNC_CAIRN, KAFKA, NATS)))
+    replace_block(README, "headlines", summary(tables | read_volume_rows(), HEADLINES, (CAIRN, KAFKA)))
