@@ -1,7 +1,7 @@
 //! `cairn security renew` on a running cluster, under load that checks every record.
 
 use super::{Directory, cairn, command_line::as_admin, rollout::Load};
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use cairn_client::Client;
 use cairn_security::authority::StoredAuthority;
 use cairn_tests::{
@@ -71,14 +71,16 @@ async fn certificates_and_authorities_are_renewed_without_a_client_error() -> Re
     let address = cluster.addresses().remove(0);
     let doctor_finds = async |expected: Value| {
         eventually("the doctor has the expected findings", async || {
-            let arguments =
-                ["doctor", "--output=json", "--ignore=disk-saturated,disk-slow,disk-low,disk-filling"];
+            // A member of the load's group rejoins every five seconds, which is a rebalance storm.
+            let ignore = "--ignore=disk-saturated,disk-slow,disk-low,disk-filling,rebalance-storm";
+            let arguments = ["doctor", "--output=json", ignore];
             let report = block_in_place(|| as_admin(&files, &address, &arguments))?.json()?;
             let findings = report["findings"].as_array().context("no findings")?;
             let found: Value =
                 findings.iter().map(|finding| json!([finding["id"], finding["brokers"]])).collect();
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-            Ok((found == expected).then_some(()))
+            ensure!(found == expected, "expected {expected}, but the doctor found {findings:?}");
+            Ok(Some(()))
         })
         .await
     };
