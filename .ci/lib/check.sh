@@ -194,10 +194,11 @@ build_tests() {
   outside "${cargo_test[@]}" --no-run
 }
 
-# run_tests PATTERN [FLAG...]: runs the scenario's part of the tests whose names match the Perl pattern.
+# run_tests PATTERN [FLAG...]: runs the scenario's part of the tests whose names match the Perl pattern. The tests start
+# the programs in $CAIRN_BIN, or else those of the test build.
 run_tests() {
   local names
   mapfile -t names < <("${cargo_test[@]}" --quiet -- --list "${@:2}" | sed -n 's/: test$//p' | grep -P "$1" | select_part)
   [ "${#names[@]}" -gt 0 ] || fail "no test matches $1"
-  "${cargo_test[@]}" -- --nocapture --exact "${@:2}" "${names[@]}"
+  CAIRN_BIN=${CAIRN_BIN:+$(realpath -m "$CAIRN_BIN")} "${cargo_test[@]}" -- --nocapture --exact "${@:2}" "${names[@]}"
 }

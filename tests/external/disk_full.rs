@@ -201,7 +201,7 @@ impl Writer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let disk = SmallDisk::mount_at(&fixture.path().join("small-disk"))?;
     let ballast = disk.host_path().join("ballast");
     fs::write(&ballast, vec![0; BALLAST_BYTES])?;

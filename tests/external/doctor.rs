@@ -41,20 +41,14 @@ struct Scenario {
     fixture: Fixture,
 }
 
-/// A program from the directory that `CAIRN_BIN` names, or else from this build.
-fn program(name: &str, built: &str) -> String {
-    std::env::var("CAIRN_BIN").map_or_else(|_| built.to_owned(), |directory| format!("{directory}/{name}"))
-}
-
 fn options() -> ClusterOptions {
     ClusterOptions::of(3).expecting_warnings().argument("--offsets-topic-partitions", "3")
 }
 
 impl Scenario {
     async fn start(options: &ClusterOptions) -> Result<Self> {
-        let cairn = program("cairn", env!("CARGO_BIN_EXE_test-cairn"));
-        let fixture =
-            Fixture::new(&program("cairn-broker", env!("CARGO_BIN_EXE_test-cairn-broker")), &cairn)?;
+        let cairn = crate::programs::cairn();
+        let fixture = crate::fixture()?;
         let cluster = block_in_place(|| Cluster::start(&fixture, options))?;
         let client = cluster.client().await?;
         client

@@ -74,7 +74,7 @@ async fn others_lead_while_a_disk_is_full() -> Result<()> {
         send(&producer).await?;
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses()[0].clone());
+    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses()[0].clone());
     let status = tokio::task::block_in_place(|| cairn.run(["cluster", "status"])?.expect_code(0))?;
     let text = status.text()?;
     ensure!(text.contains("the data directory of broker 3 is full"), "{text}");

@@ -11,6 +11,8 @@ mod interop;
 mod kafka_oracle;
 mod manual;
 mod nemesis;
+#[path = "../system/programs.rs"]
+mod programs;
 mod regions;
 mod sync_trace;
 mod terminal;
@@ -20,8 +22,5 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A temporary directory, and the programs to run in it.
 fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {
-    cairn_tests::fixture::Fixture::new(
-        env!("CARGO_BIN_EXE_test-cairn-broker"),
-        env!("CARGO_BIN_EXE_test-cairn"),
-    )
+    cairn_tests::fixture::Fixture::new(programs::broker(), programs::cairn())
 }

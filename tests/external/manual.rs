@@ -8,8 +8,8 @@ fn examples_work_in_order_on_the_readmes_broker() -> Result<()> {
     let fixture = crate::fixture()?;
     let output = Command::new("python3")
         .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/interop/manual/run_examples.py")])
-        .args(["--broker", env!("CARGO_BIN_EXE_test-cairn-broker")])
-        .args(["--cairn", env!("CARGO_BIN_EXE_test-cairn")])
+        .args(["--broker", crate::programs::broker()])
+        .args(["--cairn", crate::programs::cairn()])
         .env("TMPDIR", fixture.path())
         .output()
         .context("cannot run python3")?;

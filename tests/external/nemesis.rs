@@ -20,7 +20,7 @@ fn in_sandbox(scenario: impl AsyncFnOnce(&Fixture, &mut ChaCha8Rng) -> Result<()
     if !sandbox::enter()? {
         return Ok(());
     }
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(scenario(&fixture, &mut seed::random()))
 }
@@ -154,7 +154,7 @@ fn queues_survive_every_fault_repeatedly() -> Result<()> {
 /// Injects the faults that `choose` returns while two workers run functions.
 fn run_functions(choose: impl FnOnce(&mut ChaCha8Rng) -> Vec<FunctionFault>) -> Result<()> {
     in_sandbox(async |fixture, random| {
-        let program = env!("CARGO_BIN_EXE_test-cairn");
+        let program = crate::programs::cairn();
         let faults = choose(random);
         println!("{}", Box::pin(nemesis::functions::run(fixture, program, &faults, random)).await?);
         Ok(())

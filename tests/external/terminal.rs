@@ -16,7 +16,7 @@ const PROMPT: &str = "[y/N] ";
 fn in_terminal(address: &str, args: &str, answer: &str, code: i32) -> Result<String> {
     let shell_command = format!("exec \"$PROGRAM\" {args}");
     let mut command = CommandLine::new("script", address).command(["-qefc", &shell_command, "/dev/null"]);
-    command.env("PROGRAM", env!("CARGO_BIN_EXE_test-cairn")).env("SHELL", "/bin/sh");
+    command.env("PROGRAM", crate::programs::cairn()).env("SHELL", "/bin/sh");
     let mut child = command.spawn().context("starting script")?;
     let mut keyboard = child.stdin.take().context("piped")?;
     let mut screen = child.stdout.take().context("piped")?;

@@ -41,8 +41,7 @@ impl TestServer {
     }
 
     async fn start_with(arguments: &[&str]) -> Result<Self> {
-        let fixture =
-            Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let fixture = crate::fixture()?;
         // A flag in `arguments` overrides the variable.
         let command = fixture.small_broker().environment("CAIRN_HANDSHAKE_TIMEOUT_MS", "4000");
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));

@@ -1,5 +1,6 @@
 //! The broker reads configuration as people write it, and starts in the directories that deployments give it.
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     fixture::{Fixture, stop_cleanly},
@@ -14,12 +15,6 @@ use std::{
     time::Duration,
 };
 
-const BROKER: &str = env!("CARGO_BIN_EXE_test-cairn-broker");
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(BROKER, env!("CARGO_BIN_EXE_test-cairn"))
-}
-
 fn expect_exit(command: &BrokerCommand, code: i32, text: &str) -> Result<()> {
     let (status, output) = command.run_until_exit("127.0.0.1:0", Duration::from_secs(20))?;
     ensure!(status.code() == Some(code) && output.contains(text), "{status}, expected {text:?}:\n{output}");
@@ -28,7 +23,7 @@ fn expect_exit(command: &BrokerCommand, code: i32, text: &str) -> Result<()> {
 
 /// Pipes `file` to a broker that prints its configuration. Returns stdout on success, otherwise stderr.
 fn print_piped_config(fixture: &Fixture, file: &[u8]) -> Result<String> {
-    let mut child = Command::new(BROKER)
+    let mut child = Command::new(crate::programs::broker())
         .args(["--config", "/dev/stdin"])
         .env_clear()
         .envs([("HOME", "/home/operator"), ("CAIRN_PRINT_CONFIG", "1")])

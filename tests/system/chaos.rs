@@ -20,8 +20,6 @@ use std::{
 };
 use tokio::task::block_in_place;
 
-const CAIRN: &str = env!("CARGO_BIN_EXE_test-cairn");
-const BROKER: &str = env!("CARGO_BIN_EXE_test-cairn-broker");
 const EXIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A running command. Dropping it kills the process.
@@ -77,7 +75,7 @@ async fn wait_for_probes(address: &str, broker: &str, result: &str) -> Result<()
 async fn canary_covers_every_broker_and_counts_outages() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
-    let cairn = CommandLine::new(CAIRN, cluster.addresses().join(","));
+    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
     let flags = "--output json canary --listen 127.0.0.1:0 --interval 200ms --timeout 2s";
     let mut canary = Running::start(&cairn, &flags.split(' ').collect::<Vec<_>>())?;
     let started: Value = serde_json::from_str(&canary.first_output_line()?)?;
@@ -119,12 +117,18 @@ async fn canary_covers_every_broker_and_counts_outages() -> Result<()> {
 /// Starts `chaos run` with JSON output, and with `directory` for its temporary files.
 fn start_chaos(brokers: &str, directory: &Path, flags: &str, more: &[&str]) -> Result<Running> {
     let flags = format!("--output json chaos run --rate 200 --interval 100ms {flags}");
-    let mut command = CommandLine::new(CAIRN, brokers).command(flags.split(' ').chain(more.iter().copied()));
+    let mut command = CommandLine::new(crate::programs::cairn(), brokers)
+        .command(flags.split(' ').chain(more.iter().copied()));
     Ok(Running(Some(command.env("TMPDIR", directory).current_dir(directory).spawn()?)))
 }
 
 fn start_local_chaos(directory: &Path, flags: &str) -> Result<Running> {
-    start_chaos("127.0.0.1:9095", directory, flags, &["--local", "--broker-program", BROKER])
+    start_chaos(
+        "127.0.0.1:9095",
+        directory,
+        flags,
+        &["--local", "--broker-program", crate::programs::broker()],
+    )
 }
 
 /// Returns the state letter of each process that has a path below `directory` among its arguments.
@@ -213,7 +217,9 @@ async fn running_cluster_is_disturbed_only_while_safe_and_is_always_healed() -> 
         ensure!(!log.exists(), "a command ran");
         Ok(())
     };
-    CommandLine::new(CAIRN, &brokers).run(["cluster", "health", "--wait", "50s"])?.expect_code(0)?;
+    CommandLine::new(crate::programs::cairn(), &brokers)
+        .run(["cluster", "health", "--wait", "50s"])?
+        .expect_code(0)?;
     admin.create_topic(NewTopic::named("single").replication_factor(1)).await?;
     expect_rejection("single/0 needs all of its replicas")?;
     admin.delete_topic("single").await?;

@@ -15,11 +15,7 @@ use cairn_broker::{
 };
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_proto::record::{Batch, BatchOptions, DecompressLimit};
-use cairn_tests::{
-    fixture::{Fixture, stop_cleanly},
-    http::Http,
-    tree, wire,
-};
+use cairn_tests::{fixture::stop_cleanly, http::Http, tree, wire};
 use rand::RngCore as _;
 use std::{
     fs::File,
@@ -219,7 +215,7 @@ async fn cold_reads(http: &str) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_of_cold_segments_gets_every_byte() -> Result<()> {
     let directory = directory()?;
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let data = directory.path().join("data");
     let start = || tokio::task::block_in_place(|| fixture.broker_on(&data).start());
     let values = values();

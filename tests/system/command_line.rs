@@ -24,7 +24,7 @@ use std::{
 };
 
 fn start_broker() -> Result<(Fixture, BrokerProcess, CommandLine)> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let broker = fixture.broker().start()?;
     let cairn = fixture.cairn(&broker);
     Ok((fixture, broker, cairn))
@@ -218,7 +218,7 @@ fn unknown_names_and_invalid_arguments_get_helpful_errors() -> Result<()> {
 
 #[test]
 fn unreachable_broker_exits_with_code_3() -> Result<()> {
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
+    let cairn = CommandLine::new(crate::programs::cairn(), "127.0.0.1:1");
     let rejected = cairn.run(["topic", "list"])?.expect_code(3)?;
     ensure!(rejected.errors.contains("127.0.0.1:1"), "{}", rejected.errors);
     Ok(())
@@ -348,7 +348,7 @@ fn cluster_status_and_bench() -> Result<()> {
 
 #[test]
 fn help_version_and_completions_need_no_broker() -> Result<()> {
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
+    let cairn = CommandLine::new(crate::programs::cairn(), "127.0.0.1:1");
     let help = cairn.run(["--help"])?.expect_code(0)?;
     ensure!(help.text()?.contains("Exit codes") && help.text()?.contains("130"), "{:?}", help.text());
     ensure!(cairn.run(["--version"])?.expect_code(0)?.text()?.starts_with("cairn "), "no version");

@@ -23,7 +23,6 @@ use std::{
     time::Duration,
 };
 
-const BROKER: &str = env!("CARGO_BIN_EXE_test-cairn-broker");
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a command that has only these environment variables.
@@ -35,7 +34,7 @@ fn run(command: &mut Command, environment: &[(&str, &str)]) -> Result<CommandOut
 }
 
 fn health_check(probe: &str, environment: &[(&str, &str)]) -> Result<CommandOutput> {
-    run(Command::new(BROKER).args(["--health-check", probe]), environment)
+    run(Command::new(crate::programs::broker()).args(["--health-check", probe]), environment)
 }
 
 fn receive(socket: &UnixDatagram) -> Result<String> {
@@ -48,7 +47,10 @@ fn receive(socket: &UnixDatagram) -> Result<String> {
 #[test]
 fn broker_id_follows_the_host_name() -> Result<()> {
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let output = run(Command::new(BROKER).arg("--print-config"), &[("CAIRN_BROKER_ID", "hostname")])?;
+    let output = run(
+        Command::new(crate::programs::broker()).arg("--print-config"),
+        &[("CAIRN_BROKER_ID", "hostname")],
+    )?;
     // The test cannot choose the host name without privileges. `.ci/extended helm` does.
     if output.errors.is_empty() {
         let id =
@@ -65,7 +67,8 @@ fn broker_id_follows_the_host_name() -> Result<()> {
 fn every_key_can_be_set_in_the_environment() -> Result<()> {
     let variables: Vec<_> = KEYS.iter().map(|key| (key.variable(), key.default)).collect();
     let environment: Vec<_> = variables.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-    let output = run(Command::new(BROKER).arg("--print-config"), &environment)?.expect_code(0)?;
+    let output =
+        run(Command::new(crate::programs::broker()).arg("--print-config"), &environment)?.expect_code(0)?;
     for (name, _) in environment {
         ensure!(output.text()?.contains(&format!("from environment variable {name}.")), "{name} is ignored");
     }
@@ -76,7 +79,7 @@ fn every_key_can_be_set_in_the_environment() -> Result<()> {
 fn health_check_follows_the_broker_with_and_without_tls() -> Result<()> {
     let fixture = fixture()?;
     let security = fixture.path().join("security");
-    let mut init = Command::new(env!("CARGO_BIN_EXE_test-cairn"));
+    let mut init = Command::new(crate::programs::cairn());
     run(init.args(["security", "init", "--hosts", "broker.example"]).arg(&security), &[])?.expect_code(0)?;
     for folder in [String::new(), security.join("broker-1").display().to_string()] {
         let broker = fixture.small_broker().environment("CAIRN_SECURITY_DIR", &folder).start()?;

@@ -34,7 +34,7 @@ const TOPIC: &str = "orders";
 const PRIVATE_VALUE: &str = "card 4111-1111";
 
 fn cairn(addresses: &str) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), addresses)
+    CommandLine::new(crate::programs::cairn(), addresses)
 }
 
 /// Starts brokers 1 and 2 in one rack and broker 3 in another, with one replicated topic. The command line knows only

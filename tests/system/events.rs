@@ -18,7 +18,7 @@ use tokio::task::block_in_place;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn cairn(address: &str) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address)
+    CommandLine::new(crate::programs::cairn(), address)
 }
 
 /// Parses a broker's whole output, which must consist of JSON lines with its id.

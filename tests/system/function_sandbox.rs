@@ -12,13 +12,12 @@ use std::{
     process::Child,
 };
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_test-cairn");
 /// No test here may need a broker at this address.
 const NO_BROKER: &str = "127.0.0.1:1";
 
 #[test]
 fn failed_records_are_reported_by_line_and_the_others_continue() -> Result<()> {
-    let cairn = CommandLine::new(PROGRAM, NO_BROKER).with_variable("SECRET", "hidden");
+    let cairn = CommandLine::new(crate::programs::cairn(), NO_BROKER).with_variable("SECRET", "hidden");
     let expression = r#"if . == 3 then "x" * 200000000 elif . == 4 then ("x" * 20000000 | length) else debug | [., env] end"#;
     let input = "\u{feff}1\r\n\r\nnot json\n3\n4\n";
     let arguments = ["function", "test", "--jq", expression, "--env", "A=b"];
@@ -72,9 +71,9 @@ impl Drop for Running {
 #[tokio::test]
 async fn sandbox_restarts_after_its_program_is_replaced_and_ends_with_its_parent() -> Result<()> {
     // A hard link avoids a large copy, which another test's fork could also hold open for writing.
-    let directory = tempfile::tempdir_in(std::path::Path::new(PROGRAM).parent().unwrap())?;
+    let directory = tempfile::tempdir_in(std::path::Path::new(crate::programs::cairn()).parent().unwrap())?;
     let program = directory.path().join("cairn");
-    fs::hard_link(PROGRAM, &program)?;
+    fs::hard_link(crate::programs::cairn(), &program)?;
     let arguments =
         ["function", "test", "--record-timeout", "1m", "--jq", "if . == 0 then last(repeat(1)) end"];
     let cairn = CommandLine::new(&program, NO_BROKER).with_variable("SECRET", "hidden");

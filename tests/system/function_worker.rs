@@ -44,7 +44,7 @@ impl Site {
             .argument("--group-session-timeout-min-ms", "1s")
             .expecting_warnings();
         let cluster = Cluster::start(&fixture, &options)?;
-        let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+        let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
         Ok(Self { client: cluster.client().await?, cluster, cairn, _fixture: fixture })
     }
 

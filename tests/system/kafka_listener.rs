@@ -46,8 +46,7 @@ impl TestServer {
     }
 
     async fn start_with(arguments: &[&str]) -> Result<Self> {
-        let fixture =
-            Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let fixture = crate::fixture()?;
         // Many tests send unsupported and malformed requests on purpose, and some let a queue's records die.
         let command = fixture
             .small_broker()

@@ -8,7 +8,7 @@ use cairn_cli::{
 };
 use cairn_client::Client;
 use cairn_sim::seed;
-use cairn_tests::fixture::{Fixture, check_history, stop_cleanly};
+use cairn_tests::fixture::{check_history, stop_cleanly};
 use rand::Rng as _;
 use std::{thread::sleep, time::Duration};
 
@@ -18,7 +18,7 @@ const TOPIC: &str = "killed";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_acknowledged_record_outlives_fifty_kills() -> Result<()> {
     let mut random = seed::random();
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let command = fixture.small_broker();
     let mut broker = command.start()?;
     let address = broker.grpc_address().to_owned();

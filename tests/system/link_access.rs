@@ -63,7 +63,7 @@ impl Clusters {
 
     fn command(&self, line: &str) -> Command {
         let words = line.split_whitespace().map(|word| word.trim_matches('\''));
-        let mut command = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "").command(words);
+        let mut command = CommandLine::new(crate::programs::cairn(), "").command(words);
         command
             .env_remove("CAIRN_BROKER")
             .env("CAIRN_PROFILES_FILE", self.fixture.path().join("profiles.toml"));

@@ -35,6 +35,7 @@ mod observed_health;
 mod pause;
 mod plain_records;
 mod profiles;
+mod programs;
 mod queues;
 mod real_data;
 mod remedies;
@@ -55,10 +56,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A temporary directory, and the programs to run in it.
 fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {
-    cairn_tests::fixture::Fixture::new(
-        env!("CARGO_BIN_EXE_test-cairn-broker"),
-        env!("CARGO_BIN_EXE_test-cairn"),
-    )
+    cairn_tests::fixture::Fixture::new(programs::broker(), programs::cairn())
 }
 
 /// Held while `cairn cluster up` runs. Two that start together would choose the same ports.

@@ -18,8 +18,6 @@ use cairn_tests::{
     mirror::MirrorProcess,
 };
 
-const CAIRN: &str = env!("CARGO_BIN_EXE_test-cairn");
-
 /// One cluster with a client.
 struct Site {
     cluster: Cluster,
@@ -48,7 +46,12 @@ impl Site {
 
     fn mirror_to(&self, target: &Self, arguments: &str) -> Result<MirrorProcess> {
         let arguments = format!("--refresh-interval 100ms --commit-interval 10ms {arguments}");
-        MirrorProcess::start(CAIRN, &self.cluster.addresses(), &target.cluster.addresses(), &arguments)
+        MirrorProcess::start(
+            crate::programs::cairn(),
+            &self.cluster.addresses(),
+            &target.cluster.addresses(),
+            &arguments,
+        )
     }
 
     /// Runs a mirror with `--exit-at-end`, and expects this exit code.
@@ -64,6 +67,9 @@ impl Site {
             "mirror status --output json --target {} {arguments}",
             self.cluster.addresses().join(",")
         );
-        CommandLine::new(CAIRN, "127.0.0.1:1").run(line.split_whitespace())?.expect_code(0)?.json()
+        CommandLine::new(crate::programs::cairn(), "127.0.0.1:1")
+            .run(line.split_whitespace())?
+            .expect_code(0)?
+            .json()
     }
 }

@@ -25,7 +25,7 @@ fn options(brokers: u8) -> ClusterOptions {
 
 /// A command line that knows only broker 1.
 fn cairn(cluster: &Cluster) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), &cluster.addresses()[0])
+    CommandLine::new(crate::programs::cairn(), &cluster.addresses()[0])
 }
 
 /// Starts a healthy cluster whose topic has one partition per broker.

@@ -7,7 +7,7 @@ use cairn_cli::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::Client;
-use cairn_tests::fixture::{Fixture, check_history, stop_cleanly};
+use cairn_tests::fixture::{check_history, stop_cleanly};
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_broker_causes_only_a_delay() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let broker = fixture.broker().start()?;
     let client = Client::connect(broker.grpc_address()).await?;
     let options = WorkloadOptions::to(TOPIC);
@@ -42,7 +42,7 @@ async fn paused_broker_causes_only_a_delay() -> Result<()> {
 /// The consumers receive no error, so the checker must detect the stall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_that_stall_before_the_end_fail_the_check() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let broker = fixture.broker().start()?;
     let client = Client::connect(broker.grpc_address()).await?;
     let options = WorkloadOptions { stall_timeout: Duration::from_secs(2), ..WorkloadOptions::to(TOPIC) };

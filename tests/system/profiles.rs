@@ -31,7 +31,7 @@ impl Home {
     }
 
     fn command(&self, args: &str) -> Command {
-        let mut command = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "").command(args.split(' '));
+        let mut command = CommandLine::new(crate::programs::cairn(), "").command(args.split(' '));
         command.env_clear().env("HOME", self.0.path()).current_dir(self.0.path());
         command
     }

@@ -3,11 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_sim::seed;
-use cairn_tests::{
-    command_line::finish,
-    fixture::{Fixture, stop_cleanly},
-    process::BrokerCommand,
-};
+use cairn_tests::{command_line::finish, fixture::stop_cleanly, process::BrokerCommand};
 use rand::Rng as _;
 use std::{
     fs::{self, File},
@@ -131,7 +127,7 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
 
 #[test]
 fn real_text_round_trips_byte_for_byte() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let mut text = Vec::new();
     text_directories().iter().for_each(|directory| collect(directory, &mut text));
     ensure!(text.len() > 100_000, "too little text found on this machine");

@@ -18,7 +18,7 @@ use tokio::task::block_in_place;
 const FIX: &str = "doctor --fix --ignore disk-low,disk-filling --output json";
 
 fn cairn(address: &str) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address)
+    CommandLine::new(crate::programs::cairn(), address)
 }
 
 fn run(cairn: &CommandLine, line: &str) -> Result<CommandOutput> {

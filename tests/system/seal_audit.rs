@@ -29,7 +29,7 @@ pub(crate) struct Auditor {
 
 impl Auditor {
     pub(crate) fn new(cluster: &Cluster, directory: &Path) -> Result<Self> {
-        let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+        let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
         let mut auditor = Self { cairn, directory: directory.into(), public_key: String::new() };
         auditor.public_key = auditor.run("keygen example.com --key seal.key", 0)?.text()?.trim().to_owned();
         Ok(auditor)

@@ -30,7 +30,7 @@ impl Site {
         let cluster = Cluster::start(&fixture, &options)?;
         let client = cluster.client().await?;
         client.admin().create_topic(topic).await?;
-        let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+        let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
         let mut site = Self { cluster, client, cairn, public_key: String::new(), fixture };
         site.public_key = site.shell("cairn seal keygen example.com --key seal.key", 0)?.trim().to_owned();
         Ok(site)

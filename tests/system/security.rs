@@ -90,7 +90,7 @@ impl Directory {
 }
 
 fn cairn(broker: &str) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), if broker.is_empty() { "127.0.0.1:1" } else { broker })
+    CommandLine::new(crate::programs::cairn(), if broker.is_empty() { "127.0.0.1:1" } else { broker })
 }
 
 /// One secure broker with [`USER`] and [`TOPIC`]. It writes an audit log.

@@ -46,7 +46,7 @@ fn start_three(fixture: &Fixture) -> Result<Cluster> {
 /// Returns a command line connected to one broker.
 fn cairn(cluster: &Cluster, broker: usize) -> Result<CommandLine> {
     let address = cluster.addresses().get(broker - 1).cloned().context("there is such a broker")?;
-    Ok(CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address))
+    Ok(CommandLine::new(crate::programs::cairn(), address))
 }
 
 /// Creates a topic with replicas on all three brokers. Retries, because a stalled broker leaves the outcome unknown, and a

@@ -150,7 +150,7 @@ fn a_directory_without_its_metadata_is_refused() -> Result<()> {
 fn log_output_without_a_terminal_has_no_colours() -> Result<()> {
     let fixture = fixture()?;
     fs::write(fixture.path().join("thesis.txt"), "forty pages")?;
-    let mut broker = std::process::Command::new(env!("CARGO_BIN_EXE_test-cairn-broker"));
+    let mut broker = std::process::Command::new(crate::programs::broker());
     let output = broker.arg("--data-dir").arg(fixture.path()).output()?.stderr;
     let output = String::from_utf8(output)?;
     ensure!(output.contains("ERROR") && !output.contains('\x1b'), "{output:?}");

@@ -1,5 +1,6 @@
 //! Kafka topic settings, cluster-wide defaults and effective values.
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{NewTopic, Record, TopicDefaultSource};
 use cairn_proto::{
@@ -14,7 +15,7 @@ use cairn_proto::{
 };
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
-    fixture::{Fixture, stop_cleanly},
+    fixture::stop_cleanly,
     kafka::{KafkaConnection, expect_code},
     reading::read_all,
     waiting::eventually,
@@ -33,10 +34,6 @@ const FROM_TOPIC: i8 = 1;
 const FROM_CLUSTER: i8 = 3;
 const FROM_CONFIGURATION: i8 = 4;
 const BUILT_IN: i8 = 5;
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 async fn create(
     kafka: &mut KafkaConnection,

@@ -4,14 +4,14 @@ use super::{DISK_BYTES, SmallDisk, TOPIC, VALUE_BYTES, Writer};
 use anyhow::{Result, ensure};
 use cairn_client::{Client, NewTopic};
 use cairn_proto::v1::ErrorCode;
-use cairn_tests::{fixture::Fixture, waiting::eventually};
+use cairn_tests::waiting::eventually;
 
 /// The writer waits for the uploads after this many records, so that their speed does not matter.
 const RECORDS_PER_ROUND: usize = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploaded_segments_are_freed_before_any_write_is_rejected() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let disk = SmallDisk::mount_at(&fixture.path().join("small-disk"))?;
     let bucket = fixture.path().join("bucket");
     std::fs::create_dir(&bucket)?;
@@ -45,7 +45,7 @@ async fn uploaded_segments_are_freed_before_any_write_is_rejected() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_keeps_its_records_once_the_bucket_is_gone() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let disk = SmallDisk::mount_at(&fixture.path().join("small-disk"))?;
     let bucket = fixture.path().join("bucket");
     std::fs::create_dir(&bucket)?;

@@ -2,15 +2,12 @@
 
 use super::clients::home;
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::{
-    cluster::{Cluster, ClusterOptions},
-    fixture::Fixture,
-};
+use cairn_tests::cluster::{Cluster, ClusterOptions};
 use std::{path::Path, process::Command};
 
 #[test]
 fn python_stubs_send_and_read_through_any_broker() -> Result<()> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let cluster = Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
     let output = Command::new(home()?.join("venv/bin/python"))
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/python/grpc_stubs.py"))

@@ -1,6 +1,6 @@
 //! A small broker keeps accepting records while its uplink is cut, and its mirror catches up within a bandwidth limit.
 
-use super::{Site, cairn, link::Link};
+use super::{Site, link::Link};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::NewTopic;
 use cairn_tests::{
@@ -52,8 +52,12 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
     client.admin().create_topic(NewTopic::named("readings").partitions(4)).await?;
     let arguments =
         "readings --name site7 --prefix site7. --rate-limit 1MB --buffer-bytes 4MiB --refresh-interval 200ms";
-    let mirror =
-        MirrorProcess::start(&cairn(), &edge.cluster.addresses(), &hub.cluster.addresses(), arguments)?;
+    let mirror = MirrorProcess::start(
+        crate::programs::cairn(),
+        &edge.cluster.addresses(),
+        &hub.cluster.addresses(),
+        arguments,
+    )?;
     mirror.wait_for("copying", 1).await?;
     let mut written = 0_u32;
     let peak = AtomicU64::new(0);

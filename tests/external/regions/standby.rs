@@ -1,6 +1,6 @@
 //! The primary region fails under load, and a consumer group continues in the standby region.
 
-use super::{Site, cairn, link::Link};
+use super::{Site, link::Link};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, OffsetReset};
 use cairn_tests::{
@@ -57,8 +57,12 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
     client.admin().create_topic(NewTopic::named("orders").partitions(6)).await?;
     let source = primary.cluster.addresses();
     let target = standby.cluster.addresses();
-    let mut mirror =
-        MirrorProcess::start(&cairn(), &source, &target, "--regex .* --groups .* --refresh-interval 1s")?;
+    let mut mirror = MirrorProcess::start(
+        crate::programs::cairn(),
+        &source,
+        &target,
+        "--regex .* --groups .* --refresh-interval 1s",
+    )?;
     mirror.wait_for("copying", 1).await?;
     let mut consumed = BTreeSet::new();
     tokio::select! {
@@ -101,7 +105,8 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
     ensure!(repeated <= REPEATED_MAX, "the group's offsets on the standby were out of date");
 
     // The mirror delivers the missing records when the primary is back.
-    let mut mirror = MirrorProcess::start(&cairn(), &source, &target, "--regex .* --exit-at-end")?;
+    let mut mirror =
+        MirrorProcess::start(crate::programs::cairn(), &source, &target, "--regex .* --exit-at-end")?;
     assert_eq!(mirror.exit_code(false).await?, Some(0), "{}", mirror.output());
     records = read_all(&client, "orders").await?;
     copy = read_all(&standby_client, "orders").await?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 const PARTITIONS: u32 = 300;
 
 fn limited_broker(files: u32) -> Result<(Fixture, BrokerCommand)> {
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = crate::fixture()?;
     let shell = ["sh", "-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")].map(str::to_owned);
     let command = fixture.small_broker().wrapped_in(shell).expecting_warning("limit of open files");
     Ok((fixture, command))

@@ -49,7 +49,7 @@ impl GrowingCluster {
 
     /// A command line that knows all addresses.
     pub(super) fn cairn(&self) -> CommandLine {
-        CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), self.cluster.addresses().join(","))
+        CommandLine::new(crate::programs::cairn(), self.cluster.addresses().join(","))
     }
 
     /// Checks that a decommissioned broker exits, and that it cannot join again with its data directory.

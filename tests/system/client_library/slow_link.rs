@@ -100,7 +100,7 @@ async fn one_mib_batches_cross_256_kbit_with_600_ms_in_both_directions() -> Resu
 #[test]
 fn command_line_reports_a_silent_link_and_continues_after_it() -> Result<()> {
     let remote = Remote::start(&[])?;
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), remote.address());
+    let cairn = CommandLine::new(crate::programs::cairn(), remote.address());
     cairn.run(["topic", "create", "far"])?.expect_code(0)?;
     cairn.run_with_input(["produce", "far"], b"before\n")?.expect_code(0)?;
     let args = ["consume", "far", "--from", "beginning", "--silence-timeout", "2s"];
@@ -135,7 +135,7 @@ fn command_line_reports_a_silent_link_and_continues_after_it() -> Result<()> {
 #[test]
 fn command_line_produces_more_than_the_link_carries_in_one_delivery_timeout() -> Result<()> {
     let remote = Remote::start(&[])?;
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), remote.address());
+    let cairn = CommandLine::new(crate::programs::cairn(), remote.address());
     cairn.run(["topic", "create", "far"])?.expect_code(0)?;
     remote.relay.set_rate(Some(16_000));
     let input = format!("{}\n", "x".repeat(9_999)).repeat(2400);

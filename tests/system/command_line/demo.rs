@@ -14,8 +14,8 @@ use std::{
 #[test]
 fn demo_runs_its_workload_and_keeps_a_broker_down_until_signalled() -> Result<()> {
     let fixture = crate::fixture()?;
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_test-cairn-broker"), fixture.path().join("cairn-broker"))?;
-    let cairn = |address: &str| CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address);
+    std::os::unix::fs::symlink(crate::programs::broker(), fixture.path().join("cairn-broker"))?;
+    let cairn = |address: &str| CommandLine::new(crate::programs::cairn(), address);
     let _ports = crate::CLUSTER_UP_PORTS.lock();
     let arguments = "cluster up --demo --brokers 1 --restart-delay 1h --output json".split(' ');
     // The worker must ignore variables that describe another cluster.

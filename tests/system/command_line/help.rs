@@ -26,7 +26,7 @@ fn examples_appear_in_their_commands_help_and_succeed() -> Result<()> {
 
 #[test]
 fn only_the_top_level_lists_the_global_options() -> Result<()> {
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
+    let cairn = CommandLine::new(crate::programs::cairn(), "127.0.0.1:1");
     let top = run(&cairn, "--help")?.expect_code(0)?;
     for expected in ["Operate a cluster:\n  cluster ", "--ca-file", "--request-timeout"] {
         ensure!(top.text()?.contains(expected), "{}", top.text()?);

@@ -1,6 +1,6 @@
 //! What the image, the Compose files, the Swarm stack and the Helm chart need from the programs.
 
-use super::{BROKER, run};
+use super::run;
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{command_line::CommandLine, fixture::stop_cleanly, http::Http, waiting::eventually};
@@ -17,7 +17,7 @@ async fn waiting_broker_starts_with_the_addresses_that_it_receives() -> Result<(
         let broker = command.launch_at("127.0.0.1:0")?;
         let is_waiting = async || Ok(broker.output().contains("waiting for the advertised").then_some(()));
         eventually("the broker waits", is_waiting).await?;
-        let mut sender = Command::new(BROKER);
+        let mut sender = Command::new(crate::programs::broker());
         sender.args(["--set-advertised", "--advertise-kafka", address, "--data-dir"]).arg(fixture.data());
         anyhow::Ok((broker, run(&mut sender, &[])?))
     };
@@ -57,7 +57,7 @@ fn decommission_if_exists_accepts_only_an_absent_broker() -> Result<()> {
 fn shared_security_folder_comes_with_a_profile_for_all_brokers() -> Result<()> {
     let fixture = fixture()?;
     let folder = fixture.path().join("security");
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
+    let cairn = CommandLine::new(crate::programs::cairn(), "127.0.0.1:1");
     cairn
         .run(["security", "init", &folder.to_string_lossy(), "--shared", "--hosts", "a,b+spare"])?
         .expect_code(0)?;

@@ -1,6 +1,6 @@
 //! Development mode and Kafka's variables, in a running broker.
 
-use super::{BROKER, run};
+use super::run;
 use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_tests::fixture::stop_cleanly;
@@ -36,7 +36,7 @@ fn kafka_variables_apply_in_development_mode_and_are_otherwise_named() -> Result
 #[test]
 fn listener_that_needs_sasl_stops_the_broker() -> Result<()> {
     let fixture = fixture()?;
-    let mut broker = Command::new(BROKER);
+    let mut broker = Command::new(crate::programs::broker());
     broker.args(["--dev", "--data-dir"]).arg(fixture.data());
     let output = run(&mut broker, &[("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:0")])?.expect_code(2)?;
     ensure!(output.errors.contains("needs SASL_PLAINTEXT"), "{}", output.errors);
@@ -45,7 +45,8 @@ fn listener_that_needs_sasl_stops_the_broker() -> Result<()> {
 
 #[test]
 fn help_wraps_at_the_given_width() -> Result<()> {
-    let output = run(Command::new(BROKER).arg("--help"), &[("COLUMNS", "60")])?.expect_code(0)?;
+    let output =
+        run(Command::new(crate::programs::broker()).arg("--help"), &[("COLUMNS", "60")])?.expect_code(0)?;
     let text = output.text()?;
     ensure!(text.contains("--dev") && text.lines().all(|line| line.len() <= 60), "{text}");
     Ok(())

@@ -46,7 +46,7 @@ impl Site {
 
     /// This build, with the release's bucket and empty data directories.
     fn with_bucket(level: u32) -> Result<Self> {
-        let site = Self::new(level, env!("CARGO_BIN_EXE_test-cairn").into())?;
+        let site = Self::new(level, crate::programs::cairn().into())?;
         archive::restore_directory(level, "bucket", &site.files)?;
         Ok(site)
     }
@@ -262,6 +262,6 @@ async fn this_build_continues_what_the_release_uploads() -> Result<()> {
         archive::write(&site.source, &archive("mirror-source"))?;
         archive::write_directory(&site.files, &archive("bucket"))?;
     }
-    site.program = env!("CARGO_BIN_EXE_test-cairn").into();
+    site.program = crate::programs::cairn().into();
     upgrade(&mut site).await
 }

@@ -40,7 +40,7 @@ pub(super) enum StopMode {
 }
 
 pub(super) fn cairn(cluster: &Cluster) -> CommandLine {
-    CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","))
+    CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","))
 }
 
 pub(super) fn run(cluster: &Cluster, args: &str, input: &str) -> Result<()> {

@@ -226,7 +226,7 @@ async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn each_command_line_administers_the_brokers_of_the_other_version() -> Result<()> {
-    let current = env!("CARGO_BIN_EXE_test-cairn").into();
+    let current = crate::programs::cairn().into();
     let released = release_program(level()?, "cairn")?;
     for (program, version) in [(current, Version::Release), (released, Version::Current)] {
         let mut brokers = Brokers::new(level()?, 3)?;

@@ -181,7 +181,7 @@ async fn worker_uses_any_broker_and_operators_see_its_queue() -> Result<()> {
     let held = expect(first, "failing", 4).await?;
     produce(first, "jobs", 1, &["later", "later"]).await?;
     check_reports(&brokers).await?;
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
     Doctor::new(cairn).resolve("record-failing", confirm(second, json!({"accept": [held]}))).await?;
 
     // After a crash of a leader, the queue delivers only the records that were never acknowledged.
@@ -233,7 +233,7 @@ async fn redrive_sends_each_letter_once_and_shares_its_position_with_the_command
     shows("done", 2).await?;
     confirm(first, json!({"reject": [expect(first, "a", 1).await?]})).await?;
     shows("waiting", 1).await?;
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
     let output = block_in_place(|| cairn.run(["queue", "redrive", NAME, "--output", "json"]))?;
     assert_eq!(output.expect_code(0)?.json()?["redriven"], 1);
     assert_eq!(first.ok(&redrive, "{}").await?["redriven"], 0);

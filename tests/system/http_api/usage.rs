@@ -67,7 +67,7 @@ async fn api_reads_the_state_that_a_mirror_writes() -> Result<()> {
     let address = cluster.addresses().join(",");
     let line =
         format!("mirror t --source {address} --target {address} --prefix copy. --name m --exit-at-end");
-    block_in_place(|| CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address).run(line.split(' ')))?
+    block_in_place(|| CommandLine::new(crate::programs::cairn(), address).run(line.split(' ')))?
         .expect_code(0)?;
     lists(&http, "mirrors", "/topics/0/name", json!(["copy.t"])).await?;
     lists(&http, "mirrors", "/problem", json!([null])).await

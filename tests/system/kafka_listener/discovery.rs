@@ -228,10 +228,7 @@ async fn the_cluster_is_described() -> Result<()> {
 /// Trap 18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
-    let fixture = cairn_tests::fixture::Fixture::new(
-        env!("CARGO_BIN_EXE_test-cairn-broker"),
-        env!("CARGO_BIN_EXE_test-cairn"),
-    )?;
+    let fixture = crate::fixture()?;
     let command = fixture.small_broker().kafka_address("localhost:0");
     let broker = tokio::task::block_in_place(|| command.start())?;
     let port: u16 = broker.kafka_address().rsplit_once(':').context("a port")?.1.parse()?;

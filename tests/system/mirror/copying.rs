@@ -1,6 +1,6 @@
 //! What arrives on the target, in one direction and in both, and how the command rejects bad input.
 
-use super::{CAIRN, Site};
+use super::Site;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Compression, ConfigSource, NewTopic, Record, TopicAlteration};
 use cairn_proto::record::BatchOptions;
@@ -162,7 +162,8 @@ async fn bad_input_gets_an_exit_code_and_advice() -> Result<()> {
         (format!("t --source {from} --target {from}"), 1, "rename the copies with --prefix"),
         (format!("t --source {from} --target {to} -c no.such=1"), 1, "no.such"),
     ] {
-        let output = CommandLine::new(CAIRN, &from).run(["mirror"].into_iter().chain(line.split(' ')))?;
+        let output = CommandLine::new(crate::programs::cairn(), &from)
+            .run(["mirror"].into_iter().chain(line.split(' ')))?;
         let errors = output.expect_code(code).with_context(|| line.clone())?.errors;
         ensure!(errors.contains(text), "{line}: {errors}");
     }

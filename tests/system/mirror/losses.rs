@@ -1,6 +1,6 @@
 //! Records that were deleted or lost on either side are reported with their offsets, and nothing else is skipped.
 
-use super::{CAIRN, Site};
+use super::Site;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{LossyElection, NewTopic, OffsetAt, Record, TopicAlteration};
 use cairn_tests::{
@@ -190,7 +190,7 @@ async fn recreated_target_is_noticed_although_the_write_gets_the_expected_offset
     let (source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..2, 10).await?;
     let [from, to] = [&source, &target].map(|site| site.cluster.addresses());
-    let mirror = MirrorProcess::start(CAIRN, &from, &to, "t --refresh-interval 1h")?;
+    let mirror = MirrorProcess::start(crate::programs::cairn(), &from, &to, "t --refresh-interval 1h")?;
     mirror.wait_for_copy(&source.client, "t", &target.client, "t").await?;
     target.client.admin().delete_topic("t").await?;
     target.client.admin().create_topic(NewTopic::named("t")).await?;

@@ -1,6 +1,6 @@
 //! The mirror and its status while partitions are offline, cut off or lost.
 
-use super::{CAIRN, Site};
+use super::Site;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::NewTopic;
 use cairn_tests::{
@@ -12,7 +12,7 @@ use cairn_tests::{
 use std::time::{Duration, Instant};
 
 fn run(site: &Site, line: &str) -> Result<CommandOutput> {
-    CommandLine::new(CAIRN, site.cluster.addresses().join(",")).run(line.split(' '))
+    CommandLine::new(crate::programs::cairn(), site.cluster.addresses().join(",")).run(line.split(' '))
 }
 
 async fn move_to_broker_3(site: &Site, topic: &str) -> Result<()> {

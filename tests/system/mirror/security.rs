@@ -1,6 +1,5 @@
 //! Each cluster has its own authority, user and profile, and the user has only the ACLs that the manual lists.
 
-use super::CAIRN;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::{CommandLine, CommandOutput, finish},
@@ -14,7 +13,7 @@ use std::{fs, path::Path, time::Duration};
 const MANUAL: &str = include_str!("../../../docs/operate/mirror.md");
 
 fn run(profiles: &Path, line: &str, input: &str) -> Result<CommandOutput> {
-    let mut command = CommandLine::new(CAIRN, "").command(line.split_whitespace());
+    let mut command = CommandLine::new(crate::programs::cairn(), "").command(line.split_whitespace());
     command.env_remove("CAIRN_BROKER").env("CAIRN_PROFILES_FILE", profiles);
     finish(command.spawn()?, input.as_bytes(), Duration::from_secs(60)).with_context(|| line.to_owned())
 }
@@ -82,7 +81,7 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
     let status = ok("mirror status --target-profile west-mirror --lag-from-profile east-mirror", "")?;
     ensure!(status.text()?.contains("group audit failed"), "{}", status.text()?);
 
-    let mut command = CommandLine::new(CAIRN, "1").command(mirror.split(' '));
+    let mut command = CommandLine::new(crate::programs::cairn(), "1").command(mirror.split(' '));
     command.env("CAIRN_PROFILES_FILE", profiles).env("CAIRN_PASSWORD", "of one cluster");
     let errors = finish(command.spawn()?, b"", Duration::from_secs(60))?.expect_code(2)?.errors;
     ensure!(errors.contains("would be sent to both clusters"), "{errors}");
@@ -111,7 +110,7 @@ async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> 
     ok(format!("profile set east --broker {address} {files}"), "")?;
     ok("--profile east produce orders --create".into(), "a\n")?;
     let line = "mirror orders --source-profile east --target-profile west";
-    let mut command = CommandLine::new(CAIRN, "1").command(line.split(' '));
+    let mut command = CommandLine::new(crate::programs::cairn(), "1").command(line.split(' '));
     command.env("CAIRN_PROFILES_FILE", profiles);
     let mirror = MirrorProcess::spawn(command)?;
     let copied = async |count: f64| {

@@ -184,7 +184,7 @@ async fn doctor_retries_when_a_load_balancer_chooses_a_dead_broker() -> Result<(
     let (cluster, _) = start(&fixture, &options(1)).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let mut balancer = JoinSet::new();
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), listener.local_addr()?.to_string());
+    let cairn = CommandLine::new(crate::programs::cairn(), listener.local_addr()?.to_string());
     balancer.spawn(balance(listener, cluster.addresses().remove(0)));
     let findings = Doctor::new(cairn).findings()?;
     ensure!(findings.iter().all(|finding| finding["id"] != "cluster-unreachable"), "{findings:?}");

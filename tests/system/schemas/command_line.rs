@@ -16,8 +16,7 @@ pub(super) struct Shell {
 
 impl Shell {
     pub(super) fn start() -> Result<Self> {
-        let fixture =
-            Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let fixture = crate::fixture()?;
         Ok(Self { broker: fixture.broker().start()?, fixture })
     }
 

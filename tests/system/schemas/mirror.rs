@@ -7,8 +7,6 @@ use cairn_client::{NewTopic, Record, TopicAlteration};
 use cairn_tests::{command_line::CommandLine, mirror::MirrorProcess, waiting::eventually};
 use serde_json::{Value, json};
 
-const CAIRN: &str = env!("CARGO_BIN_EXE_test-cairn");
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Result<()> {
     let fixtures = [fixture()?, fixture()?];
@@ -26,7 +24,8 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
     producer.send_and_wait(Record::to("t").value(framed(first, b""))).await?;
 
     let arguments = "t _schemas --commit-interval 10ms";
-    let mut mirror = MirrorProcess::start(CAIRN, &source.addresses(), &target.addresses(), arguments)?;
+    let mut mirror =
+        MirrorProcess::start(crate::programs::cairn(), &source.addresses(), &target.addresses(), arguments)?;
     assert_eq!(mirror.wait_for_copy(&from, "t", &to, "t").await?, 2);
     let has_versions = async |versions: Value| {
         let is_copied =
@@ -51,11 +50,14 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
 
     assert_eq!(mirror.exit_code(true).await?, Some(0), "{}", mirror.output());
     let uncopied = primary.register("t-value", &avro("Value", &["b"])).await?;
-    CommandLine::new(CAIRN, &target.addresses()[0]).run(["schema", "adopt"])?.expect_code(0)?;
+    CommandLine::new(crate::programs::cairn(), &target.addresses()[0])
+        .run(["schema", "adopt"])?
+        .expect_code(0)?;
     ensure!(standby.register("t-value", &new).await? > uncopied);
 
     producer.send_and_wait(Record::to("t").value(framed(uncopied, &[0]))).await?;
-    let mirror = MirrorProcess::start(CAIRN, &source.addresses(), &target.addresses(), arguments)?;
+    let mirror =
+        MirrorProcess::start(crate::programs::cairn(), &source.addresses(), &target.addresses(), arguments)?;
     assert_eq!(mirror.wait_for_copy(&from, "t", &to, "t").await?, 3);
     mirror.wait_for("problem", 1).await?;
     ensure!(mirror.output().contains("has its own schema registry"), "{}", mirror.output());

@@ -8,7 +8,7 @@ use std::path::Path;
 use tokio::task::block_in_place;
 
 fn cairn(cluster: &Cluster, broker: u8) -> Result<CommandLine> {
-    Ok(CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.broker(broker)?.grpc_address()))
+    Ok(CommandLine::new(crate::programs::cairn(), cluster.broker(broker)?.grpc_address()))
 }
 
 /// Flips a bit of the record that contains `text`.

@@ -14,7 +14,7 @@ use std::{
 use tokio::task::block_in_place;
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","));
+    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
     block_in_place(|| cairn.run(arguments.iter().copied()))?.expect_code(0).map(drop)
 }
 

@@ -131,10 +131,8 @@ async fn doctor_warns_of_an_expiring_certificate_and_needs_a_login() -> Result<(
 #[test]
 fn cluster_up_secure_serves_only_clients_that_log_in() -> Result<()> {
     let fixture = crate::fixture()?;
-    for (name, program) in [
-        ("cairn", env!("CARGO_BIN_EXE_test-cairn")),
-        ("cairn-broker", env!("CARGO_BIN_EXE_test-cairn-broker")),
-    ] {
+    for (name, program) in [("cairn", crate::programs::cairn()), ("cairn-broker", crate::programs::broker())]
+    {
         std::os::unix::fs::symlink(program, fixture.path().join(name))?;
     }
     let _ports = crate::CLUSTER_UP_PORTS.lock();

@@ -165,7 +165,7 @@ async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Resul
     client.close().await;
     cluster.kill_all()?;
     for id in cluster.ids() {
-        let mut verify = std::process::Command::new(env!("CARGO_BIN_EXE_test-cairn"));
+        let mut verify = std::process::Command::new(crate::programs::cairn());
         let verified = verify.args(["verify", "--data-dir"]).arg(cluster.data(id)?).output()?;
         ensure!(verified.status.success(), "broker {id}: {verified:?}");
     }

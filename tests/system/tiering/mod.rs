@@ -56,7 +56,7 @@ impl Tiered {
     }
 
     fn cairn(&self) -> CommandLine {
-        CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), self.cluster.addresses().join(","))
+        CommandLine::new(crate::programs::cairn(), self.cluster.addresses().join(","))
     }
 
     /// Moves the store's folder away, or back.

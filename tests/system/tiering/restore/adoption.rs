@@ -214,7 +214,7 @@ async fn adoption_waits_for_a_leader_with_older_metadata() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn adoption_warns_about_a_leader_that_does_not_respond() -> Result<()> {
     let FrozenLeader { tiered, leader, address, .. } = FrozenLeader::start().await?;
-    let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address);
+    let cairn = CommandLine::new(crate::programs::cairn(), address);
     let line = "tier adopt --force --accept-data-loss --output json";
     let adopt = || block_in_place(|| cairn.run(line.split(' ')))?.expect_code(0)?.json();
     for call in ["first", "repeated"] {
