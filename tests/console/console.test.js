@@ -297,7 +297,7 @@ test("a killed broker appears as a finding, which clears after its restart", asy
   await see("2 of 3");
   await inspect("overview-finding");
   await page.getByText("Read the entry for broker-down").click();
-  await see("Stop no other broker meanwhile.");
+  await see("Stop no other broker. Read the end of its log");
   await inspect("overview-runbook");
   const overview = page;
   page = await page.context().newPage();
