@@ -19,7 +19,7 @@ pub enum LocalDeletion {
     /// Never: the broker has no store, has not checked it yet, or is rejected by it.
     #[default]
     Never,
-    /// Only to catch up with a leader: the store does not respond, and may lack the marker.
+    /// Only to join the ISR: the store does not respond, and may lack the marker.
     OnlyToCatchUp,
     /// Never, even if an outage follows: the bucket, folder or marker is gone.
     StoreMissing,

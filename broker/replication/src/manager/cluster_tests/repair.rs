@@ -14,16 +14,21 @@ impl RangeSource for DirectSource<'_> {
 }
 
 impl Cluster {
-    #[expect(clippy::disallowed_methods, reason = "a test damages files behind the broker's back")]
     /// Shuts a broker down cleanly, flips a bit in each of its segments of the partition, and restarts it.
     fn damage(&mut self, broker: u32, partition: TopicPartition) {
+        self.damage_files(broker, partition, ".log");
+    }
+
+    /// Like [`Self::damage`], for the segments whose names end in `suffix`.
+    #[expect(clippy::disallowed_methods, reason = "a test damages files behind the broker's back")]
+    pub(super) fn damage_files(&mut self, broker: u32, partition: TopicPartition, suffix: &str) {
         self.member(broker).replicas.close().expect("closed");
         self.kill(broker);
         let log = self.record(partition).log;
         let directory = self.directory.path().join(format!("{broker}/logs/{log}"));
         for entry in std::fs::read_dir(directory).expect("listed") {
             let path = entry.expect("an entry").path();
-            if path.extension().is_some_and(|extension| extension == "log") {
+            if path.to_string_lossy().ends_with(suffix) {
                 let mut bytes = std::fs::read(&path).expect("read");
                 bytes[70] ^= 1;
                 std::fs::write(&path, bytes).expect("written");

@@ -3,7 +3,7 @@
 //! A pointer shows only that the records were uploaded once. Before it deletes them, the replica therefore requests a
 //! proof, which the tier grants after it has found their objects in the store. A proof covers only the requested offsets,
 //! and expires. A store that does not respond can give none, and only a nearly full disk or a follower that
-//! cannot catch up then goes on without one.
+//! cannot otherwise join the ISR then goes on without one.
 
 use super::TierState;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 };
 use cairn_base::{clock::Monotonic, ids::Offset};
 use cairn_storage::Log;
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 /// The tier's response to a [`ProofRequest`].
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,13 @@ impl TierState {
     fn proven_end(&self, now: Monotonic, is_for_discarding: bool) -> Offset {
         let is_valid = |proof: &Proof| now < proof.expires && proof.is_for_discarding == is_for_discarding;
         self.proof.filter(is_valid).map_or(Offset::ZERO, |proof| proof.end)
+    }
+
+    /// Whether a follower needs no proof to delete `offsets`, which keep it out of the ISR. During an outage producers may be
+    /// waiting for it, so it keeps only records that are known to be lost.
+    fn may_skip_proof(&self, deletion: LocalDeletion, offsets: Range<Offset>) -> bool {
+        matches!(deletion, LocalDeletion::OnlyToCatchUp | LocalDeletion::OnFullDisk)
+            && self.lost.first_within(offsets).is_none()
     }
 }
 
@@ -58,9 +65,17 @@ impl Partition {
         is_disk_full: bool,
     ) -> Offset {
         let local_start = log.start();
+        let corrupt_end = end_of_corruption(log, wanted);
         let deletion = *self.shared.tiers.local_deletion.lock();
         let state = self.state.lock();
         let Some(tier) = state.tier.tiered() else { return local_start };
+        // The leader has freed these batches, so only the store could repair them.
+        if let Some(end) = corrupt_end
+            && purpose == ProofPurpose::Follow
+            && tier.may_skip_proof(deletion, local_start..end)
+        {
+            return end;
+        }
         let allowed = match deletion {
             LocalDeletion::OnlyToCatchUp | LocalDeletion::Never | LocalDeletion::StoreMissing => {
                 return local_start;
@@ -87,8 +102,7 @@ impl Partition {
         allowed
     }
 
-    /// Whether a follower that cannot continue its leader's local log may discard its log. During an outage it needs no
-    /// proof, because producers may be waiting for it, unless it has records that are known to be lost.
+    /// Whether a follower that cannot continue its leader's local log may discard its log.
     pub(in crate::partition) fn may_discard(&self, log: &Log) -> bool {
         let deletion = *self.shared.tiers.local_deletion.lock();
         let local = log.start()..log.end();
@@ -96,11 +110,10 @@ impl Partition {
         let Some((tier, pointer)) = state.tier.tiered().and_then(|tier| Some((tier, tier.pointer?))) else {
             return true;
         };
-        let is_outage = matches!(deletion, LocalDeletion::OnlyToCatchUp | LocalDeletion::OnFullDisk);
         let is_proven = deletion == LocalDeletion::WithProof
             && tier.proven_end(self.shared.clock.now(), true) >= local.end;
         let has_uploaded = local.start.max(pointer.start) < local.end.min(pointer.end);
-        if !has_uploaded || is_proven || (is_outage && tier.lost.first_within(local.clone()).is_none()) {
+        if !has_uploaded || is_proven || tier.may_skip_proof(deletion, local.clone()) {
             return true;
         }
         let purpose = ProofPurpose::Discard;
@@ -122,4 +135,10 @@ impl Partition {
         tier.proof = Some(Proof { end: proven.offsets.end, expires, is_for_discarding });
         self.shared.tiers.on_change(self);
     }
+}
+
+/// Returns the offset after the last corrupt one below `limit`.
+fn end_of_corruption(log: &Log, limit: Offset) -> Option<Offset> {
+    log.first_damaged().filter(|first| *first < limit)?;
+    log.damaged_ranges().iter().filter(|range| range.from < limit).map(|range| range.to.min(limit)).max()
 }

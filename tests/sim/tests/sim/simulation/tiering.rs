@@ -162,6 +162,13 @@ fn follower_joins_the_isr_without_a_proof() {
     simulate(200_473, &tiering()).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In this seed, a follower has corrupt records that its leader has freed, while the store is down.
+#[test]
+fn corrupt_follower_joins_the_isr_without_the_store() {
+    let scenario = Scenario { tiering_switches: true, ..tiering() };
+    simulate(41, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn finds_a_local_deletion_without_a_proof() {
     let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::DeletionWithoutProof));

@@ -114,3 +114,37 @@ fn follower_without_a_proof_joins_a_new_leader_that_has_freed_segments() {
     assert_eq!([next_leader, waiting].map(|broker| cluster.starts(broker, partition)), [[0, 3], [0, 0]]);
     assert_eq!(cluster.record(partition).isr.len(), 3);
 }
+
+#[test]
+fn follower_drops_corruption_that_its_leader_has_freed_only_during_an_outage() {
+    use LocalDeletion::*;
+    for (deletion, is_reported, rejoins) in [
+        (OnlyToCatchUp, false, true),
+        (OnFullDisk, false, true),
+        (OnFullDisk, true, false),
+        (WithProof, false, false),
+        (Never, false, false),
+        (StoreMissing, false, false),
+    ] {
+        let (mut cluster, partition) = uploaded();
+        let follower = cluster.followers(partition)[0];
+        cluster.maintain_leader(partition);
+        if is_reported {
+            report_lost(&mut cluster, partition, 0..1);
+        }
+        cluster.damage_files(follower, partition, "01.log");
+        cluster.advance_time(Duration::from_millis(200));
+        assert!(cluster.read(follower, partition, 1).is_err());
+        cluster.apply_images();
+        cluster.advance_time(Duration::from_secs(2));
+        assert!(!cluster.record(partition).isr.contains(BrokerId(follower)));
+
+        cluster.member(follower).replicas.set_local_deletion(deletion);
+        cluster.member(follower).replicas.maintain();
+        cluster.apply_images();
+        cluster.advance_time(Duration::from_secs(2));
+        // The intact record at offset 2 still needs a proof.
+        assert_eq!(cluster.starts(follower, partition), [0, if rejoins { 2 } else { 0 }], "{deletion:?}");
+        assert_eq!(cluster.record(partition).isr.contains(BrokerId(follower)), rejoins, "{deletion:?}");
+    }
+}
