@@ -76,6 +76,12 @@ impl World {
             || self.script.as_ref().is_some_and(|script| script.stage != Stage::Done)
     }
 
+    /// Whether the script's stage has used half of its time. An adoption fails while the store does, so the store must work from then on.
+    pub(super) fn is_stage_late(&self) -> bool {
+        let is_late = |script: &Script| self.env.now() >= script.stage_started + STAGE_TIMEOUT / 2;
+        self.script.as_ref().is_some_and(|script| script.stage != Stage::Done && is_late(script))
+    }
+
     /// Starts the next stage if the current one has ended.
     pub(super) fn continue_script(&mut self) -> Result<()> {
         let mut script = self.script.take().context("no script")?;

@@ -64,8 +64,12 @@ impl World {
     }
 
     fn sample_condition(&mut self) -> Option<Condition> {
+        let awaits_adoption = self.env.quorum.latest().tiering.is_recovered;
+        if awaits_adoption && self.is_stage_late() {
+            return None;
+        }
         // An adoption must not take a corrupt response for the absence of records.
-        if self.env.quorum.latest().tiering.is_recovered && self.env.random.random_bool(0.3) {
+        if awaits_adoption && self.env.random.random_bool(0.3) {
             return Some(Condition { fault: StoreFault::Corrupt, fraction: 0.4, broker: None });
         }
         let random = &mut self.env.random;
