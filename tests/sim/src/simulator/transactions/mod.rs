@@ -22,6 +22,7 @@ pub(super) use model::{Model, check_partition};
 pub(super) use rpc::{Packet, Port, Request, Response};
 
 use super::{
+    QueueFault,
     clients::Client,
     consumer::Consumer,
     event::{Datagram, Endpoint, Event},
@@ -213,6 +214,9 @@ impl World {
         let deposed = running
             .iter()
             .find(|other| to != Some(other.id) && request.receiver(&other.applied_image()) == Some(other.id));
+        // Only that broker's own metadata could send the client back, and the frozen coordinator responds to nothing.
+        let deposed =
+            deposed.filter(|_| self.env.settings.queue_fault != Some(QueueFault::FrozenCoordinator));
         if let Some(deposed) = deposed.filter(|_| self.env.random.random_bool(request.return_probability())) {
             to = Some(deposed.id);
         }
