@@ -44,6 +44,13 @@ trap clean_up EXIT
 # Lets other checks install their tools.
 end_installation() { [ -z "${INSTALL_LOCK:-}" ] || flock --unlock "$INSTALL_LOCK"; }
 
+# build_apart NAME: makes Cargo build in $target/NAME. A background step must hold no lock that other steps wait for, such as that of
+# the test build.
+build_apart() {
+  end_installation
+  export CARGO_TARGET_DIR=$target/$1
+}
+
 # Continues the check with its own loopback network, mounts, processes and /tmp. Nothing that it starts there can be reached from
 # the host, or outlive the check.
 isolate() {

@@ -4,7 +4,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-SLOTS = 2
+# Most steps wait more than they compute. Background steps only compute, so more of them would just take more memory.
+SLOTS = 3
+BACKGROUND_SLOTS = 2
 FLAGS = ("alone", "background", "setup", "seeded")
 
 
@@ -134,6 +136,7 @@ def next_step(waiting: Sequence[Step], running: Sequence[Step], passed: Collecti
     for step in viable.values():
         can_share = len(busy) < SLOTS and not any(each.alone for each in [step, *busy])
         is_ready = all(name in passed for name in step.needs) and not any(name in viable for name in step.after)
-        if is_ready and (step.background or not busy or can_share):
+        has_room = len(running) - len(busy) < BACKGROUND_SLOTS if step.background else not busy or can_share
+        if is_ready and has_room:
             return step
     return None

@@ -32,9 +32,12 @@ class Planner(unittest.TestCase):
             running.append(step)
         return [step.name for step in running]
 
-    def test_two_steps_share_the_machine_unless_one_runs_alone(self) -> None:
-        self.assertEqual(self.starts("a 1; b 1 alone; c 1; d 1"), ["a", "c"])
+    def test_three_steps_share_the_machine_unless_one_runs_alone(self) -> None:
+        self.assertEqual(self.starts("a 1; b 1 alone; c 1; d 1; e 1"), ["a", "c", "d"])
         self.assertEqual(self.starts("a 1 alone; b 1; c 1 background"), ["a", "c"])
+
+    def test_two_steps_run_in_the_background(self) -> None:
+        self.assertEqual(self.starts("a/1,2,3 1 background; b 1"), ["a/1", "a/2", "b"])
 
     def test_step_waits_for_its_setup_and_its_predecessor(self) -> None:
         self.assertEqual(self.starts("a 1 setup; b 1 needs=a; c 1 after=b"), ["a"])
