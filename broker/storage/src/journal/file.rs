@@ -49,7 +49,7 @@ impl RingFile {
     }
 }
 
-fn write_header(file: &dyn DiskFile, header: &FileHeader) -> DiskResult<()> {
+pub(super) fn write_header(file: &dyn DiskFile, header: &FileHeader) -> DiskResult<()> {
     let length = HEADER_PAGES_BYTES.next_multiple_of(file.block_bytes());
     let mut pages = AlignedBuffer::new(length)?;
     header.encode(pages.as_mut_slice());

@@ -4,10 +4,13 @@ use super::{
     file::RingFile,
     frame::Frame,
     frame_codec::{FRAME_VERSION, FrameError, FrameHead, decode},
+    header::FileHeader,
     walk::Span,
 };
 use crate::OpenError;
 use bytes::Bytes;
+use cairn_disk::DiskResult;
+use std::ops::Range;
 
 /// A file that is not free yet.
 pub(super) struct LiveFile {
@@ -16,7 +19,7 @@ pub(super) struct LiveFile {
     pub(super) free_at: u64,
     pub(super) bytes: Bytes,
     pub(super) spans: Vec<Span>,
-    pub(super) block_bytes: usize,
+    pub(super) header: FileHeader,
 }
 
 impl LiveFile {
@@ -31,24 +34,41 @@ impl LiveFile {
         from: u64,
         on_frame: &mut dyn FnMut(u64, Frame) -> Result<(), OpenError>,
     ) -> Result<(), OpenError> {
-        for span in &self.spans {
-            let mut position = span.start;
-            while position < span.end {
-                let Some(head) = self.bytes.get(position..).and_then(FrameHead::parse) else { break };
-                let end = position.saturating_add(head.length).min(self.bytes.len());
-                // A search after corruption may find frames that an earlier recovery discarded. The next generation has
-                // reused their sequence numbers.
-                if (from..self.free_at).contains(&head.position.sequence) {
-                    let frame = decode(&head, &self.bytes.slice(position..end));
-                    on_frame(
-                        head.position.sequence,
-                        frame.map_err(|error| self.malformed(position, error))?,
-                    )?;
-                }
-                position = if head.position.last { end.next_multiple_of(self.block_bytes) } else { end };
-            }
+        for (head, range) in self.spans.iter().flat_map(|span| self.frames(*span, from)) {
+            let frame = decode(&head, &self.bytes.slice(range.clone()));
+            on_frame(head.position.sequence, frame.map_err(|error| self.malformed(range.start, error))?)?;
         }
         Ok(())
+    }
+
+    /// Writes the blocks of the frames from the sequence `from` again, unchanged.
+    pub(super) fn rewrite(&self, from: u64) -> DiskResult<()> {
+        let file = &self.file.file;
+        let block = file.block_bytes();
+        for span in &self.spans {
+            let ranges = self.frames(*span, from).map(|(_, range)| range);
+            let Some(frames) = ranges.reduce(|first, last| first.start..last.end) else { continue };
+            let start = frames.start - frames.start % block;
+            let blocks = self.bytes.get(start..frames.end.next_multiple_of(block)).unwrap_or_default();
+            file.write_at(start as u64, &[blocks])?;
+        }
+        Ok(())
+    }
+
+    /// Returns a span's frames from the sequence `from`, with their byte ranges.
+    fn frames(&self, span: Span, from: u64) -> impl Iterator<Item = (FrameHead, Range<usize>)> {
+        let mut position = span.start;
+        let all = std::iter::from_fn(move || {
+            let start = Some(position).filter(|start| *start < span.end)?;
+            let head = FrameHead::parse(self.bytes.get(start..)?)?;
+            let end = start.saturating_add(head.length).min(self.bytes.len());
+            position =
+                if head.position.last { end.next_multiple_of(self.header.block_bytes as usize) } else { end };
+            Some((head, start..end))
+        });
+        // A search after corruption may find frames that an earlier recovery discarded. The next generation has reused their
+        // sequence numbers.
+        all.filter(move |(head, _)| (from..self.free_at).contains(&head.position.sequence))
     }
 
     fn malformed(&self, position: usize, error: FrameError) -> OpenError {

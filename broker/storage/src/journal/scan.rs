@@ -9,7 +9,7 @@
 
 use super::{
     chain::{FileWithHeader, RingFiles},
-    file::RingFile,
+    file::{RingFile, write_header},
     file_bytes::FileBytes,
     frame::Frame,
     frame_codec::FRAME_VERSION,
@@ -291,9 +291,8 @@ impl Scan {
     }
 
     fn keep_live(&mut self, entry: FileWithHeader, bytes: Option<FileBytes>, spans: Vec<Span>) {
-        let block_bytes = entry.header.block_bytes as usize;
         let bytes = bytes.map_or_else(Bytes::new, FileBytes::into_bytes);
-        self.live.push(LiveFile { file: entry.file, free_at: u64::MAX, bytes, spans, block_bytes });
+        self.live.push(LiveFile { file: entry.file, free_at: u64::MAX, bytes, spans, header: entry.header });
     }
 
     fn finish(&mut self, later_end: u64) {
@@ -314,6 +313,21 @@ impl Scan {
     /// Number of files that only a checkpoint can free.
     pub(crate) fn files_in_use(&self) -> usize {
         self.live.len()
+    }
+
+    /// Writes again what no sync is known to cover. A failed sync can leave it readable in a cache that counts it as written, so
+    /// that [`Scan::make_durable`] alone would skip it.
+    ///
+    /// # Errors
+    /// A write failed.
+    pub(crate) fn rewrite_unsynced(&self) -> DiskResult<()> {
+        for live in self.live.iter().filter(|live| live.free_at > self.synced) {
+            live.rewrite(self.synced)?;
+        }
+        // A frame or a later generation proves that a header was synced.
+        let newest = self.live.iter().find(|live| live.header.generation == self.generation_max);
+        let empty = newest.filter(|live| live.bytes_used() == 0);
+        empty.map_or(Ok(()), |live| write_header(&*live.file.file, &live.header))
     }
 
     /// Syncs the files that were read. An earlier process may have crashed between a write and its sync, so the caller

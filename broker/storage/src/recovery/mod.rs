@@ -66,6 +66,7 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     let mut recovered = recover(&files, &reserve, &options, clock.wall_ms())?;
     // Remove files and reuse journal files only after the frames and the checkpoint that allow it are durable. The
     // process that wrote them may have exited before syncing them.
+    reserve.with_space(|| recovered.scan.rewrite_unsynced())?;
     recovered.scan.make_durable()?;
     if disk.exists(&path.join(CHECKPOINT_FILE))? {
         disk.sync_dir(&path)?;

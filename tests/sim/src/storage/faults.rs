@@ -80,6 +80,7 @@ fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, 
     let Ok(mut run) = opened else {
         disk.set_fault(None);
         power_cut(&disk, settings, &model, &mut random)?;
+        restart_before_power_cut(&disk, settings, &model, &mut random)?;
         return Ok((Outcome::NotOpened, 0));
     };
     let mut step = Ok(true);
@@ -103,7 +104,9 @@ fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, 
     }
     disk.set_fault(None);
     let model = run.model.clone();
-    power_cut(&disk, settings, &model, &mut random).context(actions)?;
+    power_cut(&disk, settings, &model, &mut random).with_context(|| actions.clone())?;
+    drop(run);
+    restart_before_power_cut(&disk, settings, &model, &mut random).context(actions)?;
     Ok((if fenced { Outcome::Fenced } else { Outcome::Continued }, compactions))
 }
 
@@ -127,6 +130,22 @@ fn check_fenced(run: &mut Run) -> Result<()> {
         }
     }
     run.model.0.lock().check_reports()
+}
+
+/// A failed sync leaves pages that are readable and will never be written. A restarted store must not rely on them.
+fn restart_before_power_cut(
+    disk: &FaultyDisk,
+    settings: &Settings,
+    model: &SharedModel,
+    random: &mut ChaCha8Rng,
+) -> Result<()> {
+    let shared = SharedModel::default();
+    *shared.0.lock() = model.0.lock().after_power_cut();
+    let mut run = open(disk, settings, random.random(), shared, Tolerance::Nothing)
+        .context("restart after the fault")?;
+    run.append_to_all_logs()?;
+    run.sync()?;
+    power_cut(disk, settings, &run.model, random).context("after a restart")
 }
 
 /// Simulates power loss, then checks that the recovered logs match the model and accept appends.
