@@ -63,8 +63,9 @@ impl Replicas {
     /// Repairs every corrupt replica whose missing records another replica or the remote store has. Returns whether any
     /// corruption remains. Blocking.
     pub fn repair(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
-        let mut damage_remains = false;
-        for partition in self.inner.table.all() {
+        let partitions = self.inner.table.all();
+        let mut attempts = Vec::new();
+        for partition in &partitions {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else {
                 partition.set_unrepairable_from(None);
@@ -74,9 +75,15 @@ impl Replicas {
             let is_leader = record.leader == Some(job.broker());
             let pointer = image.tiering.pointer(partition.id).filter(|_| self.has_remote_copies());
             let may_use_store = pointer.is_some_and(|pointer| pointer.kind == TierKind::Tier || is_leader);
-            let result = job.run(may_use_store);
+            attempts.push((partition, may_use_store, job.repair_from_replicas(may_use_store), job));
+        }
+        // The store comes last, so that its outage delays no repair from another replica.
+        let mut damage_remains = false;
+        for (partition, may_use_store, result, job) in attempts {
+            // Start again, because the store may be compacted further than the pieces that replicas have supplied.
+            let result = result.unwrap_or_else(|| job.repair(true));
             let is_final = may_use_store && result.as_ref().is_err_and(|error| !error.awaits_store());
-            partition.set_unrepairable_from(log.first_damaged().filter(|_| is_final));
+            partition.set_unrepairable_from(job.log.first_damaged().filter(|_| is_final));
             if let Err(error) = result {
                 tracing::warn!(event = "repair_postponed", topic_id = %partition.id.topic,
                     partition = partition.id.partition.get(), %error, "cannot repair the corrupt replica yet");
@@ -123,15 +130,15 @@ struct RepairJob<'a> {
 }
 
 impl RepairJob<'_> {
-    fn run(&self, may_use_store: bool) -> Result<(), RepairJobError> {
-        if !may_use_store || !self.sources().is_empty() {
-            match self.repair(false) {
-                // Start again, because the store may be compacted further than the pieces that replicas have supplied.
-                Err(RepairJobError::NoSource { .. }) if may_use_store => {}
-                result => return result,
-            }
+    /// Returns `None` if the store must supply the records.
+    fn repair_from_replicas(&self, may_use_store: bool) -> Option<Result<(), RepairJobError>> {
+        if may_use_store && self.sources().is_empty() {
+            return None;
         }
-        self.repair(true)
+        match self.repair(false) {
+            Err(RepairJobError::NoSource { .. }) if may_use_store => None,
+            result => Some(result),
+        }
     }
 
     fn repair(&self, uses_store: bool) -> Result<(), RepairJobError> {

@@ -155,6 +155,8 @@ impl StoreListener for ReplicaTable {
 
     fn damage_cleared(&self, log: LogId) {
         self.shared.mark_damage_changed(log);
+        // Repairs run in the order of the offsets, so that of a later range may succeed now.
+        self.damage_events.send_modify(|_| {});
     }
 
     fn cleaning_changed(&self, log: LogId) {
