@@ -110,7 +110,9 @@ fn record(context: &Context, result: Result<(), TierError>) {
 fn allow_deletion(context: &Context, before: LocalDeletion, result: &Result<(), TierError>) -> LocalDeletion {
     let deletion = match crate::audit::local_deletion(before, result) {
         // Without a proof, a replica avoids only the losses that the metadata has.
-        LocalDeletion::OnFullDisk if context.losses.has_unrecorded() => LocalDeletion::OnlyToCatchUp,
+        LocalDeletion::OnFullDisk | LocalDeletion::OnlyToCatchUp if context.losses.has_unrecorded() => {
+            LocalDeletion::Never
+        }
         deletion => deletion,
     };
     if before == LocalDeletion::StoreMissing && deletion != before {

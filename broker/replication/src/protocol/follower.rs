@@ -26,7 +26,7 @@ pub(crate) struct FollowerState {
     /// The log was empty in this leader epoch. Removing a replica ends the epoch, so the cleaning floor has waited for it since.
     pub(crate) was_empty: bool,
     pub(crate) durability: Durability,
-    is_below_min_isr: bool,
+    pub(crate) is_below_min_isr: bool,
     /// Leader epochs that began with a recorded loss.
     losses: Vec<LeaderEpoch>,
     /// See [`PartitionRecord::unconfirmed_epoch`].

@@ -16,7 +16,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// When a broker may delete its copy of uploaded records. Total retention and DeleteRecords apply regardless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LocalDeletion {
-    /// Never: the broker has no store, has not checked it yet, or is rejected by it.
+    /// Never: the broker has no store, has not checked it yet, is rejected by it, or has an unrecorded loss in an outage.
     #[default]
     Never,
     /// Only to join the ISR: the store does not respond, and may lack the marker.

@@ -7,7 +7,7 @@
 
 use super::TierState;
 use crate::{
-    partition::Partition,
+    partition::{Partition, Role},
     protocol::tiered_prefix::diverges,
     setup::is_planted,
     stream::tier_schedule::{LocalDeletion, ProofPurpose, ProofRequest},
@@ -69,9 +69,10 @@ impl Partition {
         let deletion = *self.shared.tiers.local_deletion.lock();
         let state = self.state.lock();
         let Some(tier) = state.tier.tiered() else { return local_start };
-        // The leader has freed these batches, so only the store could repair them.
+        // The leader has freed these batches, so only the store could repair them, and producers are waiting for this follower.
         if let Some(end) = corrupt_end
             && purpose == ProofPurpose::Follow
+            && matches!(&state.role, Role::Follower(followed) if followed.state.is_below_min_isr)
             && tier.may_skip_proof(deletion, local_start..end)
         {
             return end;

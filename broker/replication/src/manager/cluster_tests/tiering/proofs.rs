@@ -116,15 +116,16 @@ fn follower_without_a_proof_joins_a_new_leader_that_has_freed_segments() {
 }
 
 #[test]
-fn follower_drops_corruption_that_its_leader_has_freed_only_during_an_outage() {
+fn follower_drops_corruption_that_its_leader_has_freed_only_if_an_outage_stops_producers() {
     use LocalDeletion::*;
-    for (deletion, is_reported, rejoins) in [
-        (OnlyToCatchUp, false, true),
-        (OnFullDisk, false, true),
-        (OnFullDisk, true, false),
-        (WithProof, false, false),
-        (Never, false, false),
-        (StoreMissing, false, false),
+    for (deletion, min_isr, is_reported, rejoins) in [
+        (OnlyToCatchUp, "2", false, true),
+        (OnFullDisk, "2", false, true),
+        (OnFullDisk, "1", false, false),
+        (OnFullDisk, "2", true, false),
+        (WithProof, "2", false, false),
+        (Never, "2", false, false),
+        (StoreMissing, "2", false, false),
     ] {
         let (mut cluster, partition) = uploaded();
         let follower = cluster.followers(partition)[0];
@@ -132,6 +133,13 @@ fn follower_drops_corruption_that_its_leader_has_freed_only_during_an_outage() {
         if is_reported {
             report_lost(&mut cluster, partition, 0..1);
         }
+        cluster.commit(Command::AlterTopic {
+            topic: partition.topic,
+            partitions: None,
+            assignment: Vec::new(),
+            set: [("min.insync.replicas".into(), min_isr.into())].into(),
+            reset: Vec::new(),
+        });
         cluster.damage_files(follower, partition, "01.log");
         cluster.advance_time(Duration::from_millis(200));
         assert!(cluster.read(follower, partition, 1).is_err());
@@ -139,8 +147,10 @@ fn follower_drops_corruption_that_its_leader_has_freed_only_during_an_outage() {
         cluster.advance_time(Duration::from_secs(2));
         assert!(!cluster.record(partition).isr.contains(BrokerId(follower)));
 
+        let repair_task = cluster.member(follower).replicas.damage_events();
         cluster.member(follower).replicas.set_local_deletion(deletion);
         cluster.member(follower).replicas.maintain();
+        assert_eq!(repair_task.has_changed().unwrap(), rejoins, "{deletion:?}");
         cluster.apply_images();
         cluster.advance_time(Duration::from_secs(2));
         // The intact record at offset 2 still needs a proof.
