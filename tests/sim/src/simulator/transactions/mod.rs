@@ -215,8 +215,9 @@ impl World {
             .iter()
             .find(|other| to != Some(other.id) && request.receiver(&other.applied_image()) == Some(other.id));
         // Only that broker's own metadata could send the client back, and the frozen coordinator responds to nothing.
-        let deposed =
-            deposed.filter(|_| self.env.settings.queue_fault != Some(QueueFault::FrozenCoordinator));
+        let is_frozen =
+            self.env.settings.queue_fault == Some(QueueFault::FrozenCoordinator) && !self.nemesis.is_over();
+        let deposed = deposed.filter(|_| !is_frozen);
         if let Some(deposed) = deposed.filter(|_| self.env.random.random_bool(request.return_probability())) {
             to = Some(deposed.id);
         }
