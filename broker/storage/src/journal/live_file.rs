@@ -1,7 +1,7 @@
 //! A scanned journal file that a checkpoint has not freed yet, and the replay of its frames.
 
 use super::{
-    file::RingFile,
+    file::{RingFile, write_header},
     frame::Frame,
     frame_codec::{FRAME_VERSION, FrameError, FrameHead, decode},
     header::FileHeader,
@@ -41,9 +41,16 @@ impl LiveFile {
         Ok(())
     }
 
-    /// Writes the blocks of the frames from the sequence `from` again, unchanged.
-    pub(super) fn rewrite(&self, from: u64) -> DiskResult<()> {
+    /// Writes the blocks that no sync is known to cover again, unchanged. The frames below `synced` are covered.
+    pub(super) fn rewrite_unsynced(&self, synced: u64) -> DiskResult<()> {
         let file = &self.file.file;
+        // Any frame proves that the header was synced. On a disk with larger blocks, the header's block may hold frames.
+        if self.bytes_used() == 0 && self.file.data_start() == self.header.data_start() {
+            return write_header(&**file, &self.header);
+        }
+        // The frames after corruption record later syncs.
+        let frames = self.spans.iter().flat_map(|span| self.frames(*span, synced));
+        let from = frames.map(|(head, _)| head.position.synced).fold(synced, u64::max);
         let block = file.block_bytes();
         for span in &self.spans {
             let ranges = self.frames(*span, from).map(|(_, range)| range);

@@ -9,7 +9,7 @@
 
 use super::{
     chain::{FileWithHeader, RingFiles},
-    file::{RingFile, write_header},
+    file::RingFile,
     file_bytes::FileBytes,
     frame::Frame,
     frame_codec::FRAME_VERSION,
@@ -321,13 +321,9 @@ impl Scan {
     /// # Errors
     /// A write failed.
     pub(crate) fn rewrite_unsynced(&self) -> DiskResult<()> {
-        for live in self.live.iter().filter(|live| live.free_at > self.synced) {
-            live.rewrite(self.synced)?;
-        }
-        // A frame or a later generation proves that a header was synced.
+        // A generation begins only after the sync of the previous one.
         let newest = self.live.iter().find(|live| live.header.generation == self.generation_max);
-        let empty = newest.filter(|live| live.bytes_used() == 0);
-        empty.map_or(Ok(()), |live| write_header(&*live.file.file, &live.header))
+        newest.map_or(Ok(()), |live| live.rewrite_unsynced(self.synced))
     }
 
     /// Syncs the files that were read. An earlier process may have crashed between a write and its sync, so the caller

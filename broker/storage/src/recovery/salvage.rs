@@ -13,7 +13,7 @@ use crate::{
         files::SegmentFiles,
         hole::Hole,
         layout::{LOGS_DIRECTORY, LogFile, SegmentId, log_of_directory},
-        scan::{ByteRange, Paging, Walk, WalkError},
+        scan::{ByteRange, Paging, Walk, WalkError, read_batch},
     },
     state::LogState,
 };
@@ -257,13 +257,22 @@ impl Replay<'_> {
             paging: Paging::Read,
         };
         let mut walk = Walk::new(&*open.file, byte_range);
+        let mut salvaged = Vec::new();
         while let Some(batch) = next_intact(&mut walk, state.latest_epoch())? {
             let header = *batch.header();
             let begins_epoch = state.latest_epoch().is_none_or(|latest| latest.get() < header.leader_epoch);
+            salvaged.push((walk.position, header));
             walk.advance(&header);
             state.record_batch(&header, batch.marker(), self.now_ms);
             state.dirty = true;
             self.missing.recovered += if begins_epoch { 2 } else { 1 };
+        }
+        // The batches may be only in pages that a failed sync has marked clean. The walk maps those pages, so it ends first.
+        drop(walk);
+        for (position, header) in salvaged {
+            if let Some(batch) = read_batch(&*open.file, position, &header)? {
+                self.reserve.with_space(|| open.file.write_at(position, &[&**batch.bytes()]))?;
+            }
         }
         Ok(())
     }
