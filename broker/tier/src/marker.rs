@@ -106,18 +106,12 @@ fn record(context: &Context, result: Result<(), TierError>) {
     status.marker_error = result.err().map(|error| error.to_string());
 }
 
-/// Passes the result of a read of the marker to the replicas, and returns their new rule.
+/// Passes the result of a read of the marker to the replicas, and returns the rule that the store alone allows.
 fn allow_deletion(context: &Context, before: LocalDeletion, result: &Result<(), TierError>) -> LocalDeletion {
-    let deletion = match crate::audit::local_deletion(before, result) {
-        // Without a proof, a replica avoids only the losses that the metadata has.
-        LocalDeletion::OnFullDisk | LocalDeletion::OnlyToCatchUp if context.losses.has_unrecorded() => {
-            LocalDeletion::Never
-        }
-        deletion => deletion,
-    };
+    let deletion = crate::audit::local_deletion(before, result);
     if before == LocalDeletion::StoreMissing && deletion != before {
         context.losses.on_store_returned();
     }
-    context.replicas.set_local_deletion(deletion);
+    context.replicas.set_local_deletion(context.losses.restrict(deletion));
     deletion
 }
