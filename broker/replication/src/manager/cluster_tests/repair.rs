@@ -30,7 +30,7 @@ impl Cluster {
             let path = entry.expect("an entry").path();
             if path.to_string_lossy().ends_with(suffix) {
                 let mut bytes = std::fs::read(&path).expect("read");
-                bytes[70] ^= 1;
+                bytes[67] ^= 1;
                 std::fs::write(&path, bytes).expect("written");
             }
         }
