@@ -85,8 +85,8 @@ def added_broker(cluster: Cluster, topics: Topics) -> Allowance:
     if (largest := max(cluster.logged(broker, "reassignment_started", "partitions"), default=1)) < min(50, share / 2):
         raise CheckFailed(f"the balancer started at most {largest} small copies in one step")
     # A move of a replica takes up to three commands, and a change of the preferred leader takes two.
-    # The plan also evens out the other brokers and each topic, which can double the moves.
-    return Allowance(2 * 3 * share + 2 * metrics(broker)["leader_partitions"])
+    # The plan also evens out the other brokers and each topic, which may add a third.
+    return Allowance(4 * share + 2 * metrics(broker)["leader_partitions"])
 
 
 def drained_broker(cluster: Cluster, _: Topics) -> Allowance:

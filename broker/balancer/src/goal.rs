@@ -5,6 +5,8 @@ use crate::Usage;
 
 const KIB: f64 = 1024.0;
 const MIB: f64 = KIB * KIB;
+/// The unit in which most file systems allocate space.
+const BLOCK: f64 = 4.0 * KIB;
 
 /// A quantity to even out. A more important goal sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
@@ -28,24 +30,6 @@ impl Goal {
             Self::Leaders => usage.leaders,
         }) as f64
     }
-
-    /// The distance from `share` within which a broker counts as balanced. Always positive.
-    pub(crate) fn tolerance(self, share: f64) -> f64 {
-        match self {
-            Self::Disk => (share * 0.05).max(128.0 * KIB),
-            Self::Traffic => (share * 0.10).max(64.0 * KIB),
-            Self::Replicas | Self::Leaders => (share * 0.05).max(0.5),
-        }
-    }
-
-    /// The distance from `share` beyond which continuous balancing starts a rebalance.
-    pub(crate) fn trigger(self, share: f64) -> f64 {
-        match self {
-            Self::Disk => (share * 0.10).max(32.0 * MIB),
-            Self::Traffic => (share * 0.25).max(4.0 * MIB),
-            Self::Replicas | Self::Leaders => (share * 0.25).max(100.0),
-        }
-    }
 }
 
 /// A broker's fair share of the cluster's total usage.
@@ -63,28 +47,47 @@ impl Share {
         goal.of(self.total) * if goal == Goal::Disk { self.disk_fraction } else { self.even_fraction }
     }
 
+    /// The distance from the share within which a broker counts as balanced. Always positive.
+    pub(crate) fn tolerance(&self, goal: Goal) -> f64 {
+        let share = self.of(goal);
+        match goal {
+            // Without a block for each replica, thousands of nearly empty replicas would move to offset a few megabytes.
+            Goal::Disk => (share * 0.05).max(128.0 * KIB).max(self.of(Goal::Replicas) * BLOCK),
+            Goal::Traffic => (share * 0.10).max(64.0 * KIB),
+            Goal::Replicas | Goal::Leaders => (share * 0.05).max(0.5),
+        }
+    }
+
+    /// The distance from the share beyond which continuous balancing starts a rebalance.
+    fn trigger(&self, goal: Goal) -> f64 {
+        match goal {
+            Goal::Disk => (2.0 * self.tolerance(goal)).max(32.0 * MIB),
+            Goal::Traffic => (self.of(goal) * 0.25).max(4.0 * MIB),
+            Goal::Replicas | Goal::Leaders => (self.of(goal) * 0.25).max(100.0),
+        }
+    }
+
     /// The signed distance of `usage` from the share, in tolerances. From -1 to 1 the broker is balanced.
     pub(crate) fn deviation(&self, goal: Goal, usage: Usage) -> f64 {
-        let share = self.of(goal);
-        (goal.of(usage) - share) / goal.tolerance(share)
+        (goal.of(usage) - self.of(goal)) / self.tolerance(goal)
     }
 
     /// The penalty for the distance beyond the tolerance. It is convex, so it also favours moves between two brokers on
     /// the same side of their shares. Each move lowers the sum over all brokers, so a search cannot cycle.
     pub(crate) fn cost(&self, goal: Goal, usage: Usage) -> f64 {
         let excess = (self.deviation(goal, usage).abs() - 1.0).max(0.0);
-        excess * excess * goal.tolerance(self.of(goal))
+        excess * excess * self.tolerance(goal)
     }
 
     /// Whether `usage` is beyond the trigger.
     pub(crate) fn is_triggered(&self, goal: Goal, usage: Usage) -> bool {
-        self.distance(goal, usage) > goal.trigger(self.of(goal))
+        self.distance(goal, usage) > self.trigger(goal)
     }
 
     /// Whether a broker that is beyond the trigger comes closer to its share by at least half of the trigger.
     pub(crate) fn is_relieved(&self, goal: Goal, before: Usage, after: Usage) -> bool {
         let gain = self.distance(goal, before) - self.distance(goal, after);
-        self.is_triggered(goal, before) && gain >= goal.trigger(self.of(goal)) / 2.0
+        self.is_triggered(goal, before) && gain >= self.trigger(goal) / 2.0
     }
 
     fn distance(&self, goal: Goal, usage: Usage) -> f64 {

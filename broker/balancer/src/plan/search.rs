@@ -17,7 +17,7 @@ enum Sweep {
     Leaders,
     /// Like `FittingReplicas`, but only where that also spreads the replica's topic, which saves copies later.
     SpreadingReplicas,
-    /// Move replicas, without pushing a broker beyond the opposite end of its tolerance.
+    /// Move replicas, without pushing a broker past the other one and beyond the opposite end of its tolerance.
     FittingReplicas,
     /// Move any replica that helps.
     AnyReplicas,
@@ -151,7 +151,7 @@ impl<'a, 'c> Search<'a, 'c> {
             goals.iter().flatten().any(|goal| {
                 let share = node.share.of(*goal);
                 let before = goal.of(node.usage);
-                before + goal.of(added) - share > goal.tolerance(share).max((before - share).abs())
+                before + goal.of(added) - share > node.share.tolerance(*goal).max((before - share).abs())
             })
         }
     }
@@ -170,8 +170,10 @@ impl<'a, 'c> Search<'a, 'c> {
         let gap = from.share.deviation(goal, from.usage) - to.share.deviation(goal, to.usage);
         let source = from.share.deviation(goal, from_after);
         let target = to.share.deviation(goal, to_after);
+        // Unequal racks can keep both brokers on one side of their shares, so a step that keeps their order always fits.
+        let overshoots = target > source && (source < -1.0 || target > 1.0);
         // A step that mostly reverses the imbalance would be undone by a small change in load.
-        if target - source > gap / 2.0 || (must_fit && (source < -1.0 || target > 1.0)) {
+        if target - source > gap / 2.0 || (must_fit && overshoots) {
             return false;
         }
         let before = |goal| from.share.cost(goal, from.usage) + to.share.cost(goal, to.usage);

@@ -1,6 +1,6 @@
 //! The spread of each topic over the brokers.
 
-use super::{GIB, apply, grown};
+use super::{GIB, MIB, apply, grown};
 use crate::{Cluster, plan};
 
 /// Rebalances, and returns the number of new replicas.
@@ -30,6 +30,33 @@ fn new_broker_gets_its_share_of_each_topic_without_extra_copies() {
             assert!(leaders.iter().all(|count| (4..=6).contains(count)), "{leaders:?}");
         }
     }
+}
+
+/// Twelve brokers in three racks with 1,200 equal partitions, and a new broker, whose share of its rack is 240 replicas.
+fn grown_in_one_rack(size_bytes: u64) -> Cluster {
+    let mut cluster = grown(13, 1200, size_bytes);
+    cluster.brokers.iter_mut().for_each(|broker| broker.rack = Some((broker.id % 3).to_string()));
+    for (first, partition) in (0..).zip(&mut cluster.partitions) {
+        partition.topic = partition.id / 120;
+        partition.replicas = (first..first + 3).map(|broker| broker % 12).collect();
+    }
+    cluster
+}
+
+#[test]
+fn new_broker_in_the_largest_rack_needs_few_extra_copies() {
+    for size_bytes in [0, GIB] {
+        let copies = rebalance(&mut grown_in_one_rack(size_bytes));
+        assert!((220..=260).contains(&copies), "{copies}");
+    }
+}
+
+#[test]
+fn nearly_empty_replicas_do_not_move_to_offset_a_small_one() {
+    let mut cluster = grown_in_one_rack(400);
+    cluster.brokers.pop();
+    cluster.partitions[0].load.size_bytes = MIB;
+    assert_eq!(rebalance(&mut cluster), 0);
 }
 
 #[test]
