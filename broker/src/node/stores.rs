@@ -180,7 +180,7 @@ async fn open_replicas(
         }
         if let Some(torn) = &report.torn_tail {
             tracing::info!(
-                "truncated the journal after its last complete frame; no synced record is missing: {torn}"
+                "truncated the journal after its last complete frame; the rest is not marked as synced: {torn}"
             );
         }
         // These are logged only here. The partitions keep reporting any problem that recovery could not repair.
