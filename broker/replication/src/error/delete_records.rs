@@ -46,7 +46,7 @@ pub enum DeleteRecordsError {
     /// The leader has deleted the records, but the ISR is below its minimum. A replica that still has them may become
     /// the next leader.
     #[error(
-        "{in_sync} replicas are in sync, but {min_isr} must delete the records (min.insync.replicas) or they may reappear after a leader change: retry when more are in sync"
+        "the leader has deleted the records, but they may reappear after a leader change, because only {in_sync} of the required {min_isr} replicas (min.insync.replicas) are in sync: retry when more are"
     )]
     NotEnoughReplicas {
         /// Size of the ISR.
