@@ -104,7 +104,7 @@ struct Shared {
 }
 
 /// A follower that was offline does not know what is committed, but two logs with the same epoch at an offset are equal up to
-/// there.
+/// there. Returns `None` if they share no epoch, or if this broker no longer has the log: it then has nothing to offer or keep.
 async fn shared(context: &Context, manifest: &Manifest) -> Option<Shared> {
     let log = context.replicas.log(manifest.partition)?;
     let high_watermark = context.replicas.describe(manifest.partition)?.high_watermark;

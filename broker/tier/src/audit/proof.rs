@@ -160,6 +160,7 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     };
     let offsets = offsets.start..first_last_copy(&lost, &readable, offsets.end);
     let Some(id) = pointer.manifest.filter(|_| !offsets.is_empty()) else {
+        // The offsets below the pointer's start are deleted, and need no objects.
         return Ok(Proof::Below(offsets.start));
     };
     let confirmation = async {
