@@ -16,7 +16,7 @@ fn examples_appear_in_their_commands_help_and_succeed() -> Result<()> {
     ensure!(examples.lines().count() >= 30, "{examples}");
     for line in examples.lines() {
         let help = cairn.run_in_shell(&format!("{line} --help"))?.expect_code(0)?;
-        // Help wraps long lines.
+        // Help may align an example with spaces.
         let words = Vec::from_iter(help.text()?.split_whitespace()).join(" ");
         ensure!(words.contains(line), "{line} is not in {words}");
         cairn.run_in_shell(line)?.expect_code(0).with_context(|| line.to_owned())?;

@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 /// Printed at the end of `cairn acl --help`.
 pub(crate) const EXAMPLES: &str = "\
 Examples:
+  cairn acl mode audit                                                       log what ACLs would deny
   cairn acl allow shop --operation write --topic orders                      a producer
   cairn acl allow billing --operation read --topic orders --group billing    a consumer
   cairn acl allow billing --operation all --topic billing- --prefixed        all of a team's topics
   cairn acl allow prometheus --operation describe --cluster                  metrics and status
   cairn acl deny '*' --operation all --topic '*' --host 10.9.0.0/16          a subnet
-  cairn acl mode audit                                                       log what ACLs would deny
 ";
 
 /// Subcommands of `acl`.
