@@ -4,7 +4,7 @@ use super::{GROUP, TOPIC, configure, expect_counts, produce, start};
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode, queues_client::QueuesClient};
 use cairn_tests::waiting::eventually;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 use tonic::transport::Channel;
 
 #[derive(Clone)]
@@ -63,6 +63,34 @@ async fn receipt_does_not_match_a_record_of_a_recreated_topic() -> Result<()> {
     let results = worker.send(AcknowledgementType::Accept, &[old, new]).await?;
     assert_eq!(results, [ErrorCode::NotAssigned, ErrorCode::None]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 3, 3).await?;
+    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
+    for partition in 0..3 {
+        produce(&client, partition, &["a"]).await?;
+    }
+    let takes_all = async || {
+        let taken = worker.take(3, 20_000).await?;
+        worker.send(AcknowledgementType::Return, &taken).await?;
+        Ok((taken.len() == 3).then_some(()))
+    };
+    eventually("every partition delivers", takes_all).await?;
+
+    eventually("the slow leader delivers too", async || {
+        cluster.pause(3, true)?;
+        let resume = async {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            cluster.pause(3, false)
+        };
+        let (taken, resumed) = tokio::join!(takes_all(), resume);
+        resumed.and(taken)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,6 +24,9 @@ const ROUND_MAX: Duration = Duration::from_secs(2);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Once one leader has records, the first round waits this long for the others. Otherwise the nearest would always go first.
 const GRACE: Duration = Duration::from_millis(100);
+/// A quarter of the calls wait this long instead. Otherwise a distant or busy leader would deliver nothing while another has records.
+/// The other calls keep their rate beside a leader that does not respond.
+const LONG_GRACE: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(
@@ -151,7 +154,11 @@ async fn find_ready(
     };
     let mut probes = leaders.into_iter().map(probe).collect::<FuturesUnordered<_>>();
     let mut ready = Vec::new();
-    let grace = if wait.is_zero() { GRACE } else { Duration::ZERO };
+    let grace = match wait.is_zero() {
+        true if random_index().is_multiple_of(4) => LONG_GRACE,
+        true => GRACE,
+        false => Duration::ZERO,
+    };
     loop {
         let next = match ready.is_empty() {
             true => probes.next().await,
@@ -246,7 +253,7 @@ async fn take_locally(
     Ok(v1::TakeResponse { records: page.records, ..Default::default() })
 }
 
-/// Chooses the leader or the partition that goes first. A counter could stay in step with a worker's calls, and skip some.
+/// Chooses the grace, and what goes first. A counter could stay in step with a worker's calls, and skip some.
 fn random_index() -> usize {
     usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0)
 }
