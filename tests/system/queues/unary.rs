@@ -68,29 +68,32 @@ async fn receipt_does_not_match_a_record_of_a_recreated_topic() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> {
     let fixture = crate::fixture()?;
-    let (cluster, client) = start(&fixture, 3, 3).await?;
-    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
-    let worker = Worker::connect(&cluster.addresses()[0]).await?;
-    for partition in 0..3 {
+    let (cluster, client) = start(&fixture, 5, 5).await?;
+    configure(&client, &[]).await?;
+    for partition in 0..5 {
         produce(&client, partition, &["a"]).await?;
     }
-    let takes_all = async || {
-        let taken = worker.take(3, 20_000).await?;
-        worker.send(AcknowledgementType::Return, &taken).await?;
-        Ok((taken.len() == 3).then_some(()))
-    };
-    eventually("every partition delivers", takes_all).await?;
-
-    eventually("the slow leader delivers too", async || {
-        cluster.pause(3, true)?;
-        let resume = async {
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            cluster.pause(3, false)
+    // A broker with a replica of the queue's state delays all leaders alike. At least one of four has none.
+    for slow in 1..=4 {
+        let worker = Worker::connect(&cluster.addresses()[usize::from(slow)]).await?;
+        let takes_all = async || {
+            let taken = worker.take(5, 20_000).await?;
+            worker.send(AcknowledgementType::Return, &taken).await?;
+            Ok((taken.len() == 5).then_some(()))
         };
-        let (taken, resumed) = tokio::join!(takes_all(), resume);
-        resumed.and(taken)
-    })
-    .await
+        eventually("every partition delivers", takes_all).await?;
+        eventually("the slow leader delivers too", async || {
+            cluster.pause(slow, true)?;
+            let resume = async {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                cluster.pause(slow, false)
+            };
+            let (taken, resumed) = tokio::join!(takes_all(), resume);
+            resumed.and(taken)
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
