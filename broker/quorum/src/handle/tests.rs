@@ -1,7 +1,7 @@
 //! Tests of the metadata on a real directory: proposals, reopening, snapshots and lost snapshot copies.
 
 use super::*;
-use crate::{METADATA_DIRECTORY, MetadataDamage, MetadataOptions};
+use crate::{METADATA_DIRECTORY, MetadataDamage, MetadataOptions, raft::VoterRecord};
 use cairn_base::ids::MetadataIndex;
 use cairn_base::{
     clock::SystemClock,
@@ -152,9 +152,13 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
     let options = MetadataOptions { snapshot_after_commands: 5, ..MetadataOptions::default() };
     let handle = Handle::open(setup(directory.path(), options.clone())).expect("it opens");
     bootstrap(&handle);
-    for number in 10..30 {
+    // Snapshots and purges run in the background. Until the first purge, the log alone is enough.
+    let is_purged = (10..2_000).any(|number| {
         handle.propose_blocking(create(number, 2)).expect("created");
-    }
+        let voter = VoterRecord::read(&*OsDisk::shared(), &directory.path().join(METADATA_DIRECTORY));
+        voter.expect("a voter file").and_then(|voter| voter.purged).is_some_and(|purged| purged.index > 0)
+    });
+    assert!(is_purged);
     let before = handle.image();
     handle.close().expect("closed");
     for name in crate::snapshot::SNAPSHOT_FILES {
