@@ -85,6 +85,7 @@ impl Log {
             // Publish before notifying, or the listener could still find the replica intact and report nothing.
             self.engine.publish(&self.core, &state);
             drop(state);
+            self.engine.work.request_checkpoint_of(self.core.id);
             tracing::error!(event = "batches_quarantined", log = %self.core.id, from = %range.from, to = %range.to, file = %range.file.display(),
                 position, detail = %range.detail, "damaged batches are quarantined: reads of these offsets fail");
             self.engine.commits.notify_damage(self.core.id, &range);

@@ -65,6 +65,24 @@ fn any_flipped_segment_byte_is_detected_and_the_rest_is_served() {
 }
 
 #[test]
+fn known_corruption_of_an_idle_log_survives_a_kill() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    closed_store(&path);
+    let (store, _) = open(&path);
+    store.maintain();
+    flip(&segments(&path)[1], 100);
+    let log = store.log(LOG).expect("there");
+    assert!(readable(&log).len() < 200);
+    let found = log.first_damaged().expect("found");
+    store.maintain();
+    drop((log, store));
+
+    let (store, _) = open(&path);
+    assert_eq!(store.log(LOG).expect("there").first_damaged(), Some(found));
+}
+
+#[test]
 fn adjacent_corrupt_batches_affect_no_others() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
