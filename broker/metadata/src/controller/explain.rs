@@ -188,7 +188,8 @@ impl Reason {
                 format!("Start {}: the missing records are repaired from there.", format_one_of(others))
             }
             Self::Damaged { .. } => {
-                "No other replica has these records: check the disk, and restore from a backup if there is one. A topic in the remote store is repaired from there: see `cairn tier status`."
+                "No other replica has these records: check the disk, and restore from a backup if there is one. A topic in the remote store is repaired from there: see `cairn tier status`. \
+                 If no copy exists, waiting does not help: see `cairn doctor explain disk-corrupt`."
                     .into()
             }
             Self::Disk { disk: DiskCondition::Full, broker } => {
