@@ -3,7 +3,8 @@
 //! to any number of consecutive startups. Another program can take whatever is released, especially if the broker is
 //! killed at that moment, so a small write releases only a sixteenth of the reserve.
 //!
-//! An open transaction suspends retention, so the appends that end one may keep a part of the reserve ([`Claim`]).
+//! An open transaction suspends retention, so the appends that end one may keep a part of the reserve ([`Claim`]). So may the
+//! copy that a follower makes before it truncates.
 //!
 //! Invariants:
 //! * While the reserve is incomplete, other appends and the journal's ring get no new space. Freed space refills the

@@ -5,7 +5,7 @@ use crate::{
     protocol::follower::{FollowerState, Truncation},
 };
 use cairn_base::{ids::Offset, levels::Feature};
-use cairn_storage::{Log, TruncateError};
+use cairn_storage::{Log, TruncateError, Urgency};
 use std::sync::Arc;
 
 impl Partition {
@@ -92,7 +92,12 @@ impl Partition {
         if end >= log.end() || !follower.may_drop_acknowledged() {
             return true;
         }
-        match log.quarantine_tail(end, follower.leader_epoch) {
+        let urgency = match follower.is_below_min_isr {
+            true if self.settings().holds_decisions => Urgency::BlocksDecisions,
+            true => Urgency::Awaited,
+            false => Urgency::Backlog,
+        };
+        match log.quarantine_tail(end, follower.leader_epoch, urgency) {
             Ok((from, file)) => {
                 tracing::warn!(event = "log_kept", topic_id = %self.id.topic, partition = self.id.partition.get(),
                     committed = from < follower.high_watermark,

@@ -1,7 +1,8 @@
 //! Copies batches to quarantine before a truncation that may drop acknowledged records.
 
 use crate::{
-    Log, ReadError, Residency, TruncateError,
+    Log, ReadError, Residency, TruncateError, Urgency,
+    engine::reserve::{CHUNK_BYTES_MIN, Claim},
     segment::layout::{LogFile, QUARANTINE_DIRECTORY, SegmentId, TEMPORARY_SUFFIX},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -16,12 +17,16 @@ impl Log {
     /// needs little extra space. Returns the first offset of the copy, and its file. `leader_epoch` is the current one, and
     /// distinguishes the copies of one offset. The caller must prevent appends.
     ///
+    /// The copy is permanent, so it may use the reserve only if it is short and the partition waits for this replica. The
+    /// deletions that would free space wait too.
+    ///
     /// # Errors
     /// The copy is incomplete. The log is unchanged.
     pub fn quarantine_tail(
         &self,
         from: Offset,
         leader_epoch: LeaderEpoch,
+        urgency: Urgency,
     ) -> Result<(Offset, PathBuf), TruncateError> {
         let engine = &*self.engine;
         let disk = &*engine.files.disk;
@@ -34,14 +39,18 @@ impl Log {
         let name = LogFile::Segment(SegmentId::original(from)).name();
         let file = directory.join(&name);
         let temporary = directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
-        // The copy is permanent, so it may not use the reserve.
+        let claim = match urgency {
+            Urgency::Backlog => None,
+            Urgency::Awaited => Some(Claim::Marker),
+            Urgency::BlocksDecisions => Some(Claim::Decision),
+        };
         let write = || {
-            disk.create_dir(&quarantine)?;
-            disk.create_dir(&directory)?;
+            self.with_claim(claim, CHUNK_BYTES_MIN, || disk.create_dir(&quarantine))?;
+            self.with_claim(claim, CHUNK_BYTES_MIN, || disk.create_dir(&directory))?;
             // The file exists if the truncation failed after an earlier call.
             if !disk.exists(&file)? {
-                self.copy_batches(from, &temporary)?;
-                disk.rename(&temporary, &file)?;
+                self.copy_batches(from, &temporary, claim)?;
+                self.with_claim(claim, 0, || disk.rename(&temporary, &file))?;
             }
             [&directory, &quarantine, &engine.files.path].into_iter().try_for_each(|path| disk.sync_dir(path))
         };
@@ -55,17 +64,21 @@ impl Log {
     }
 
     /// Writes the readable batches from `offset` on to a new file, and syncs it.
-    fn copy_batches(&self, mut offset: Offset, path: &Path) -> DiskResult<()> {
-        let target = self.engine.files.disk.open(path, OpenMode::CreateOrTruncate, Caching::Buffered)?;
+    fn copy_batches(&self, mut offset: Offset, path: &Path, claim: Option<Claim>) -> DiskResult<()> {
+        let create = || self.engine.files.disk.open(path, OpenMode::CreateOrTruncate, Caching::Buffered);
+        let target = self.with_claim(claim, CHUNK_BYTES_MIN, create)?;
         let end = self.end();
         let mut position = 0;
         while offset < end {
             let next = match self.read(offset, end, READ_BYTES, Residency::MayBlock) {
                 Ok(run) if run.bytes.is_empty() => run.next_offset,
                 Ok(run) => {
-                    target.allocate(position, run.bytes.len() as u64)?;
+                    let bytes = run.bytes.len() as u64;
+                    // A copy that fails later would leave the reserved space to other programs.
+                    let claim = claim.filter(|_| run.next_offset >= end);
+                    self.with_claim(claim, bytes, || target.allocate(position, bytes))?;
                     target.write_at(position, &[&run.bytes])?;
-                    position += run.bytes.len() as u64;
+                    position += bytes;
                     run.next_offset
                 }
                 Err(ReadError::Damaged { to, .. }) => to,
@@ -76,5 +89,18 @@ impl Log {
             offset = if next > offset { next } else { end };
         }
         target.sync_data()
+    }
+
+    /// `run` must not read the log, because the reserve is locked after a log's state.
+    fn with_claim<T>(
+        &self,
+        claim: Option<Claim>,
+        bytes: u64,
+        mut run: impl FnMut() -> DiskResult<T>,
+    ) -> DiskResult<T> {
+        match claim {
+            Some(claim) => self.engine.reserve.with_claim(claim, bytes, run),
+            None => run(),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Recovery on a full disk needs no space for deleted records.
+//! A replica that restarts on a full disk can recover its logs, and truncate them to follow a new leader.
 
 use super::full_ring::{NoopListener, batch};
 use anyhow::Result;
@@ -9,7 +9,7 @@ use cairn_base::{
 use cairn_sim::faulty_disk::FaultyDisk;
 use cairn_storage::{
     CommitDriver, DeletionCause, JournalOptions, LogOptions, OpenError, RecoveryReport, Store, StoreOptions,
-    StoreSetup,
+    StoreSetup, TruncateError, Urgency,
 };
 use std::{
     path::{Path, PathBuf},
@@ -73,4 +73,27 @@ fn recovery_allocates_no_space_for_deleted_records() -> Result<()> {
     disk.set_capacity(None);
     log.append(&batch(100)?, LeaderEpoch(1))?;
     Ok(store.close()?)
+}
+
+#[test]
+fn only_a_short_and_awaited_copy_to_quarantine_uses_the_reserve() -> Result<()> {
+    for urgency in [Urgency::Awaited, Urgency::BlocksDecisions] {
+        let disk = FaultyDisk::new(3);
+        let (store, _) = open(&disk)?;
+        let log = store.create_log(LogId(1), Offset(0), LogOptions::default())?;
+        for bytes in [40_000, 100] {
+            log.append(&batch(bytes)?, LeaderEpoch(1))?;
+        }
+        store.sync()?;
+        store.maintain();
+        disk.set_capacity(Some(disk.used_bytes()));
+
+        let copy = |from, urgency| log.quarantine_tail(Offset(from), LeaderEpoch(2), urgency);
+        assert!(matches!(copy(1, Urgency::Backlog), Err(TruncateError::NoSpace(_))));
+        assert!(matches!(copy(0, urgency), Err(TruncateError::NoSpace(_))));
+        let (from, file) = copy(1, urgency)?;
+        assert_eq!(from, Offset(1));
+        assert!(disk.shared().exists(&file)?);
+    }
+    Ok(())
 }
