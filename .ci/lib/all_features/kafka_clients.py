@@ -84,6 +84,8 @@ class Topic:
             "auto.offset.reset": "error",
             "isolation.level": "read_committed",
             "check.crcs": True,
+            # Avoids a deadlock in librdkafka: see "A cluster without a quorum" in docs/reference/kafka.md.
+            "metadata.recovery.strategy": "none",
         }
         consumer = Consumer(settings(self.cluster, ADMIN) | options)
         consumer.assign([TopicPartition(self.name, index, positions.get(index, OFFSET_BEGINNING)) for index in range(self.partitions)])
