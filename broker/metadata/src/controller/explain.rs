@@ -188,7 +188,7 @@ impl Reason {
                 format!("Start {}: the missing records are repaired from there.", format_one_of(others))
             }
             Self::Damaged { .. } => {
-                "No other replica has these records: check the disk, and restore from a backup if there is one. A topic in the remote store is repaired from there: see `cairn tier status`. \
+                "No other replica is known to have these records: check the disk, and restore from a backup if there is one. A topic in the remote store is repaired from there: see `cairn tier status`. \
                  If no copy exists, waiting does not help: see `cairn doctor explain disk-corrupt`."
                     .into()
             }
@@ -294,8 +294,10 @@ fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
     }
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
-    let trusted = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
-    let best = trusted.clone().max_by_key(|end| end.recency(trusted.clone(), record));
+    let ends = ends.filter(|end| !record.suspects.contains(end.broker));
+    // A corrupt batch can be repaired after the election, whereas the records beyond the new leader's log are lost.
+    let trusted = ends.filter(|end| !end.suspect || (record.unfit.contains(end.broker) && end.end.get() > 0));
+    let best = trusted.clone().max_by_key(|end| (end.recency(trusted.clone(), record), !end.suspect));
     let is_automatic = record.election_durability() == Durability::Fsync
         && cause != LossCause::LostDirectory
         && has_enough_candidates(record);

@@ -133,3 +133,30 @@ fn manual_election_is_advised_if_too_few_replicas_are_trusted() {
         assert!(advice.contains(expected), "{advice}");
     }
 }
+
+#[test]
+fn corrupt_replica_is_advised_only_if_its_log_is_longer() {
+    use cairn_base::ids::{LeaderEpoch, Offset};
+    let mut cluster = Cluster::with_brokers(2);
+    cluster.create_on(1, &[], &[1, 2]);
+    let mut record = cluster.record(1, 0).clone();
+    record.leader = None;
+    record.isr = set(&[]);
+    record.last_elr = set(&[1]);
+    record.unfit = set(&[1]);
+    record.recovery_state = RecoveryState::Suspect(LossCause::DamagedLog);
+    let report = |broker, end| crate::ReportedLogEnd {
+        broker: BrokerId(broker),
+        broker_epoch: cluster.epoch(broker),
+        last_epoch: LeaderEpoch(0),
+        end: Offset(end),
+        suspect: broker == 1,
+        history: None,
+    };
+    for (corrupt_end, expected) in [(11, "elect broker 1"), (10, "elect broker 2")] {
+        let log_ends = vec![report(2, 10), report(1, corrupt_end)];
+        record.leaderless = Some(Box::new(crate::Leaderless { log_ends, ..Default::default() }));
+        let advice = explain_no_leader(&cluster.state, &record).advice();
+        assert!(advice.contains(expected), "{advice}");
+    }
+}
