@@ -108,6 +108,8 @@ impl Log {
         self.engine.work.schedule_compaction(self.core.id);
         self.engine.mark_dirty(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
+        drop(state);
+        self.engine.work.request_checkpoint_of(self.core.id);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");
     }
 
