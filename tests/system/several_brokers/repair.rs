@@ -45,8 +45,11 @@ fn value(number: usize) -> String {
 
 /// A topic of several segments on all three brokers.
 async fn fill(client: &Client) -> Result<()> {
-    let topic = NewTopic::named("t").replication_factor(3).config("segment.bytes", "65536");
-    client.admin().create_topic(topic).await?;
+    fill_topic(client, NewTopic::named("t").replication_factor(3)).await
+}
+
+async fn fill_topic(client: &Client, topic: NewTopic) -> Result<()> {
+    client.admin().create_topic(topic.config("segment.bytes", "65536")).await?;
     let producer = client.producer().batch_bytes(2000).build().await?;
     let mut deliveries = Vec::new();
     for number in 0..RECORDS {
@@ -82,6 +85,38 @@ async fn consumers_are_unaffected_by_corruption_that_replicas_can_repair() -> Re
     .await?;
     read_all(&client).await?;
     eventually("a healed segment", async || Ok((!segment.exists()).then_some(()))).await?;
+    client.close().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_complete_replica_leads_again_after_restarting_with_corruption() -> Result<()> {
+    let fixture = fixture()?;
+    let mut options = ClusterOptions::of(3).expecting_warnings();
+    options.expected_warnings.push("damaged batches are quarantined".into());
+    let mut cluster = Cluster::start(&fixture, &options)?;
+    let client = cluster.client().await?;
+    fill_topic(&client, NewTopic::named("t").replication_factor(2).config("min.insync.replicas", "1"))
+        .await?;
+    let first = super::failover::wait_for_leader(&client, "t").await?;
+    // A clean stop writes the segments.
+    cluster.stop(first)?;
+    cluster.start_one(first)?;
+    super::failover::wait_for_leader(&client, "t").await?;
+    let partitions = client.admin().describe_topic("t").await?.partitions;
+    let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
+    let second =
+        replicas.filter_map(|id| u8::try_from(*id).ok()).find(|id| *id != first).context("a follower")?;
+    cluster.stop(second)?;
+    let segments = full_segments(&cluster.data(first)?)?;
+    let segment = segments.get(segments.len() / 2).context("a full segment")?;
+    tree::flip_bit(segment, fs::metadata(segment)?.len() / 2, 3)?;
+    ensure!(read_all(&client).await.is_err(), "the only running replica is corrupt");
+    cluster.stop(first)?;
+    cluster.start_some(&[first, second])?;
+    eventually("a healed segment", async || Ok((!segment.exists()).then_some(()))).await?;
+    super::failover::wait_for_leader(&client, "t").await?;
+    read_all(&client).await?;
     client.close().await;
     Ok(())
 }

@@ -79,6 +79,9 @@ impl ClusterState {
             }
             if context.level.allows(Feature::ComparedLogs) && !is_planted!(context, RestartedReplicaTrusted) {
                 changed.restarted = changed.restarted.union(&BrokerSet::one(broker));
+                changed
+                    .last_known_leader
+                    .take_if(|last| *last == broker && stop.may_have_lost_tail(partition, broker));
             }
             let change = Change {
                 isr: partition.isr.without(broker),

@@ -49,6 +49,25 @@ impl PartitionRecord {
         })
     }
 
+    /// Returns the last leader if no replica is complete, and nothing but corrupt batches is known against its log.
+    pub(crate) fn corrupt_last_leader(&self) -> Option<BrokerId> {
+        let last = self.last_known_leader.filter(|_| self.leader.is_none() && self.elr.is_empty())?;
+        let is_contradicted = |own: ReportedLogEnd| {
+            let mut others = self.log_ends().filter(|log| !self.suspects.contains(log.broker));
+            !own.history.unwrap_or_default().only_corrupt
+                || others.any(|log| {
+                    (log.last_epoch, log.end) > (own.last_epoch, own.end)
+                        || (self.is_evidence(&log)
+                            && log.history.unwrap_or_default().high_watermark > own.end)
+                })
+        };
+        // After a quorum recovery, there may have been later leaders.
+        let is_known = self.recovery_state != RecoveryState::Suspect(LossCause::Accepted);
+        let was_complete = is_known && self.last_elr.contains(last) && !self.suspects.contains(last);
+        let own = self.log_ends().find(|log| log.broker == last);
+        (was_complete && self.unfit.contains(last) && !own.is_some_and(is_contradicted)).then_some(last)
+    }
+
     /// Whether a log is evidence against other logs. One that predates a loss event may hold records that were given up.
     fn is_evidence(&self, log: &ReportedLogEnd) -> bool {
         !log.suspect
@@ -77,6 +96,29 @@ pub(super) fn elect_by_comparison(after: &mut PartitionRecord, context: &Partiti
     drop_outdated(after);
     let resigned = after.leaderless.as_ref().and_then(|leaderless| leaderless.resigned);
     let decision = compare(after, resigned, context);
+    apply_decision(after, decision, resigned, context);
+}
+
+/// Lets a leader with corrupt batches resume if no replica can replace it. It would have continued had it not stopped, and
+/// only a leader can repair those batches from a shorter log.
+pub(super) fn reelect_corrupt_leader(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
+    let Some(last) = after.corrupt_last_leader() else { return };
+    let compared = after.compared_replicas();
+    let running = compared.filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
+    let awaited = running.filter(|broker| broker == last || can_serve(after, context, broker));
+    let have_reported = awaited.iter().all(|broker| after.log_ends().any(|log| log.broker == broker));
+    if have_reported && running.contains(last) && (running.len() > 1 || compared.len() <= 2) {
+        after.recovery_state = RecoveryState::Recovered;
+        apply_decision(after, Decision::Unconfirmed(last), None, context);
+    }
+}
+
+fn apply_decision(
+    after: &mut PartitionRecord,
+    decision: Decision,
+    resigned: Option<BrokerId>,
+    context: &PartitionContext<'_>,
+) {
     if matches!(decision, Decision::Confirmed(_) | Decision::Unconfirmed(_))
         && after.replicas.iter().any(|broker| (context.eligibility)(broker) == Eligibility::Ineligible)
     {

@@ -2,7 +2,7 @@
 //! the ISR and the ELR, completes reassignments, elects the leader and asserts the invariants.
 
 use super::{
-    comparison::elect_by_comparison,
+    comparison::{elect_by_comparison, reelect_corrupt_leader},
     context::{Change, PartitionContext, can_serve, is_unfit},
     dispute::Dispute,
     election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica},
@@ -52,6 +52,7 @@ pub(crate) fn reconcile(
             elect_by_comparison(&mut after, context);
         }
         elect_from_log_ends(&mut after, context);
+        reelect_corrupt_leader(&mut after, context);
     }
     clear_elr_at_min_isr(&mut after, context);
     prune_restarted(&mut after);

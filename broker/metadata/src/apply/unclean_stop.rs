@@ -2,6 +2,7 @@
 //! replicated records.
 
 use crate::{BrokerRecord, Durability, LossCause, PartitionRecord, Registration};
+use cairn_base::ids::BrokerId;
 
 /// How the previous incarnation stopped. Applies to all partitions of the broker.
 pub(crate) struct PreviousShutdown {
@@ -39,7 +40,12 @@ impl PreviousShutdown {
         if registration.suspect_logs.contains(&partition.log) {
             return Some(LossCause::DamagedLog);
         }
-        let is_async = partition.durability_of(registration.broker) == Durability::Async;
-        (is_async && !self.clean && !self.same_cache).then_some(LossCause::UncleanShutdown)
+        self.may_have_lost_tail(partition, registration.broker).then_some(LossCause::UncleanShutdown)
+    }
+
+    /// Whether the replica may have lost its newest records without any sign of that in its log.
+    pub(crate) fn may_have_lost_tail(&self, partition: &PartitionRecord, broker: BrokerId) -> bool {
+        let is_async = partition.durability_of(broker) == Durability::Async;
+        self.lost_directory || (is_async && !self.clean && !self.same_cache)
     }
 }

@@ -292,6 +292,15 @@ fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
     if !record.elr.is_empty() {
         return Reason::WaitingFor { waiting_for: record.elr.clone() };
     }
+    match record.corrupt_last_leader() {
+        Some(last) if !state.is_live(last) => {
+            return Reason::WaitingFor { waiting_for: BrokerSet::one(last) };
+        }
+        Some(last) if has_reported(last) && !waiting_for.is_empty() => {
+            return Reason::Comparing { waiting_for };
+        }
+        _ => {}
+    }
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
     let ends = ends.filter(|end| !record.suspects.contains(end.broker));

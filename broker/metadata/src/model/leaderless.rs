@@ -45,6 +45,9 @@ pub struct LogHistory {
     /// The last epoch but one that has records, and its end offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_epoch: Option<(LeaderEpoch, Offset)>,
+    /// The log is suspect only because some batches are corrupt. It has not lost its tail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_corrupt: bool,
 }
 
 /// A reported log end, as stored in the metadata.

@@ -232,7 +232,7 @@ pub struct PartitionRecord {
     /// Replicas that have not rejoined the ISR since tiering was turned off. Their logs may start after the leader's.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub unaligned: BrokerSet,
-    /// The most recent leader.
+    /// The most recent leader, until its registration shows that it may have lost its newest records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_known_leader: Option<BrokerId>,
     /// The current leader.

@@ -6,8 +6,14 @@ use cairn_metadata::LogHistory;
 
 impl Partition {
     /// Describes the log of a partition without a leader, up to the reported `end`.
-    pub(crate) fn log_history(&self, last_epoch: LeaderEpoch, end: Offset) -> Option<LogHistory> {
+    pub(crate) fn log_history(
+        &self,
+        last_epoch: LeaderEpoch,
+        end: Offset,
+        may_lack_tail: bool,
+    ) -> Option<LogHistory> {
         let log = self.log.as_ref()?;
+        let only_corrupt = self.is_damaged() && !may_lack_tail && self.failure().is_none();
         let previous_epoch = log.end_offset_for(LeaderEpoch(last_epoch.get() - 1));
         let previous_epoch = previous_epoch.filter(|(_, epoch_end)| *epoch_end > log.start());
         let state = self.state.lock();
@@ -17,6 +23,7 @@ impl Partition {
             start: state.tier.deleted_below(log.start()),
             high_watermark: high_watermark.unwrap_or(Offset::ZERO),
             previous_epoch: previous_epoch.map(|(epoch, epoch_end)| (epoch, epoch_end.min(end))),
+            only_corrupt,
         })
     }
 }

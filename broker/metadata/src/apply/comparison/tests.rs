@@ -29,7 +29,7 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64, history
         leader_epoch: cluster.record(1, 0).leader_epoch,
         last_epoch: LeaderEpoch(last_epoch),
         end: Offset(end),
-        suspect: false,
+        suspect: history.only_corrupt,
         history: Some(history),
     }];
     let epoch = cluster.epoch(broker);
@@ -146,5 +146,55 @@ fn resigned_leader_hands_over_only_to_a_complete_log() {
         assert_eq!(leader(&cluster), None);
         report(&mut cluster, 3, 0, 100, LogHistory { high_watermark: Offset(90), ..same_start() });
         assert_eq!(leader(&cluster), Some(expected));
+    }
+}
+
+/// Broker 3 was the only in-sync replica, and has restarted on another boot with corrupt batches in a log that ends at 40.
+fn with_corrupt_last_leader(durability: &str, only_corrupt: bool) -> Cluster {
+    let mut cluster = Cluster::with_brokers(3);
+    cluster.state.feature_level = FeatureLevel::LATEST;
+    cluster.create_on(1, &[("min.insync.replicas", "1"), ("durability", durability)], &[1, 2, 3]);
+    (1..=3).for_each(|broker| cluster.fence(broker));
+    let registration = Registration {
+        level_max: Some(FeatureLevel::LATEST),
+        boot_id: Some("another boot".into()),
+        suspect_logs: vec![cluster.record(1, 0).log],
+        ..cluster.registration(3)
+    };
+    cluster.start(registration);
+    report(&mut cluster, 3, 1, 40, LogHistory { only_corrupt, ..same_start() });
+    cluster
+}
+
+#[test]
+fn corrupt_last_leader_resumes_after_a_comparison() {
+    let mut cluster = with_corrupt_last_leader("fsync", true);
+    assert_eq!(explain(&cluster.state, partition(1, 0))[0], Reason::Comparing { waiting_for: set(&[1, 2]) });
+    restart(&mut cluster, 1);
+    assert_eq!(leader(&cluster), None);
+    report(&mut cluster, 1, 1, 30, same_start());
+    restart(&mut cluster, 2);
+    let record = cluster.record(1, 0);
+    assert_eq!(leader(&cluster), Some(3));
+    assert_eq!(record.unconfirmed_epoch, Some(record.leader_epoch));
+    assert_eq!(record.loss_events, []);
+    cluster.fence(3);
+    assert_eq!(explain(&cluster.state, partition(1, 0))[0], Reason::WaitingFor { waiting_for: set(&[3]) });
+}
+
+#[test]
+fn corrupt_last_leader_does_not_resume_if_it_may_lack_its_tail() {
+    let committed_more = LogHistory { high_watermark: Offset(41), ..same_start() };
+    let cases = [
+        ("async", true, 1, 30, same_start()),
+        ("fsync", false, 1, 30, same_start()),
+        ("fsync", true, 1, 41, same_start()),
+        ("fsync", true, 0, 41, committed_more),
+    ];
+    for (durability, only_corrupt, last_epoch, end, history) in cases {
+        let mut cluster = with_corrupt_last_leader(durability, only_corrupt);
+        restart(&mut cluster, 1);
+        report(&mut cluster, 1, last_epoch, end, history);
+        assert_eq!(leader(&cluster), None, "{:?}", cluster.record(1, 0));
     }
 }

@@ -14,7 +14,7 @@ use cairn_metadata::{
 
 /// Durability switches to confirm before checking for a newer image.
 const CONFIRMATIONS_MAX: usize = 64;
-/// Log ends per command. Each takes at most 350 bytes, and a command is limited to 2 MiB.
+/// Log ends per command. Each takes at most 370 bytes, and a command is limited to 2 MiB.
 const LOG_ENDS_MAX: usize = 5_000;
 
 /// Whether this replica now counts only synced records, but has not yet confirmed that the records it counted earlier
@@ -139,9 +139,12 @@ impl Reconciler {
         // An offline directory may hold a log that seems to be absent.
         let sees_all_logs = !self.stores.awaits_directory();
         let log_end = |id| {
-            let mut end = self.log_end(id, image.partition(id)?, sees_all_logs)?;
+            let partition = image.partition(id)?;
+            let mut end = self.log_end(id, partition, sees_all_logs)?;
+            let may_lack_tail = self.suspect.contains(&partition.log);
             let replica = self.table.get(id).filter(|_| image.feature_level.allows(Feature::ComparedLogs));
-            end.history = replica.and_then(|replica| replica.log_history(end.last_epoch, end.end));
+            end.history =
+                replica.and_then(|replica| replica.log_history(end.last_epoch, end.end, may_lack_tail));
             Some(end)
         };
         let ends: Vec<LogEnd> = wanted.into_iter().filter_map(log_end).collect();
