@@ -54,7 +54,7 @@ impl PartitionRecord {
         let last = self.last_known_leader.filter(|_| self.leader.is_none() && self.elr.is_empty())?;
         let is_contradicted = |own: ReportedLogEnd| {
             let mut others = self.log_ends().filter(|log| !self.suspects.contains(log.broker));
-            !own.history.unwrap_or_default().only_corrupt
+            own.corrupt_span().is_none()
                 || others.any(|log| {
                     (log.last_epoch, log.end) > (own.last_epoch, own.end)
                         || (self.is_evidence(&log)
@@ -65,7 +65,8 @@ impl PartitionRecord {
         let is_known = self.recovery_state != RecoveryState::Suspect(LossCause::Accepted);
         let was_complete = is_known && self.last_elr.contains(last) && !self.suspects.contains(last);
         let own = self.log_ends().find(|log| log.broker == last);
-        (was_complete && self.unfit.contains(last) && !own.is_some_and(is_contradicted)).then_some(last)
+        (was_complete && own.map_or_else(|| self.unfit.contains(last), |own| !is_contradicted(own)))
+            .then_some(last)
     }
 
     /// Whether a log is evidence against other logs. One that predates a loss event may hold records that were given up.
@@ -99,15 +100,19 @@ pub(super) fn elect_by_comparison(after: &mut PartitionRecord, context: &Partiti
     apply_decision(after, decision, resigned, context);
 }
 
-/// Lets a leader with corrupt batches resume if no replica can replace it. It would have continued had it not stopped, and
-/// only a leader can repair those batches from a shorter log.
+/// Lets a leader with corrupt batches resume if a shorter log can repair them, or if every log is corrupt. Otherwise each
+/// choice loses readable records, because a follower cannot catch up across a corrupt range.
 pub(super) fn reelect_corrupt_leader(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
     let Some(last) = after.corrupt_last_leader() else { return };
+    let log_of = |broker| after.log_ends().find(|log| log.broker == broker);
+    let Some(own) = log_of(last) else { return };
+    let Some((_, corrupt_end)) = own.corrupt_span() else { return };
     let compared = after.compared_replicas();
     let running = compared.filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
-    let awaited = running.filter(|broker| broker == last || can_serve(after, context, broker));
-    let have_reported = awaited.iter().all(|broker| after.log_ends().any(|log| log.broker == broker));
-    if have_reported && running.contains(last) && (running.len() > 1 || compared.len() <= 2) {
+    let have_reported = running.contains(last) && running.iter().all(|broker| log_of(broker).is_some());
+    let is_repairable = running.iter().filter_map(log_of).any(|log| !log.suspect && log.end >= corrupt_end);
+    let are_all_corrupt = compared.iter().all(|broker| log_of(broker).is_some_and(|log| log.suspect));
+    if have_reported && (is_repairable || (are_all_corrupt && corrupt_end < own.end)) {
         after.recovery_state = RecoveryState::Recovered;
         apply_decision(after, Decision::Unconfirmed(last), None, context);
     }

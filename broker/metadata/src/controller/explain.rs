@@ -3,7 +3,7 @@
 
 use crate::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LogState, LossCause, PartitionRecord,
-    RecoveryState,
+    RecoveryState, ReportedLogEnd,
     apply::reconcile::has_min_isr,
     throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS},
 };
@@ -304,13 +304,22 @@ fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
     let ends = ends.filter(|end| !record.suspects.contains(end.broker));
-    // A corrupt batch can be repaired after the election, whereas the records beyond the new leader's log are lost.
-    let trusted = ends.filter(|end| !end.suspect || (record.unfit.contains(end.broker) && end.end.get() > 0));
+    let trusted = ends.filter(|end| !end.suspect || is_worth_electing(record, end));
     let best = trusted.clone().max_by_key(|end| (end.recency(trusted.clone(), record), !end.suspect));
     let is_automatic = record.election_durability() == Durability::Fsync
         && cause != LossCause::LostDirectory
         && has_enough_candidates(record);
     Reason::NoCompleteReplica { cause, best: best.map(|end| end.broker), is_automatic }
+}
+
+/// Whether a suspect log may keep more records than a shorter one. A follower can repair the corrupt ranges after the
+/// election, but only if its log reaches their end.
+fn is_worth_electing(record: &PartitionRecord, log: &ReportedLogEnd) -> bool {
+    let intact_end = record.log_ends().filter(|other| !other.suspect).map(|other| other.end).max();
+    let loses_more = log.corrupt_span().zip(intact_end).is_some_and(|((from, to), intact_end)| {
+        intact_end < to && intact_end.get() - from.get() >= log.end.get() - to.get()
+    });
+    record.unfit.contains(log.broker) && log.end.get() > 0 && !loses_more
 }
 
 /// Returns whether enough candidates can still report a trusted log end for an automatic election.

@@ -45,9 +45,9 @@ pub struct LogHistory {
     /// The last epoch but one that has records, and its end offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_epoch: Option<(LeaderEpoch, Offset)>,
-    /// The log is suspect only because some batches are corrupt. It has not lost its tail.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub only_corrupt: bool,
+    /// The start of the first corrupt range and the end of the last, if nothing else makes the log suspect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub corrupt: Option<(Offset, Offset)>,
 }
 
 /// A reported log end, as stored in the metadata.
@@ -103,6 +103,11 @@ impl PartitionRecord {
 }
 
 impl ReportedLogEnd {
+    /// See [`LogHistory::corrupt`].
+    pub(crate) fn corrupt_span(&self) -> Option<(Offset, Offset)> {
+        self.history?.corrupt
+    }
+
     /// Orders this log among `rivals`. A log whose records were all deleted has no last epoch. Its end was committed, so it
     /// competes by that alone, unless an earlier loss may have reused its offsets. An unaligned replica does not: it may
     /// have freed records that the others still retain.

@@ -13,7 +13,9 @@ impl Partition {
         may_lack_tail: bool,
     ) -> Option<LogHistory> {
         let log = self.log.as_ref()?;
-        let only_corrupt = self.is_damaged() && !may_lack_tail && self.failure().is_none();
+        let ranges = log.damaged_ranges();
+        let span = ranges.first().zip(ranges.last()).map(|(first, last)| (first.from, last.to));
+        let corrupt = span.filter(|_| !may_lack_tail && self.failure().is_none());
         let previous_epoch = log.end_offset_for(LeaderEpoch(last_epoch.get() - 1));
         let previous_epoch = previous_epoch.filter(|(_, epoch_end)| *epoch_end > log.start());
         let state = self.state.lock();
@@ -23,7 +25,7 @@ impl Partition {
             start: state.tier.deleted_below(log.start()),
             high_watermark: high_watermark.unwrap_or(Offset::ZERO),
             previous_epoch: previous_epoch.map(|(epoch, epoch_end)| (epoch, epoch_end.min(end))),
-            only_corrupt,
+            corrupt,
         })
     }
 }

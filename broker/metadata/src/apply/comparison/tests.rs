@@ -29,7 +29,7 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64, history
         leader_epoch: cluster.record(1, 0).leader_epoch,
         last_epoch: LeaderEpoch(last_epoch),
         end: Offset(end),
-        suspect: history.only_corrupt,
+        suspect: history.corrupt.is_some(),
         history: Some(history),
     }];
     let epoch = cluster.epoch(broker);
@@ -162,8 +162,22 @@ fn with_corrupt_last_leader(durability: &str, only_corrupt: bool) -> Cluster {
         ..cluster.registration(3)
     };
     cluster.start(registration);
-    report(&mut cluster, 3, 1, 40, LogHistory { only_corrupt, ..same_start() });
+    report(&mut cluster, 3, 1, 40, if only_corrupt { corrupt_up_to(30) } else { same_start() });
     cluster
+}
+
+fn corrupt_up_to(end: i64) -> LogHistory {
+    LogHistory { corrupt: Some((Offset(10), Offset(end))), ..same_start() }
+}
+
+#[test]
+fn corrupt_last_leader_resumes_once_every_log_is_known_to_be_corrupt() {
+    let mut cluster = with_corrupt_last_leader("fsync", true);
+    for (broker, expected) in [(1, None), (2, Some(3))] {
+        restart(&mut cluster, broker);
+        report(&mut cluster, broker, 1, 40, corrupt_up_to(20));
+        assert_eq!(leader(&cluster), expected);
+    }
 }
 
 #[test]
@@ -183,11 +197,12 @@ fn corrupt_last_leader_resumes_after_a_comparison() {
 }
 
 #[test]
-fn corrupt_last_leader_does_not_resume_if_it_may_lack_its_tail() {
+fn corrupt_last_leader_does_not_resume_if_that_could_lose_records() {
     let committed_more = LogHistory { high_watermark: Offset(41), ..same_start() };
     let cases = [
         ("async", true, 1, 30, same_start()),
         ("fsync", false, 1, 30, same_start()),
+        ("fsync", true, 1, 29, same_start()),
         ("fsync", true, 1, 41, same_start()),
         ("fsync", true, 0, 41, committed_more),
     ];

@@ -135,7 +135,7 @@ fn manual_election_is_advised_if_too_few_replicas_are_trusted() {
 }
 
 #[test]
-fn corrupt_replica_is_advised_only_if_its_log_is_longer() {
+fn corrupt_replica_is_advised_only_if_it_keeps_more_records() {
     use cairn_base::ids::{LeaderEpoch, Offset};
     let mut cluster = Cluster::with_brokers(2);
     cluster.create_on(1, &[], &[1, 2]);
@@ -153,8 +153,17 @@ fn corrupt_replica_is_advised_only_if_its_log_is_longer() {
         suspect: broker == 1,
         history: None,
     };
-    for (corrupt_end, expected) in [(11, "elect broker 1"), (10, "elect broker 2")] {
-        let log_ends = vec![report(2, 10), report(1, corrupt_end)];
+    record.last_known_leader = None;
+    let cases = [
+        (11, 5, "elect broker 1"),
+        (10, 5, "elect broker 2"),
+        (12, 11, "elect broker 2"),
+        (30, 11, "elect broker 1"),
+    ];
+    for (end, corrupt_end, expected) in cases {
+        let history =
+            Some(crate::LogHistory { corrupt: Some((Offset(4), Offset(corrupt_end))), ..Default::default() });
+        let log_ends = vec![report(2, 10), crate::ReportedLogEnd { history, ..report(1, end) }];
         record.leaderless = Some(Box::new(crate::Leaderless { log_ends, ..Default::default() }));
         let advice = explain_no_leader(&cluster.state, &record).advice();
         assert!(advice.contains(expected), "{advice}");

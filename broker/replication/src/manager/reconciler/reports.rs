@@ -14,7 +14,7 @@ use cairn_metadata::{
 
 /// Durability switches to confirm before checking for a newer image.
 const CONFIRMATIONS_MAX: usize = 64;
-/// Log ends per command. Each takes at most 370 bytes, and a command is limited to 2 MiB.
+/// Log ends per command. Each takes at most 410 bytes, and a command is limited to 2 MiB.
 const LOG_ENDS_MAX: usize = 5_000;
 
 /// Whether this replica now counts only synced records, but has not yet confirmed that the records it counted earlier
