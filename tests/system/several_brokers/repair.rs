@@ -122,6 +122,35 @@ async fn last_complete_replica_leads_again_after_restarting_with_corruption() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_are_corrupt_in_different_places_repair_each_other() -> Result<()> {
+    let fixture = fixture()?;
+    let mut options = ClusterOptions::of(3).expecting_warnings().argument("--scrub-interval-ms", "200");
+    options.expected_warnings.push("damaged batches are quarantined".into());
+    let mut cluster = Cluster::start(&fixture, &options)?;
+    let client = cluster.client().await?;
+    fill(&client).await?;
+    let mut segments = Vec::new();
+    for broker in cluster.ids() {
+        // A clean stop writes the segments.
+        cluster.stop(broker)?;
+        cluster.start_one(broker)?;
+        super::failover::wait_for_leader(&client, "t").await?;
+        let full = full_segments(&cluster.data(broker)?)?;
+        segments.push(full.get(2 * segments.len()).context("a full segment")?.clone());
+    }
+    for segment in &segments {
+        tree::flip_bit(segment, fs::metadata(segment)?.len() / 2, 3)?;
+    }
+    eventually("healed segments", async || {
+        Ok(segments.iter().all(|segment| !segment.exists()).then_some(()))
+    })
+    .await?;
+    read_all(&client).await?;
+    client.close().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_records_are_repaired_from_another_broker() -> Result<()> {
     let mut random = seed::random();
     let fixture = fixture()?;

@@ -247,10 +247,10 @@ impl RepairJob<'_> {
         self.replicas.inner.shared.broker
     }
 
+    /// Includes a corrupt leader, because all replicas may be corrupt in different places.
     fn sources(&self) -> Vec<BrokerId> {
         let others = self.record.isr.iter().filter(|member| Some(*member) != self.record.leader);
-        let is_candidate =
-            |member: &BrokerId| *member != self.broker() && !self.record.unfit.contains(*member);
-        self.record.leader.into_iter().chain(others).filter(is_candidate).collect()
+        let intact = others.filter(|member| !self.record.unfit.contains(*member));
+        self.record.leader.into_iter().chain(intact).filter(|member| *member != self.broker()).collect()
     }
 }
