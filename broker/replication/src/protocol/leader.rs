@@ -264,10 +264,19 @@ impl LeaderState {
         report.is_some_and(|report| (report.log_start..=report.replicated).contains(&offset))
     }
 
-    /// Whether another ISR member exists that has not reported corruption.
-    pub(crate) fn has_intact_follower(&self) -> bool {
-        let mut in_sync = self.metadata.isr.iter();
-        in_sync.any(|member| member != self.broker && !self.metadata.unfit.contains(member))
+    /// Whether a follower that has not reported corruption is in sync, or may be about to be. It cannot catch up if its log
+    /// ends below `corrupt_end`, the end of the leader's last corrupt range.
+    pub(crate) fn has_intact_follower(
+        &self,
+        corrupt_end: Offset,
+        may_join: impl Fn(BrokerId) -> bool,
+    ) -> bool {
+        let mut intact =
+            self.followers.iter().filter(|follower| !self.metadata.unfit.contains(follower.broker));
+        intact.any(|follower| {
+            let may_catch_up = follower.report.is_none_or(|report| report.replicated >= corrupt_end);
+            self.metadata.isr.contains(follower.broker) || (may_catch_up && may_join(follower.broker))
+        })
     }
 
     /// Whether the ISR is below its minimum, so that nothing can be committed.

@@ -176,7 +176,7 @@ impl<P: PartitionHandle> SharedState<P> {
     }
 
     /// Like `live`, for a broker that may join an ISR. The controller admits no broker whose disk has failed.
-    fn joinable(&self, broker: BrokerId) -> Option<BrokerEpoch> {
+    pub(crate) fn joinable(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         let may_join = |record: &&BrokerRecord| record.is_live() && record.disk != DiskCondition::Failed;
         self.brokers.read().get(&broker).filter(may_join).map(|record| record.epoch)
     }

@@ -49,6 +49,17 @@ fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_en
 }
 
 #[test]
+fn corrupt_leader_counts_on_a_running_follower_until_its_log_proves_too_short() {
+    let mut state = leader(metadata(1, 1, 1, 1), 10, 10, 4);
+    let is_running = |broker| broker == BrokerId(2);
+    assert!(!state.has_intact_follower(Offset(6), |_| false));
+    assert!(state.has_intact_follower(Offset(6), is_running));
+    report_offset(&mut state, 2, 5, 10);
+    assert!(!state.has_intact_follower(Offset(6), is_running));
+    assert!(state.has_intact_follower(Offset(5), is_running));
+}
+
+#[test]
 fn restarted_sole_leader_commits_its_durable_records() {
     let state = leader(metadata(1, 1, 1, 1), 10, 10, 4);
     assert_eq!(state.high_watermark(), Offset(10));
