@@ -87,6 +87,14 @@ impl ReportedLogEnd {
         self.start() >= other.start() && (is_prefix || history.high_watermark.max(history.start) >= other.end)
     }
 
+    /// Returns the offset below which an `older` log is known to match this one.
+    fn common_end(&self, older: &Self) -> Offset {
+        let previous_epoch = self.history.unwrap_or_default().previous_epoch;
+        let mut epoch_ends = previous_epoch.into_iter().chain([(self.last_epoch, self.end)]);
+        let shared = epoch_ends.find(|(epoch, _)| *epoch == older.last_epoch);
+        shared.map_or(older.history.unwrap_or_default().high_watermark, |(_, end)| end).min(older.end)
+    }
+
     fn start(&self) -> Offset {
         self.history.unwrap_or_default().start
     }
@@ -100,19 +108,18 @@ pub(super) fn elect_by_comparison(after: &mut PartitionRecord, context: &Partiti
     apply_decision(after, decision, resigned, context);
 }
 
-/// Lets a leader with corrupt batches resume if a shorter log can repair them, or if every log is corrupt. Otherwise each
-/// choice loses readable records, because a follower cannot catch up across a corrupt range.
+/// Lets a leader with corrupt batches resume if a shorter log can repair them. Otherwise each choice may lose readable
+/// records, because a follower cannot catch up across a corrupt range.
 pub(super) fn reelect_corrupt_leader(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
     let Some(last) = after.corrupt_last_leader() else { return };
     let log_of = |broker| after.log_ends().find(|log| log.broker == broker);
     let Some(own) = log_of(last) else { return };
     let Some((_, corrupt_end)) = own.corrupt_span() else { return };
-    let compared = after.compared_replicas();
-    let running = compared.filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
+    let running =
+        after.compared_replicas().filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     let have_reported = running.contains(last) && running.iter().all(|broker| log_of(broker).is_some());
-    let is_repairable = running.iter().filter_map(log_of).any(|log| !log.suspect && log.end >= corrupt_end);
-    let are_all_corrupt = compared.iter().all(|broker| log_of(broker).is_some_and(|log| log.suspect));
-    if have_reported && (is_repairable || (are_all_corrupt && corrupt_end < own.end)) {
+    let can_repair = |log: ReportedLogEnd| !log.suspect && own.common_end(&log) >= corrupt_end;
+    if have_reported && running.iter().filter_map(log_of).any(can_repair) {
         after.recovery_state = RecoveryState::Recovered;
         apply_decision(after, Decision::Unconfirmed(last), None, context);
     }

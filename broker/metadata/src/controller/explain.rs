@@ -92,6 +92,8 @@ pub enum Reason {
         broker: BrokerId,
         /// Whether a throttle with a rate of 0 stops the copy.
         is_paused: bool,
+        /// Whether the leader has corrupt records, at which the copy stops.
+        is_leader_corrupt: bool,
     },
     /// A replica has unreadable records.
     #[error("the replica on broker {broker} is damaged")]
@@ -180,6 +182,9 @@ impl Reason {
                 )
             }
             Self::BrokerShuttingDown { broker } => format!("Start broker {broker} again after its maintenance."),
+            Self::CatchingUp { is_leader_corrupt: true, .. } => {
+                "It cannot copy the leader's corrupt records. If it lacks them, waiting does not help: see `cairn doctor explain disk-corrupt`.".into()
+            }
             Self::CatchingUp { .. } | Self::Reassigning { .. } => "Wait: this completes automatically.".into(),
             Self::Damaged { intact: IntactReplica::Running, .. } => {
                 "Wait: it is repaired from another replica, unless its data directory is offline. Check the disk.".into()
@@ -361,7 +366,12 @@ fn explain_replica(
         // A replica being added is not a problem: the original replicas still exist.
         Some(registered) if registered.is_live() && record.adding.contains(broker) => None,
         Some(registered) if registered.is_live() => {
-            Some(Reason::CatchingUp { broker, is_paused: is_paused(state, id, record, broker) })
+            let is_leader_corrupt = record.leader.is_some_and(|leader| record.unfit.contains(leader));
+            Some(Reason::CatchingUp {
+                broker,
+                is_paused: is_paused(state, id, record, broker),
+                is_leader_corrupt,
+            })
         }
         _ => Some(Reason::BrokerDown { broker }),
     }

@@ -171,16 +171,6 @@ fn corrupt_up_to(end: i64) -> LogHistory {
 }
 
 #[test]
-fn corrupt_last_leader_resumes_once_every_log_is_known_to_be_corrupt() {
-    let mut cluster = with_corrupt_last_leader("fsync", true);
-    for (broker, expected) in [(1, None), (2, Some(3))] {
-        restart(&mut cluster, broker);
-        report(&mut cluster, broker, 1, 40, corrupt_up_to(20));
-        assert_eq!(leader(&cluster), expected);
-    }
-}
-
-#[test]
 fn corrupt_last_leader_resumes_after_a_comparison() {
     let mut cluster = with_corrupt_last_leader("fsync", true);
     assert_eq!(explain(&cluster.state, partition(1, 0))[0], Reason::Comparing { waiting_for: set(&[1, 2]) });
@@ -203,6 +193,8 @@ fn corrupt_last_leader_does_not_resume_if_that_could_lose_records() {
         ("async", true, 1, 30, same_start()),
         ("fsync", false, 1, 30, same_start()),
         ("fsync", true, 1, 29, same_start()),
+        ("fsync", true, 0, 35, same_start()),
+        ("fsync", true, 1, 40, corrupt_up_to(20)),
         ("fsync", true, 1, 41, same_start()),
         ("fsync", true, 0, 41, committed_more),
     ];
