@@ -118,7 +118,9 @@ pub(super) fn reelect_corrupt_leader(after: &mut PartitionRecord, context: &Part
     let running =
         after.compared_replicas().filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     let have_reported = running.contains(last) && running.iter().all(|broker| log_of(broker).is_some());
-    let can_repair = |log: ReportedLogEnd| !log.suspect && own.common_end(&log) >= corrupt_end;
+    let can_repair = |log: ReportedLogEnd| {
+        !log.suspect && !after.unfit.contains(log.broker) && own.common_end(&log) >= corrupt_end
+    };
     if have_reported && running.iter().filter_map(log_of).any(can_repair) {
         after.recovery_state = RecoveryState::Recovered;
         apply_decision(after, Decision::Unconfirmed(last), None, context);

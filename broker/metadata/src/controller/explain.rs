@@ -333,6 +333,7 @@ fn has_enough_candidates(record: &PartitionRecord) -> bool {
     let candidates = leaderless.candidates.union(&record.last_elr);
     let is_suspect = |broker: BrokerId| {
         record.suspects.contains(broker)
+            || record.unfit.contains(broker)
             || leaderless.log_ends.iter().any(|end| end.broker == broker && end.suspect)
     };
     let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);

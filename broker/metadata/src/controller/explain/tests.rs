@@ -127,8 +127,14 @@ fn manual_election_is_advised_if_too_few_replicas_are_trusted() {
     record.last_elr = set(&[1, 2, 3]);
     record.leaderless = Some(Default::default());
     record.recovery_state = RecoveryState::Suspect(LossCause::DamagedLog);
-    for (suspects, expected) in [(set(&[1]), "Start its other brokers"), (set(&[1, 2]), "disks mounted")] {
+    let cases = [
+        (set(&[1]), set(&[]), "Start its other brokers"),
+        (set(&[1, 2]), set(&[]), "disks mounted"),
+        (set(&[1]), set(&[2]), "disks mounted"),
+    ];
+    for (suspects, unfit, expected) in cases {
         record.suspects = suspects;
+        record.unfit = unfit;
         let advice = explain_no_leader(&ClusterState::new(), &record).advice();
         assert!(advice.contains(expected), "{advice}");
     }
