@@ -17,7 +17,10 @@ use crate::{
 };
 use cairn_checker::{history::Recorder, stopwatch::Stopwatch, workload::Workload};
 use cairn_client::ClusterStatus;
-use std::{convert::Infallible, time::Duration};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 use tokio::time::{sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,12 +81,14 @@ impl Experiment<'_> {
 
         self.workload.take_max_ack_latency();
         let before = self.workload.report();
-        let mut findings = Vec::new();
-        let clock = Stopwatch::start();
-        let recovery = tokio::select! {
-            recovery = experiment.disturb(injector, &step, &status, cold) => recovery,
-            never = watch_doctor(&global, &known, clock, &mut findings) => match never {},
-        };
+        let is_over = AtomicBool::new(false);
+        let disturb = Box::pin(async {
+            let recovery = experiment.disturb(injector, &step, &status, cold).await;
+            is_over.store(true, Ordering::Relaxed);
+            recovery
+        });
+        let watch = watch_doctor(&global, &known, Stopwatch::start(), &is_over);
+        let (recovery, findings) = tokio::join!(disturb, watch);
         if recovery.is_ok() {
             sleep(self.args.interval.0).await;
         }
@@ -228,15 +233,20 @@ async fn warnings(global: &GlobalArgs) -> Vec<Finding> {
     findings
 }
 
-/// Records each finding that is not among the `known` ones when it first appears.
+/// Returns each finding that is not among the `known` ones, and when it first appeared. The last examination always finishes,
+/// because its timeouts can outlast a short fault.
 async fn watch_doctor(
     global: &GlobalArgs,
     known: &[Finding],
     clock: Stopwatch,
-    found: &mut Vec<(Duration, Finding)>,
-) -> Infallible {
+    is_over: &AtomicBool,
+) -> Vec<(Duration, Finding)> {
+    let mut found: Vec<(Duration, Finding)> = Vec::new();
     loop {
         sleep(DOCTOR_INTERVAL).await;
+        if is_over.load(Ordering::Relaxed) {
+            return found;
+        }
         for finding in warnings(global).await {
             let is_same = |other: &Finding| {
                 (other.id, other.severity, &other.brokers) == (finding.id, finding.severity, &finding.brokers)
