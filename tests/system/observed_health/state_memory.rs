@@ -55,9 +55,13 @@ async fn floods_are_rejected_and_named() -> Result<()> {
         accepted += 1;
         ensure!(accepted <= PRODUCERS, "the flood has entered the reserve");
     }
-    // The broker may count a producer twice while its batch is in flight.
+    // If a producer's batch is in flight during the broker's periodic count, it counts twice until the next one.
     ensure!(accepted >= PRODUCERS - 1, "only {accepted} producers were accepted");
-    write(kafka, accepted, 0).await?;
+    eventually("room for the last producer", async || {
+        let (code, _) = write(&mut KafkaConnection::open(&address).await?, PRODUCERS - 1, 0).await?;
+        Ok(code.is_none().then_some(()))
+    })
+    .await?;
     expect_code(write(kafka, 5000, 0).await?.0, ErrorCode::NOT_ENOUGH_REPLICAS, "a new producer")?;
     expect_code(write(kafka, 5000, 1).await?.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, "its next batch")?;
     ensure!(write(kafka, 7, 0).await? == (ErrorCode::NONE, 7), "a retry was not recognized");
