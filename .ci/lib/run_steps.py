@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from runner import files, plan
-from runner.jobs import Job, show_logs, wait_for_jobs
+from runner.jobs import Job, show_logs, show_test_failures, wait_for_jobs
 from runner.plan import Result, State, Step, UsageError
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -146,6 +146,7 @@ class Run:
         running: list[Job] = []
         unshown: list[Job] = []
         passed: set[str] = set()
+        failed: list[Job] = []
         while True:
             fitting = [step for step in waiting if time.monotonic() + self.estimate(step) <= deadline]
             if step := plan.next_step(fitting, [job.step for job in running], passed):
@@ -155,12 +156,16 @@ class Run:
                     unshown.append(running[-1])
                 continue
             if not running:
+                for job in failed:
+                    show_test_failures(job.log)
                 return waiting
             for job in wait_for_jobs(running, unshown):
                 self.record(job)
                 running.remove(job)
                 if job.result == "passed":
                     passed.add(job.step.name)
+                else:
+                    failed.append(job)
                 if job.step.background:
                     unshown.append(job)
             show_logs(unshown)

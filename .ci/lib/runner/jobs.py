@@ -1,6 +1,7 @@
 """Runs a step's processes, and copies its log to standard output."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,6 +14,8 @@ from .plan import Step
 TIMEOUT_FACTOR = 5
 TIMEOUT_SECONDS_MIN = 40 * 60
 POLL_SECONDS = 0.1
+# The first lines of a failed Rust test's output, without its backtrace.
+TEST_FAILURE = re.compile(r"^---- .+ stdout ----\n(?:(?!---- |failures:|[Ss]tack backtrace:).*\n){0,20}", re.MULTILINE)
 
 
 class Job:
@@ -78,6 +81,11 @@ def show_logs(queue: list[Job]) -> None:
         if not queue[0].result:
             return
         del queue[0]
+
+
+def show_test_failures(log: Path) -> None:
+    """Repeats why tests failed, because a CI service may keep only the end of a long output."""
+    print(*TEST_FAILURE.findall(log.read_text(errors="replace")), sep="", end="")
 
 
 def wait_for_jobs(running: list[Job], queue: list[Job]) -> list[Job]:

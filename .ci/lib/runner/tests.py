@@ -115,6 +115,12 @@ class Runner(unittest.TestCase):
         self.assertEqual(len({each.seed for each in self.results() if each.step == "quick"}), 1)
         self.assertEqual(len(list(self.checkout.glob("target/checks/logs/*/*/quick.*.log"))), 2)
 
+    def test_run_ends_with_the_errors_of_failed_tests(self) -> None:
+        (self.checkout / "source").write_text("\n---- a::b stdout ----\nError: why\nStack backtrace:\n0: main")
+        self.commit()
+        output = self.expect("run", 1, "programs quick slow/a slow/b", BROKEN="quick")
+        self.assertIn("CPU-seconds)\n---- a::b stdout ----\nError: why\n\n== .ci/run", output)
+
     def test_failed_setup_blocks_its_steps_until_it_passes(self) -> None:
         self.expect("extended quick", 1, "programs", BROKEN="programs")
         self.expect("extended quick", 0, "programs quick")
