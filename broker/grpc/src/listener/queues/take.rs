@@ -22,11 +22,8 @@ use tokio::time::{sleep, timeout};
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// The time that a leader gets beyond the wait. It may have to open the queue's state.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Once one leader has records, the first round waits this long for the others. Otherwise the nearest would always go first.
-const GRACE: Duration = Duration::from_millis(100);
-/// A quarter of the calls wait this long instead. Otherwise a distant or busy leader would deliver nothing while another has records.
-/// The other calls keep their rate beside a leader that does not respond.
-const LONG_GRACE: Duration = Duration::from_millis(500);
+/// The shortest result of [`grace`].
+const GRACE_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(
@@ -154,15 +151,13 @@ async fn find_ready(
     };
     let mut probes = leaders.into_iter().map(probe).collect::<FuturesUnordered<_>>();
     let mut ready = Vec::new();
-    let grace = match wait.is_zero() {
-        true if random_index().is_multiple_of(4) => LONG_GRACE,
-        true => GRACE,
-        false => Duration::ZERO,
-    };
+    let random = random_index();
     loop {
-        let next = match ready.is_empty() {
-            true => probes.next().await,
-            false => timeout(grace, probes.next()).await.ok().flatten(),
+        let next = if ready.is_empty() {
+            probes.next().await
+        } else {
+            let grace = if wait.is_zero() { grace(random, call.time_left()) } else { Duration::ZERO };
+            timeout(grace, probes.next()).await.ok().flatten()
         };
         match next {
             Some((leader, Ok(response))) => ready.extend(response.ready.then_some(leader)),
@@ -172,6 +167,14 @@ async fn find_ready(
     }
     ready.sort_unstable();
     ready
+}
+
+/// Returns how long the first round waits for another leader once one has records. A quarter of the calls wait four times as long
+/// as the others, a quarter of those again, and so on. Every leader that responds before its timeout therefore gets a share of
+/// the calls, and most calls keep their rate beside one that does not. Half of the call's time is left to take the records.
+fn grace(random: usize, time_left: Duration) -> Duration {
+    let factor = 4_u32.saturating_pow(random.trailing_zeros() / 2);
+    GRACE_MIN.saturating_mul(factor).min(LEADER_TIMEOUT).min(time_left / 2)
 }
 
 async fn at_leader(
@@ -271,4 +274,23 @@ fn is_transient(code: ErrorCode) -> bool {
             | ErrorCode::ShuttingDown
             | ErrorCode::Throttled
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_leader_that_responds_in_time_gets_a_share_of_the_calls() {
+        let time_left = Duration::from_secs(30);
+        for (delay_ms, calls) in [(100, 64), (400, 16), (1_600, 4), (5_000, 1), (5_001, 0)] {
+            let waits = |random: &usize| grace(*random, time_left) >= Duration::from_millis(delay_ms);
+            assert_eq!((0..64).filter(waits).count(), calls, "{delay_ms} ms");
+        }
+    }
+
+    #[test]
+    fn grace_leaves_time_to_take_the_records() {
+        assert_eq!(grace(0, Duration::from_secs(1)), Duration::from_millis(500));
+    }
 }
