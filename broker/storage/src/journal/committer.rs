@@ -42,6 +42,8 @@ pub(super) struct Committer {
     ends: Vec<(LogId, JournalEnd)>,
     /// The log ends after all groups that are written but not synced.
     unsynced: Vec<(LogId, JournalEnd)>,
+    /// Whether one of those groups has a live append.
+    has_unsynced_live_append: bool,
     deferred: Deferred,
     cost: DiskCost,
     /// The disk operations of the current step.
@@ -55,6 +57,7 @@ impl Committer {
             group: Group::default(),
             ends: Vec::new(),
             unsynced: Vec::new(),
+            has_unsynced_live_append: false,
             deferred: Deferred::new(open_segments_max),
             cost: DiskCost::new(options),
             commit: Commit::default(),
@@ -215,6 +218,8 @@ impl Committer {
         let sequence = end.sequence + self.group.frames.len() as u64;
         self.group.collect_ends(end.sequence, &mut self.ends);
         self.commit.journal_bytes = padded;
+        self.commit.is_live = group.has_live_append;
+        self.has_unsynced_live_append |= group.has_live_append;
         let write = || file.write_at(end.position, &[bytes]);
         shared.timer.write(&*shared.clock, &mut self.commit.journal_time, write)?;
         let mut ring = shared.ring.lock();
@@ -259,6 +264,7 @@ impl Committer {
         // Notify the listener first, so that a caller waiting for this sync finds the log ends already advanced.
         shared.notify_listener(|listener| listener.synced(sequence, &self.unsynced));
         self.unsynced.clear();
+        self.commit.is_live |= std::mem::take(&mut self.has_unsynced_live_append);
         self.commit.durable_bytes = shared.group_synced(sequence);
         Ok(())
     }

@@ -6,7 +6,7 @@ use super::{
     frame_codec::{FramePosition, encode, encoded_bytes},
     header::GenerationEnd,
     in_place::{InPlace, Placement, location_of},
-    queue::State,
+    queue::{BatchLocation, State},
     ring::Ring,
     write_back::WriteBack,
 };
@@ -23,6 +23,8 @@ pub(super) struct GroupBytes {
     pub(super) ring_bytes: u64,
     /// Bytes of the frames as written, which excludes batches that stay in their segments.
     pub(super) written: usize,
+    /// Whether it has an append besides those of a backlog, which their appender has already synced.
+    pub(super) has_live_append: bool,
 }
 
 /// The frames of the current group, and where their batches go. Its buffers are reused.
@@ -55,6 +57,8 @@ impl Group {
             taken.bytes += frame_bytes;
             taken.written = written;
             taken.ring_bytes += (frame_bytes as u64).next_multiple_of(block);
+            taken.has_live_append |=
+                is_append(&queued.frame) && !matches!(queued.location, Some(BatchLocation::Synced));
             has_appends = appends;
             if let FrameBody::Append { batch, .. } = &queued.frame.body
                 && let Some((_, segment, position)) = location_of(queued)

@@ -49,6 +49,8 @@ pub(crate) struct Commit {
     pub(crate) segment_time: Duration,
     /// Bytes of all frames that became durable, with their batches.
     pub(crate) durable_bytes: usize,
+    /// Whether the step wrote or synced an append that is no part of a follower's backlog.
+    pub(crate) is_live: bool,
 }
 
 impl Commit {
@@ -115,9 +117,10 @@ impl DiskCost {
         }
     }
 
-    /// Whether a commit took clearly longer than a small one takes on the idle disk.
+    /// Whether a commit of live traffic took clearly longer than a small one takes on the idle disk. If other commits counted, a
+    /// follower that catches up would yield to itself.
     pub(crate) fn is_delayed(&self, commit: &Commit) -> bool {
-        self.sync.is_some_and(|sync| commit.time() > 2 * sync + Duration::from_millis(1))
+        commit.is_live && self.sync.is_some_and(|sync| commit.time() > 2 * sync + Duration::from_millis(1))
     }
 
     pub(crate) fn record(&mut self, commit: &Commit, options: &JournalOptions, now: Monotonic) {
@@ -293,7 +296,19 @@ mod tests {
         for _ in 0..100 {
             disk.cost.record(&write, &disk.options, disk.now);
         }
-        assert!(!disk.cost.is_delayed(&Commit { journal_time: disk.sync, ..Commit::default() }));
+        assert!(!disk.cost.is_delayed(&Commit {
+            journal_time: disk.sync,
+            is_live: true,
+            ..Commit::default()
+        }));
+    }
+
+    #[test]
+    fn only_live_traffic_counts_as_delayed() {
+        let disk = Fixture::new(1_000, 1);
+        let slow = Commit { journal_time: 10 * disk.sync, ..Commit::default() };
+        assert!(!disk.cost.is_delayed(&slow));
+        assert!(disk.cost.is_delayed(&Commit { is_live: true, ..slow }));
     }
 
     #[test]

@@ -7,8 +7,6 @@ use std::time::Duration;
 /// Each delayed commit makes background work yield for this much longer, up to [`YIELD_MAX`].
 const YIELD_STEP: Duration = Duration::from_millis(2_500);
 const YIELD_MAX: Duration = Duration::from_secs(10);
-/// Under full pressure, a pause is this many times as long as the operation before it.
-const PAUSE_FACTOR: f64 = 6.0;
 /// On a saturated disk an operation mostly waits for commits, so a longer pause would starve it.
 const PAUSE_MAX: Duration = Duration::from_millis(15);
 /// Commits that lack bandwidth grow until producers queue. A pause then lasts for this many commits, however short the operation
@@ -37,10 +35,11 @@ impl Pressure {
         now < self.yield_until
     }
 
-    pub(super) fn pause_after(&self, duration: Duration, now: Monotonic) -> Duration {
+    /// Returns the pause after an operation of `duration`. Under full pressure, it is `factor` times as long.
+    pub(super) fn pause_after(&self, duration: Duration, factor: f64, now: Monotonic) -> Duration {
         let share = self.yield_until.since(now).div_duration_f64(YIELD_MAX);
         let for_commits = (self.scarce_commit * SCARCE_PAUSE_COMMITS).min(SCARCE_PAUSE_MAX).mul_f64(share);
-        duration.mul_f64(PAUSE_FACTOR * share).min(PAUSE_MAX).max(for_commits)
+        duration.mul_f64(factor * share).min(PAUSE_MAX).max(for_commits)
     }
 }
 
@@ -57,7 +56,7 @@ mod tests {
                 pressure.record_delay(now);
                 pressure.record_commit(Duration::from_millis(commit_ms), lacks_bytes);
             }
-            let pause = pressure.pause_after(Duration::from_millis(1), now);
+            let pause = pressure.pause_after(Duration::from_millis(1), 6.0, now);
             assert!(pause.abs_diff(Duration::from_millis(pause_ms)) < Duration::from_micros(1), "{pause:?}");
         }
     }
@@ -69,11 +68,11 @@ mod tests {
         let mut pressure = Pressure::default();
         assert!(!pressure.is_active(at(1)));
         pressure.record_delay(at(1));
-        assert_eq!(pressure.pause_after(read, at(1)), Duration::from_millis(3));
+        assert_eq!(pressure.pause_after(read, 6.0, at(1)), Duration::from_millis(3));
         (0..100).for_each(|_| pressure.record_delay(at(1)));
-        assert_eq!(pressure.pause_after(read, at(1)), Duration::from_millis(12));
-        assert_eq!(pressure.pause_after(Duration::from_secs(1), at(1)), PAUSE_MAX);
-        assert_eq!(pressure.pause_after(read, at(6)), Duration::from_millis(6));
+        assert_eq!(pressure.pause_after(read, 6.0, at(1)), Duration::from_millis(12));
+        assert_eq!(pressure.pause_after(Duration::from_secs(1), 6.0, at(1)), PAUSE_MAX);
+        assert_eq!(pressure.pause_after(read, 6.0, at(6)), Duration::from_millis(6));
         assert!(!pressure.is_active(at(11)));
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! Checkpoints, write-back and new journal files take no slots. Appends depend on them, so they advance in proportion to the appends.
 //!
-//! Reads that live traffic waits for never yield: those of internal topics, for an in-sync follower, or near the log end. A
-//! follower far behind a saturated leader catches up only if its partitions receive less than its share of the disk.
+//! Reads that live traffic waits for never yield: those of internal topics, for an in-sync follower, or near the log end. Neither do
+//! the reads and writes with which a lagging follower only keeps up with its partitions' new records.
 
 use super::pressure::Pressure;
 use cairn_base::clock::{Monotonic, SharedClock};
@@ -29,6 +29,17 @@ pub(crate) enum Work {
     Cleanup,
 }
 
+impl Work {
+    /// Under full pressure, a pause is this many times as long as the operation before it.
+    fn pause_factor(self) -> f64 {
+        match self {
+            // The partition lacks a replica meanwhile, and the leaders also slow a catch-up that delays their producers.
+            Self::CatchUp => 1.0,
+            Self::ColdRead | Self::Cleanup => 6.0,
+        }
+    }
+}
+
 /// The scheduler of one disk.
 pub(crate) struct Scheduler {
     clock: SharedClock,
@@ -43,6 +54,7 @@ pub(crate) struct Scheduler {
 /// The right to run one background operation. Dropping it begins the pause.
 pub(crate) struct Slot<'a> {
     scheduler: &'a Scheduler,
+    work: Work,
     started_at: Monotonic,
 }
 
@@ -89,15 +101,15 @@ impl Scheduler {
         }
         let started_at = self.clock.now();
         *next_slot_at = Monotonic(started_at.0 + SLOT_TIME_MAX);
-        Some(Slot { scheduler: self, started_at })
+        Some(Slot { scheduler: self, work, started_at })
     }
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let Self { scheduler, started_at } = *self;
+        let Self { scheduler, work, started_at } = *self;
         let now = scheduler.clock.now();
-        let pause = scheduler.pressure.lock().pause_after(now.since(started_at), now);
+        let pause = scheduler.pressure.lock().pause_after(now.since(started_at), work.pause_factor(), now);
         let mut next_slot_at = scheduler.next_slot_at.lock();
         // Otherwise this slot has expired, and a later one has begun.
         if next_slot_at.0 == started_at.0 + SLOT_TIME_MAX {
