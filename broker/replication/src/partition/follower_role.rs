@@ -8,6 +8,7 @@ use super::{Effects, Partition, ReceiverQueue, Role, SharedState, State, leave_r
 use crate::{
     protocol::{
         follower::FollowerState,
+        log_growth::LogGrowth,
         messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     },
     setup::is_planted,
@@ -153,6 +154,7 @@ impl Partition {
             followed.is_paused = false;
             followed.state.next_offset = next_offset;
             followed.state.last_epoch = last_epoch;
+            followed.state.growth = LogGrowth::default();
             followed.queue_report(self, effects);
         }
     }
@@ -195,6 +197,9 @@ impl Partition {
         let follower = match &mut self.state.lock().role {
             Role::Follower(followed) if followed.state.expects(push.stream_id()) => {
                 followed.state.was_empty |= start == end;
+                if let Push::Records(pushed) = &push {
+                    followed.state.growth.record_end(pushed.high_watermark);
+                }
                 followed.state.clone()
             }
             _ => return false,
@@ -243,6 +248,7 @@ impl Partition {
         let needs_report = followed.state.on_appended(log.end(), replicated) || pushed.probe > followed.probe;
         followed.probe = followed.probe.max(pushed.probe);
         followed.state.last_epoch = last_epoch;
+        followed.state.growth.record_push(pushed.from, pushed.next_offset);
         match appended {
             Ok(()) if needs_report => followed.queue_report(self, effects),
             Ok(()) => {}

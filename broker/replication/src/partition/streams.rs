@@ -5,6 +5,7 @@
 use super::{Effects, Partition, QueueEntry, Role, SenderQueue, leader_role::LeaderRole};
 use crate::protocol::{
     leader::LeaderState,
+    log_growth::LogGrowth,
     messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     scheduler::Priority,
 };
@@ -37,6 +38,7 @@ struct PartitionStream {
     unsent_bytes: u64,
     /// The size of the last push that had records.
     last_push_bytes: usize,
+    growth: LogGrowth,
 }
 
 impl PartitionStream {
@@ -110,6 +112,7 @@ impl Streams {
             produced_bytes,
             unsent_bytes: 0,
             last_push_bytes: 0,
+            growth: LogGrowth::default(),
         });
     }
 
@@ -214,21 +217,24 @@ impl Partition {
         residency: Residency,
     ) -> SendOutcome {
         let Some(log) = &self.log else { return SendOutcome::Nothing };
-        let (stream_id, from) = match &mut self.state.lock().role {
-            Role::Leader(leading) => {
-                match leading.streams.on_sender(sender).filter(|stream| stream.stream_id.number == number) {
-                    Some(stream) => (stream.stream_id, stream.cursor),
-                    None => return SendOutcome::Nothing,
-                }
-            }
-            _ => return SendOutcome::Nothing,
+        let mut state = self.state.lock();
+        let Role::Leader(leading) = &mut state.role else { return SendOutcome::Nothing };
+        let Some(stream) =
+            leading.streams.on_sender(sender).filter(|stream| stream.stream_id.number == number)
+        else {
+            return SendOutcome::Nothing;
         };
+        let stream_id = stream.stream_id;
+        let from = stream.cursor;
+        stream.growth.record_end(log.end());
+        let is_urgent = residency == Residency::MayBlock
+            && (stream.growth.covers_next_push() || leading.state.waits_for(sender.follower));
+        drop(state);
         // Read outside the state lock, because the read checks the bytes.
-        let read = match residency {
-            Residency::MayBlock if self.waits_for(sender.follower) => {
-                log.read_urgently(from, log.end(), bytes_max)
-            }
-            _ => log.read(from, log.end(), bytes_max, residency),
+        let read = if is_urgent {
+            log.read_urgently(from, log.end(), bytes_max)
+        } else {
+            log.read(from, log.end(), bytes_max, residency)
         };
         match read {
             Ok(run) => self.build_push(log, sender, stream_id, from, residency, run),
@@ -279,6 +285,7 @@ impl Partition {
             // Stay queued, or an in-memory push could overtake this one from disk.
             (has_update && residency == Residency::MayBlock).then_some(Priority::Awaited)
         };
+        stream.growth.record_push(from, next_offset);
         stream.cursor = next_offset;
         stream.sent_marks = Some(marks);
         stream.queued = more.is_some();

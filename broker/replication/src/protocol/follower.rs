@@ -11,7 +11,10 @@
 //! After an unclean election, a follower may have diverged at offsets that it has since deleted. If it shares no later
 //! record with the leader, it discards its log and replicates from the leader's log start.
 
-use super::messages::{PushedRecords, StreamId};
+use super::{
+    log_growth::LogGrowth,
+    messages::{PushedRecords, StreamId},
+};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
 use cairn_metadata::{BrokerSet, Durability, PartitionRecord};
 
@@ -37,6 +40,8 @@ pub(crate) struct FollowerState {
     /// The log's end offset and last epoch, as last observed.
     pub(crate) next_offset: Offset,
     pub(crate) last_epoch: Option<LeaderEpoch>,
+    /// The growth of the leader's high watermark during the current stream.
+    pub(crate) growth: LogGrowth,
 }
 
 /// Where to truncate a log.
@@ -68,6 +73,7 @@ impl FollowerState {
             high_watermark,
             next_offset: Offset::ZERO,
             last_epoch: None,
+            growth: LogGrowth::default(),
         })
     }
 

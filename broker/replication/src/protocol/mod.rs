@@ -9,6 +9,7 @@ pub(crate) mod follower;
 pub(crate) mod isr;
 pub(crate) mod leader;
 pub(crate) mod links;
+pub(crate) mod log_growth;
 pub(crate) mod messages;
 pub(crate) mod proof;
 pub(crate) mod rejections;

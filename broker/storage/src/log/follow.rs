@@ -25,7 +25,7 @@ const BACKLOG_SYNC_DIVISOR: usize = 8;
 /// Whether producers may be waiting for a follower to append some batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// Producers may be waiting, so the append does not wait for a sync.
+    /// Producers may be waiting, or the replica would fall further behind, so the append does not wait for a sync.
     Awaited,
     /// The batches were committed without this replica. The append may wait for a sync so that other appends need not.
     Backlog,

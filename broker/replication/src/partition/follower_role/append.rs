@@ -59,7 +59,7 @@ impl Partition {
     }
 
     fn urgency(&self, follower: &FollowerState, pushed: &PushedRecords) -> Urgency {
-        if pushed.is_backlog() {
+        if pushed.is_backlog() && !follower.growth.covers_next_push() {
             Urgency::Backlog
         } else if follower.blocks_commits(pushed) && self.settings().holds_decisions {
             Urgency::BlocksDecisions

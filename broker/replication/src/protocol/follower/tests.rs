@@ -18,6 +18,7 @@ fn follower(losses: &[i32]) -> FollowerState {
         high_watermark: Offset(5),
         next_offset: Offset(10),
         last_epoch: Some(LeaderEpoch(3)),
+        growth: LogGrowth::default(),
     }
 }
 
