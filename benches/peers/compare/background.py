@@ -126,6 +126,26 @@ def catch_up(bench: Run) -> Figures:
     return figures | {"measured time, s": seconds, "partitions in sync by then, %": percent}
 
 
+def rejoin(bench: Run) -> Figures:
+    """Broker 3 is stopped for a sixth of a turn. The leaders' segments are evicted until it is in sync, as if it had missed more than their memory."""
+    cluster, partitions, size = bench.system.cluster, 6, 64 << 10
+    assert isinstance(cluster, Cairn)
+    topic = create(bench, partitions)
+    flags: dict[str, object] = {"clients": 4, "partitions": partitions, "size": size, "rate": int(15 * MB / size), "duration": "1h"}
+    with bench.load(topic, flags, waits=False) as result:
+        cluster.stop(3, signal.SIGTERM)
+        time.sleep(bench.seconds / 6)
+        started = time.monotonic()
+        cluster.resume(3)
+        while (percent := in_sync_percent(cluster, (topic,))) < 100 and time.monotonic() - started < bench.seconds:
+            for leader in (1, 2):
+                page_cache.evict_clean_segments(cluster, leader)
+            time.sleep(0.5)
+        seconds = time.monotonic() - started
+    run(bench.cairn, "--broker", cluster.grpc_address, "cluster", "health", "--wait", "10m")
+    return {"p99, ms": result["p99"], "p50, ms": result["p50"], "measured time, s": seconds, "partitions in sync by then, %": percent}
+
+
 def longest_pause(bench: Run) -> Figures:
     partitions, size = 5000, 4096
     flags: dict[str, object] = {"clients": 1, "partitions": partitions, "size": size, "rate": int(50 * MB / size), "duration": f"{bench.seconds}s"}

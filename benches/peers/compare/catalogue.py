@@ -116,4 +116,5 @@ WORKLOADS = {
     "keyed-many-partitions-1": keyed(1, "8 MB/s to 1,000 partitions", background.MANY_PARTITIONS),
     "keyed-backlog-1": keyed(1, "12 MB/s while a consumer reads a backlog", background.backlog),
     "keyed-catch-up-3": keyed(3, "10 MB/s while a broker catches up", background.catch_up),
+    "rejoin-3": on_volume(3, "15 MB/s while a broker catches up from the leaders' disks", background.rejoin, seconds=60),
 }

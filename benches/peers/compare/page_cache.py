@@ -28,12 +28,22 @@ def page_out_segments(pid: int) -> None:
         os.close(process)
 
 
+def drop_clean_pages(directory: Path, pattern: str) -> None:
+    for path in directory.rglob(pattern):
+        with contextlib.suppress(FileNotFoundError, IsADirectoryError), open(path, "rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def evict_files(directory: Path) -> None:
     """Drops the files from the page cache, except for pages that a process has mapped."""
     run("sync", "-f", directory)
-    for path in directory.rglob("*"):
-        with contextlib.suppress(FileNotFoundError, IsADirectoryError), open(path, "rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    drop_clean_pages(directory, "*")
+
+
+def evict_clean_segments(cluster: Cluster, broker: int) -> None:
+    """Drops a running broker's segments from the page cache. Waits for no sync, so it can run during a measurement."""
+    page_out_segments(cluster.pids[broker])
+    drop_clean_pages(cluster.data_directory(broker), "*.log")
 
 
 def evict(cluster: Cluster) -> None:
