@@ -151,25 +151,31 @@ async fn find_ready(
     };
     let mut probes = leaders.into_iter().map(probe).collect::<FuturesUnordered<_>>();
     let mut ready = Vec::new();
-    let random = random_index();
-    loop {
-        let next = if ready.is_empty() {
-            probes.next().await
-        } else {
-            let grace = if wait.is_zero() { grace(random, call.time_left()) } else { Duration::ZERO };
-            timeout(grace, probes.next()).await.ok().flatten()
-        };
-        match next {
-            Some((leader, Ok(response))) => ready.extend(response.ready.then_some(leader)),
-            Some((_, Err(error))) => *failure = Some(error),
-            None => break,
+    let mut record = |(leader, result): (BrokerId, Result<v1::TakeResponse, Failure>)| {
+        match result {
+            Ok(response) => ready.extend(response.ready.then_some(leader)),
+            Err(error) => *failure = Some(error),
+        }
+        !ready.is_empty()
+    };
+    while let Some(probed) = probes.next().await {
+        if record(probed) {
+            break;
         }
     }
+    let grace = if wait.is_zero() { grace(random_index(), call.time_left()) } else { Duration::ZERO };
+    let others = async {
+        while let Some(probed) = probes.next().await {
+            record(probed);
+        }
+    };
+    // The call goes on without the leaders that have not responded by then.
+    timeout(grace, others).await.unwrap_or(());
     ready.sort_unstable();
     ready
 }
 
-/// Returns how long the first round waits for another leader once one has records. A quarter of the calls wait four times as long
+/// Returns how long the first round waits for the other leaders once one has records. A quarter of the calls wait four times as long
 /// as the others, a quarter of those again, and so on. Every leader that responds before its timeout therefore gets a share of
 /// the calls, and most calls keep their rate beside one that does not. Half of the call's time is left to take the records.
 fn grace(random: usize, time_left: Duration) -> Duration {
