@@ -1,10 +1,14 @@
-//! Keeps a follower that is catching up from falling further behind. Does no I/O.
+//! Keeps the pauses of a catch-up from increasing the follower's lag. Does no I/O.
 //!
 //! Catch-up yields to live traffic, at a rate that does not depend on what producers write to the partition. If they wrote more
 //! than that, the follower would never reach the log end. So the leader's reads and the follower's writes do not yield for as many
-//! offsets as the log grows by: an in-sync follower would receive those too. Every push that yields then reduces the lag.
+//! offsets as the log grows by. Every push that yields then reduces the lag. The leader's window and rate limits apply to all pushes.
 
 use cairn_base::ids::Offset;
+
+/// Growth beyond this many pushes becomes an ordinary backlog. A stream that a throttle or a stall has held back would otherwise
+/// copy its whole lag without yielding.
+const COVERED_PUSHES_MAX: i64 = 256;
 
 /// The growth of the leader's log during one replication stream.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,10 +22,11 @@ pub(crate) struct LogGrowth {
 }
 
 impl LogGrowth {
-    /// Records the end of the leader's log. Call it before each push, and not again until that push is recorded.
+    /// Records the end of the leader's log. Call it before each push.
     pub(crate) fn record_end(&mut self, end: Offset) {
         let known = self.leader_end.unwrap_or(end);
-        self.unmatched_offsets += (end.get() - known.get()).max(0);
+        let unmatched = self.unmatched_offsets + (end.get() - known.get()).max(0);
+        self.unmatched_offsets = unmatched.min(self.push_offsets.max(1).saturating_mul(COVERED_PUSHES_MAX));
         self.leader_end = Some(known.max(end));
     }
 
@@ -94,6 +99,15 @@ mod tests {
             stream.push(PUSH_OFFSETS);
         }
         assert!(stream.growth.unmatched_offsets <= 2 * PUSH_OFFSETS, "{:?}", stream.growth);
+    }
+
+    #[test]
+    fn backlog_of_a_stalled_stream_yields() {
+        let mut stream = Fixture { end: PUSH_OFFSETS, ..Fixture::default() };
+        stream.push(PUSH_OFFSETS);
+        stream.end += 1_000 * PUSH_OFFSETS;
+        let covered: i64 = (0..1_000).map(|_| i64::from(!stream.push(PUSH_OFFSETS))).sum();
+        assert_eq!(covered, COVERED_PUSHES_MAX);
     }
 
     #[test]

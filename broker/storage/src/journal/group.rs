@@ -23,7 +23,7 @@ pub(super) struct GroupBytes {
     pub(super) ring_bytes: u64,
     /// Bytes of the frames as written, which excludes batches that stay in their segments.
     pub(super) written: usize,
-    /// Whether it has an append besides those of a backlog, which their appender has already synced.
+    /// Whether it has a live append: one whose batch was not already synced as part of a large backlog run.
     pub(super) has_live_append: bool,
 }
 

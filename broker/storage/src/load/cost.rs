@@ -49,7 +49,7 @@ pub(crate) struct Commit {
     pub(crate) segment_time: Duration,
     /// Bytes of all frames that became durable, with their batches.
     pub(crate) durable_bytes: usize,
-    /// Whether the step wrote or synced an append that is no part of a follower's backlog.
+    /// Whether the step wrote or synced a live append, which is any but those of a follower's large backlog runs.
     pub(crate) is_live: bool,
 }
 
@@ -117,8 +117,8 @@ impl DiskCost {
         }
     }
 
-    /// Whether a commit of live traffic took clearly longer than a small one takes on the idle disk. If other commits counted, a
-    /// follower that catches up would yield to itself.
+    /// Whether a commit with a live append took clearly longer than a small one takes on the idle disk. If other commits counted,
+    /// a follower that catches up in an idle cluster would yield to itself.
     pub(crate) fn is_delayed(&self, commit: &Commit) -> bool {
         commit.is_live && self.sync.is_some_and(|sync| commit.time() > 2 * sync + Duration::from_millis(1))
     }

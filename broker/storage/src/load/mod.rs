@@ -51,7 +51,7 @@ impl DiskMonitor {
         }
     }
 
-    /// Records a commit, and the plan for the next one. `is_delayed` is set if it took longer than on an idle disk.
+    /// Records a commit, and the plan for the next one. `is_delayed` is the result of [`DiskCost::is_delayed`].
     pub(crate) fn record_commit(&self, commit: &Commit, is_delayed: bool, plan: &CommitPlan, now: Monotonic) {
         self.meter.lock().record_commit(commit, now);
         *self.committed_at.lock() = now;
@@ -106,7 +106,7 @@ impl DiskMonitor {
         (self.lacks_bytes() && !is_idle) || self.has_delayed_commits()
     }
 
-    /// Whether commits have recently taken longer than on an idle broker, so that background work should yield.
+    /// Whether commits with live appends have recently taken longer than on an idle broker, so that background work should yield.
     pub(crate) fn has_delayed_commits(&self) -> bool {
         self.scheduler.has_delayed_commits()
     }

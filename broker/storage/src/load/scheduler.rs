@@ -33,7 +33,7 @@ impl Work {
     /// Under full pressure, a pause is this many times as long as the operation before it.
     fn pause_factor(self) -> f64 {
         match self {
-            // The partition lacks a replica meanwhile, and the leaders also slow a catch-up that delays their producers.
+            // The partition lacks a replica until the catch-up ends.
             Self::CatchUp => 1.0,
             Self::ColdRead | Self::Cleanup => 6.0,
         }
@@ -70,7 +70,7 @@ impl Scheduler {
         }
     }
 
-    /// Records a commit that took longer than on an idle disk.
+    /// Records a commit with a live append that took longer than on an idle disk.
     pub(super) fn record_delay(&self, now: Monotonic) {
         self.pressure.lock().record_delay(now);
     }

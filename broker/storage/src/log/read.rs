@@ -54,7 +54,7 @@ pub(crate) struct ReadRequest {
     pub(crate) offset: Offset,
     pub(crate) bound: Offset,
     pub(crate) bytes_max: usize,
-    /// Whether commits wait for this read.
+    /// Whether this read must not yield to commits.
     pub(crate) is_urgent: bool,
 }
 
