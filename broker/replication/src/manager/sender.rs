@@ -89,8 +89,11 @@ impl ReplicaSender {
         usize::try_from(window / 2).unwrap_or(usize::MAX).min(SLOT_BYTES)
     }
 
-    fn record_sent(&self, bytes: usize, priority: Priority, now: Monotonic) {
-        self.queue.record_sent(bytes, priority, now);
+    fn record_sent(&self, bytes: usize, priority: Priority, is_growth: bool, now: Monotonic) {
+        match priority {
+            Priority::CatchUp if is_growth => self.queue.record_growth_sent(bytes, now),
+            _ => self.queue.record_sent(bytes, priority, now),
+        }
         if priority == Priority::CatchUp {
             self.replicas.inner.shared.catch_up_bytes_sent.fetch_add(bytes as u64, Ordering::Relaxed);
         }
@@ -153,9 +156,9 @@ impl ReplicaSender {
                 continue;
             };
             match outcome {
-                SendOutcome::Push { push, bytes: sent, more } => {
+                SendOutcome::Push { push, bytes: sent, more, is_growth } => {
                     bytes += sent;
-                    self.record_sent(sent, priority, now);
+                    self.record_sent(sent, priority, is_growth, now);
                     pushes.push(push);
                     if let Some(priority) = more {
                         self.queue.push(QueueEntry { bytes: sent, ..entry }, priority);
@@ -189,8 +192,8 @@ impl ReplicaSender {
                 continue;
             };
             match outcome {
-                SendOutcome::Push { push, bytes, more } => {
-                    self.record_sent(bytes, Priority::CatchUp, shared.clock.now());
+                SendOutcome::Push { push, bytes, more, is_growth } => {
+                    self.record_sent(bytes, Priority::CatchUp, is_growth, shared.clock.now());
                     if let Some(rate) = shared.catch_up_bytes_per_second {
                         self.queue.throttle(bytes, rate, shared.clock.now());
                     }

@@ -74,8 +74,8 @@ impl Drop for PartitionStream {
 /// The result of a partition's send slot.
 pub(crate) enum SendOutcome {
     /// Send `push`, which has `bytes` of records. With `more`, the partition needs another slot: it has more records,
-    /// or nothing else may be sent until this push has been.
-    Push { push: Push, bytes: usize, more: Option<Priority> },
+    /// or nothing else may be sent until this push has been. With `is_growth`, [`LogGrowth`] covers it.
+    Push { push: Push, bytes: usize, more: Option<Priority>, is_growth: bool },
     /// The records are not in memory.
     Cold,
     /// The log is blocked on disk I/O. The partition keeps its slot.
@@ -285,6 +285,7 @@ impl Partition {
             // Stay queued, or an in-memory push could overtake this one from disk.
             (has_update && residency == Residency::MayBlock).then_some(Priority::Awaited)
         };
+        let is_growth = stream.growth.covers_next_push();
         stream.growth.record_push(from, next_offset);
         stream.cursor = next_offset;
         stream.sent_marks = Some(marks);
@@ -314,7 +315,7 @@ impl Partition {
             cleaning,
             probe,
         };
-        SendOutcome::Push { push: Push::Records(push), bytes, more }
+        SendOutcome::Push { push: Push::Records(push), bytes, more, is_growth }
     }
 
     /// Rejects the stream because the log cannot be read at its offset. The follower restarts it, immediately or after
@@ -338,7 +339,12 @@ impl Partition {
             stream.is_halted = true;
             stream.set_unsent(0);
         }
-        SendOutcome::Push { push: Push::Rejected { stream_id, reason }, bytes: 0, more: None }
+        SendOutcome::Push {
+            push: Push::Rejected { stream_id, reason },
+            bytes: 0,
+            more: None,
+            is_growth: false,
+        }
     }
 
     pub(super) fn out_of_range(&self, log: &Log) -> PositionRejection {

@@ -1,8 +1,8 @@
-//! Keeps the pauses of a catch-up from increasing the follower's lag. Does no I/O.
+//! Lets a follower catch up faster than its leader's log grows. Does no I/O.
 //!
-//! Catch-up yields to live traffic, at a rate that does not depend on what producers write to the partition. If they wrote more
-//! than that, the follower would never reach the log end. So the leader's reads and the follower's writes do not yield for as many
-//! offsets as the log grows by. Every push that yields then reduces the lag. The leader's window and rate limits apply to all pushes.
+//! Catch-up yields to live traffic: it has few bytes in flight, and pauses on both disks. Its rate does not depend on what producers
+//! write to the partition, and if they wrote more, the follower would never reach the log end. So pushes do not yield for as many
+//! offsets as the log grows by. Every push that yields then reduces the lag. An operator's rate limits apply to all pushes.
 
 use cairn_base::ids::Offset;
 

@@ -66,9 +66,14 @@ impl<P: Scheduled> SendScheduler<P> {
         self.awaited.has_backlog()
     }
 
+    /// The bytes in flight that count against the window instead of the limit on catch-up.
+    fn windowed_bytes(&self) -> u64 {
+        self.window.bytes_in_flight().saturating_sub(self.catch_up_bytes)
+    }
+
     /// Whether the first awaited partition may send. Sorts the queue if it has a backlog.
     fn may_send_awaited(&mut self) -> bool {
-        let in_flight = self.window.bytes_in_flight().saturating_sub(self.catch_up_bytes);
+        let in_flight = self.windowed_bytes();
         if in_flight >= self.window.bytes() || !self.window.is_below_max() || self.has_backlog() {
             self.awaited.sort();
         }
@@ -112,6 +117,16 @@ impl<P: Scheduled> SendScheduler<P> {
             }
             Priority::Awaited if self.catch_up.is_empty() => self.awaited_bytes = 0,
             Priority::Awaited => self.awaited_bytes += bytes,
+        }
+    }
+
+    /// Records a catch-up slot that only matched [its log's growth](super::log_growth). Like the traffic of an in-sync follower, it
+    /// uses the window while that has room, because producers may write more than `catch_up_bytes_max` in one round trip.
+    pub(crate) fn record_growth_sent(&mut self, bytes: u64, now: Monotonic) {
+        if self.windowed_bytes() + bytes < self.window.bytes() {
+            self.window.record_sent(bytes, now);
+        } else {
+            self.record_sent(bytes, Priority::CatchUp, now);
         }
     }
 

@@ -324,6 +324,10 @@ impl<P: PartitionHandle> SenderQueue<P> {
         self.queues.lock().scheduler.record_sent(bytes as u64, priority, now);
     }
 
+    pub(crate) fn record_growth_sent(&self, bytes: usize, now: Monotonic) {
+        self.queues.lock().scheduler.record_growth_sent(bytes as u64, now);
+    }
+
     /// Records the follower's count of consumed bytes, which makes room in the in-flight window, and applies the current
     /// limit on catch-up bytes in flight.
     pub(crate) fn record_consumed(

@@ -102,3 +102,16 @@ fn catch_up_and_awaited_traffic_do_not_fill_each_others_window() {
     assert_eq!(send_all(&mut scheduler, MIB / 2), 2);
     assert!(scheduler.may_catch_up());
 }
+
+#[test]
+fn growth_of_a_lagging_log_uses_the_window_and_leaves_a_slot_for_awaited_partitions() {
+    let mut scheduler = with_slow_follower();
+    scheduler.catch_up_bytes_max = MIB / 8;
+    (0..100).for_each(|partition| scheduler.push(heavy(partition), CatchUp));
+    while scheduler.next().is_some() {
+        scheduler.record_growth_sent(MIB / 16, START);
+    }
+    assert_eq!(scheduler.window.bytes_in_flight(), 15 * MIB / 16 + MIB / 8);
+    scheduler.push(heavy(100), Awaited);
+    assert_eq!(scheduler.next().map(|(_, priority)| priority), Some(Awaited));
+}
