@@ -177,10 +177,11 @@ async fn find_ready(
 
 /// Returns how long the first round waits for the other leaders once one has records. A quarter of the calls wait four times as long
 /// as the others, a quarter of those again, and so on. Every leader that responds before its timeout therefore gets a share of
-/// the calls, and most calls keep their rate beside one that does not. Half of the call's time is left to take the records.
+/// the calls, and most calls keep their rate beside one that does not. Taking records from a late leader needs as long again,
+/// so the result is at most a quarter of the call's time.
 fn grace(random: usize, time_left: Duration) -> Duration {
     let factor = 4_u32.saturating_pow(random.trailing_zeros() / 2);
-    GRACE_MIN.saturating_mul(factor).min(LEADER_TIMEOUT).min(time_left / 2)
+    GRACE_MIN.saturating_mul(factor).min(LEADER_TIMEOUT).min(time_left / 4)
 }
 
 async fn at_leader(
@@ -297,6 +298,6 @@ mod tests {
 
     #[test]
     fn grace_leaves_time_to_take_the_records() {
-        assert_eq!(grace(0, Duration::from_secs(1)), Duration::from_millis(500));
+        assert_eq!(grace(0, Duration::from_secs(1)), Duration::from_millis(250));
     }
 }
