@@ -4,6 +4,7 @@ use super::{GROUP, TOPIC, configure, expect_counts, produce, start};
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode, queues_client::QueuesClient};
 use cairn_tests::waiting::eventually;
+use futures_util::future::try_join_all;
 use std::{collections::BTreeSet, time::Duration};
 use tonic::transport::Channel;
 
@@ -93,6 +94,41 @@ async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> 
         })
         .await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_skip_a_stalled_leader_do_not_close_its_connection() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 3, 3).await?;
+    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
+    for partition in 0..3 {
+        produce(&client, partition, &["a"]).await?;
+    }
+    let takes_all = async || {
+        let taken = worker.take(3, 20_000).await?;
+        worker.send(AcknowledgementType::Return, &taken).await?;
+        Ok((taken.len() == 3).then_some(()))
+    };
+    eventually("every partition delivers", takes_all).await?;
+
+    let only_wait = async |_| {
+        let group = GROUP.into();
+        let topics = vec![TOPIC.into()];
+        worker.0.clone().take(v1::TakeRequest { group, topics, only_wait: true, ..Default::default() }).await
+    };
+    cluster.pause(3, true)?;
+    let resume = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.pause(3, false)
+    };
+    let (responses, resumed) = tokio::join!(try_join_all((0..64).map(only_wait)), resume);
+    resumed?;
+    responses?;
+    eventually("the stalled leader delivers again", takes_all).await?;
+    let warnings = cluster.broker(3)?.warnings();
+    ensure!(!warnings.iter().any(|warning| warning.contains("pending-accept streams")), "{warnings:?}");
     Ok(())
 }
 

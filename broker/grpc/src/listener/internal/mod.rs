@@ -58,6 +58,9 @@ use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Se
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// The size limit of a response. A range for a repair may be one batch of the largest size.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The most calls that a peer may have cancelled before this broker reads them. More close the connection, which fails its other
+/// calls. A broker that stalls for a second finds one for each `Take` call that did not wait for it.
+const UNREAD_CANCELLATIONS_MAX: usize = 16_384;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -159,6 +162,7 @@ async fn run_server(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(ping_timeout))
+        .http2_max_pending_accept_reset_streams(Some(UNREAD_CANCELLATIONS_MAX))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
         .add_routes(identity::checked(routes, broker, move || metadata.image().cluster))
