@@ -216,7 +216,8 @@ impl Drop for ReplicaSender {
 }
 
 impl Replicas {
-    /// Sets the limit on bytes in flight to each follower that is catching up. One batch is sent whatever its size.
+    /// Sets the limit on bytes in flight to each follower that is catching up, besides those that match its logs' growth. One batch is
+    /// sent whatever its size.
     pub fn set_catch_up_window(&self, bytes: u64) {
         self.inner.shared.catch_up_window.store(bytes.max(2), Ordering::Relaxed);
     }

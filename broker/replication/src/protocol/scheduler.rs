@@ -1,6 +1,6 @@
 //! Schedules partitions on the connection to one follower. Partitions whose producers wait for this follower go first,
-//! and their topics share the window fairly. Catch-up traffic has little in flight at a time, so that new records do not
-//! queue behind it at the follower's socket and disk. It still gets a share, however much the others send. Does no I/O.
+//! and their topics share the window fairly. Catch-up traffic has little in flight at a time, so that new records queue only
+//! briefly behind it at the follower's socket and disk. It still gets a share, however much the others send. Does no I/O.
 
 use super::{
     fair_queue::{FairQueue, Scheduled},
@@ -120,10 +120,10 @@ impl<P: Scheduled> SendScheduler<P> {
         }
     }
 
-    /// Records a catch-up slot that only matched [its log's growth](super::log_growth). Like the traffic of an in-sync follower, it
-    /// uses the window while that has room, because producers may write more than `catch_up_bytes_max` in one round trip.
+    /// Records a catch-up slot that only matched [its log's growth](super::log_growth). It uses a part of the window while that
+    /// has room, because producers may write more than `catch_up_bytes_max` in one round trip.
     pub(crate) fn record_growth_sent(&mut self, bytes: u64, now: Monotonic) {
-        if self.windowed_bytes() + bytes < self.window.bytes() {
+        if self.windowed_bytes() + bytes < self.window.growth_bytes_max() {
             self.window.record_sent(bytes, now);
         } else {
             self.record_sent(bytes, Priority::CatchUp, now);

@@ -12,7 +12,7 @@ const BYTES_MIN: u64 = 1 << 20;
 /// A follower that has consumed nothing for this long is stalled instead of slow.
 const STALL_TIME: Duration = Duration::from_secs(1);
 /// Producers wait once the records that are not yet sent fill this many windows, and at least `UNSENT_BYTES_MIN`. A
-/// follower that cannot write that much within the lag time leaves the ISR, and then slows no producer.
+/// follower that cannot write that much within the lag time leaves the ISR, and then makes no producer wait for unsent records.
 const UNSENT_WINDOWS_MAX: u64 = 4;
 const UNSENT_BYTES_MIN: u64 = 16 << 20;
 
@@ -38,6 +38,10 @@ pub(crate) struct Window {
     consumed_at: Option<Monotonic>,
     /// The time from a push to its report if it waits for no other push.
     round_trip: Duration,
+    /// The shortest of all samples. Unlike `round_trip`, a standing queue never raises it.
+    round_trip_min: Duration,
+    /// See [`Self::growth_bytes_max`].
+    growth_bytes_max: u64,
     sample: Option<Sample>,
 }
 
@@ -50,12 +54,20 @@ impl Window {
             bytes_consumed: 0,
             consumed_at: None,
             round_trip: Duration::MAX,
+            round_trip_min: Duration::MAX,
+            growth_bytes_max: 0,
             sample: None,
         }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of the window that the growth of lagging logs may fill. It has no minimum: a follower that is too slow for that growth
+    /// keeps it full indefinitely, and the partitions in which it is in sync would queue behind it.
+    pub(crate) fn growth_bytes_max(&self) -> u64 {
+        self.growth_bytes_max.min(self.bytes).min(self.bytes_max / 2)
     }
 
     pub(crate) fn bytes_sent(&self) -> u64 {
@@ -105,9 +117,14 @@ impl Window {
         // No smaller window would have shortened such a sample, so it also detects a path that has become slower.
         let is_minimal = bytes.min(self.bytes) <= BYTES_MIN;
         self.round_trip = if is_minimal { elapsed } else { self.round_trip.min(elapsed) };
+        self.round_trip_min = self.round_trip_min.min(elapsed);
+        let bytes_for = |time: Duration| {
+            let fitting = u128::from(bytes) * time.as_micros() / elapsed.as_micros().max(1);
+            u64::try_from(fitting).unwrap_or(u64::MAX)
+        };
+        self.growth_bytes_max = bytes_for(self.round_trip_min + QUEUE_TIME);
         let target = self.round_trip + QUEUE_TIME;
-        let fitting = u128::from(bytes) * target.as_micros() / elapsed.as_micros().max(1);
-        let fitting = u64::try_from(fitting).unwrap_or(u64::MAX);
+        let fitting = bytes_for(target);
         // A fast sample may have had little to send, so it never shrinks the window.
         let bytes = if elapsed > target { fitting } else { fitting.max(self.bytes) };
         self.bytes = bytes.min(2 * self.bytes).max(BYTES_MIN).min(self.bytes_max);

@@ -104,14 +104,15 @@ fn catch_up_and_awaited_traffic_do_not_fill_each_others_window() {
 }
 
 #[test]
-fn growth_of_a_lagging_log_uses_the_window_and_leaves_a_slot_for_awaited_partitions() {
+fn growth_of_lagging_logs_queues_only_briefly_at_a_slow_follower() {
     let mut scheduler = with_slow_follower();
     scheduler.catch_up_bytes_max = MIB / 8;
     (0..100).for_each(|partition| scheduler.push(heavy(partition), CatchUp));
     while scheduler.next().is_some() {
         scheduler.record_growth_sent(MIB / 16, START);
     }
-    assert_eq!(scheduler.window.bytes_in_flight(), 15 * MIB / 16 + MIB / 8);
+    // The follower consumes 4 MiB in a second, so three pushes fit in the time that they may queue.
+    assert_eq!(scheduler.window.bytes_in_flight(), 3 * MIB / 16 + MIB / 8);
     scheduler.push(heavy(100), Awaited);
     assert_eq!(scheduler.next().map(|(_, priority)| priority), Some(Awaited));
 }
