@@ -127,8 +127,8 @@ async fn calls_that_skip_a_stalled_leader_do_not_close_its_connection() -> Resul
     resumed?;
     responses?;
     eventually("the stalled leader delivers again", takes_all).await?;
-    let warnings = cluster.broker(3)?.warnings();
-    ensure!(!warnings.iter().any(|warning| warning.contains("pending-accept streams")), "{warnings:?}");
+    let output = cluster.broker(3)?.output();
+    ensure!(!output.contains("pending-accept streams"), "{output}");
     Ok(())
 }
 
