@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// The time that a leader gets beyond the wait. It may have to open the queue's state.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The shortest result of [`grace`].
+/// The wait of most calls in [`grace`].
 const GRACE_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -176,9 +176,9 @@ async fn find_ready(
 }
 
 /// Returns how long the first round waits for the other leaders once one has records. A quarter of the calls wait four times as long
-/// as the others, a quarter of those again, and so on. Every leader that responds before its timeout therefore gets a share of
-/// the calls, and most calls keep their rate beside one that does not. Taking records from a late leader needs as long again,
-/// so the result is at most a quarter of the call's time.
+/// as the others, a quarter of those again, and so on. A slow leader therefore gets a share of the calls, and most calls keep
+/// their rate beside one that does not respond. Taking records from a late leader needs as long again, so the result is at most a
+/// quarter of the call's time. A leader that is slower than that delivers only while the others have no records.
 fn grace(random: usize, time_left: Duration) -> Duration {
     let factor = 4_u32.saturating_pow(random.trailing_zeros() / 2);
     GRACE_MIN.saturating_mul(factor).min(LEADER_TIMEOUT).min(time_left / 4)
