@@ -175,7 +175,7 @@ impl Fetch<'_> {
         let fetch = FetchOnce {
             bytes_max: size(request.max_bytes).min(quota_bytes_max),
             bytes_min: size(request.min_bytes).min(quota_bytes_max),
-            // An error or a redirect is sent at once.
+            // An error or a redirect does not wait for new records.
             wait_max: if requests.len() < resolved { Duration::ZERO } else { max_wait(call, request) },
             partitions: requests,
         };

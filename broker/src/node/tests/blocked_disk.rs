@@ -1,5 +1,5 @@
 //! Tests a fetch while one partition is blocked on the disk: it returns the other partitions immediately, and reads the
-//! blocked one as soon as the disk resumes.
+//! blocked one as soon as the disk resumes, even if it asks for no wait.
 
 use super::{
     client::{TIMEOUT, TestClient, batch, request, values_of},
@@ -66,11 +66,17 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
             tokio::time::sleep(Duration::from_millis(50)).await;
             stall.end()
         };
-        let fetch = node.broker.fetch_once(&context, fetch_request(&[blocked]));
-        let (reads, was_blocked) = tokio::join!(tokio::time::timeout(TIMEOUT / 2, fetch), resume);
+        let waiting = fetch_request(&[blocked]);
+        let without_wait = FetchOnce { wait_max: Duration::ZERO, ..waiting.clone() };
+        let without_minimum = FetchOnce { bytes_min: 0, ..waiting.clone() };
+        let fetch = async |params| {
+            let reads = tokio::time::timeout(TIMEOUT / 2, node.broker.fetch_once(&context, params)).await;
+            let read = reads.expect("as soon as the disk resumes").expect("admitted").remove(0);
+            assert_eq!(values_of(read.expect("no error").batches), ["there"]);
+        };
+        let ((), (), (), was_blocked) =
+            tokio::join!(fetch(waiting), fetch(without_wait), fetch(without_minimum), resume);
         assert!(was_blocked, "a fetch waited for the disk");
-        let read = reads.expect("as soon as it goes on").expect("admitted").remove(0);
-        assert_eq!(values_of(read.expect("no error").batches), ["there"]);
         produced.wait(TIMEOUT).await;
         assert!(produced.is_complete());
         node.shutdown().await.expect("a clean shutdown");

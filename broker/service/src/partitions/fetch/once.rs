@@ -3,7 +3,7 @@
 //!
 //! Invariants: every partition is read from the requested offset, so no record is skipped or repeated. At least one
 //! batch is returned if one is available. All waiters are removed when the response is built. A log that is blocked on
-//! disk I/O, or waits for the remote store, counts as having no new data and does not delay the others. A fetch never
+//! disk I/O, or waits for the remote store, counts as having no new data and does not delay the others' records. A fetch never
 //! waits while it holds memory of the remote cache.
 
 use super::{BLOCKED_RETRY, idle::IdleReads, ready_queue::ReadyQueue, remote::still_loading};
@@ -18,6 +18,9 @@ use tokio::sync::watch;
 const REMOTE_FAILURE_WAIT: Duration = Duration::from_millis(500);
 /// The shortest wait for a download, for callers that take an empty result for the end of the log.
 const REMOTE_LOAD_WAIT: Duration = Duration::from_secs(1);
+/// How long a fetch that asks for no wait retries a blocked log, if it has no other records. A log also appears blocked while
+/// the holder of its lock is preempted, and an empty response would then hide records from a client of a healthy disk.
+const BLOCKED_LOG_WAIT: Duration = Duration::from_secs(1);
 /// A response with less room takes no further remote partition. A batch that did not fit would count as read in the cache.
 const REMOTE_ROOM_BYTES: usize = 1 << 20;
 /// A fetch that has records starts no further long read once it has waited this long for the disk. Such reads yield to commits,
@@ -37,7 +40,7 @@ pub struct FetchOnce {
     pub bytes_max: usize,
     /// The number of bytes to wait for.
     pub bytes_min: usize,
-    /// The maximum wait.
+    /// The maximum wait for new records.
     pub wait_max: Duration,
 }
 
@@ -74,7 +77,12 @@ impl Partitions {
         if needs_records && fetch.remote.loading > 0 {
             fetch.wait_max = fetch.wait_max.max(REMOTE_LOAD_WAIT);
         }
-        if !fetch.is_satisfied() && !fetch.wait_max.is_zero() {
+        if fetch.wait_max.is_zero() || fetch.bytes_min == 0 {
+            // Only a blocked log can leave such a fetch unsatisfied.
+            fetch.bytes_min = 0;
+            fetch.wait_max = BLOCKED_LOG_WAIT;
+        }
+        if !fetch.is_satisfied() {
             fetch.wait(access_changes).await;
         }
         fetch.prove_failures().await;
@@ -332,16 +340,11 @@ impl<'a> Fetch<'a> {
         // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
         let has_more = self.entries.iter().any(PartitionFetch::has_more);
         let has_remote = self.remote.served > 0;
-        let has_skipped = self.disk_time >= self.disk_time_max
-            && self.bytes() > 0
-            && self.entries.iter().any(PartitionFetch::is_blocked);
-        has_error
-            || has_remote
-            || has_skipped
-            || self.is_full
-            || self.bytes() >= self.bytes_min
-            || !can_progress
-            || has_more
+        let bytes = self.bytes();
+        let has_blocked = self.entries.iter().any(PartitionFetch::is_blocked);
+        let has_skipped = self.disk_time >= self.disk_time_max && bytes > 0 && has_blocked;
+        let has_enough = bytes >= self.bytes_min && (bytes > 0 || !has_blocked);
+        has_error || has_remote || has_skipped || self.is_full || has_enough || !can_progress || has_more
     }
 
     async fn wait(&mut self, mut access_changes: watch::Receiver<()>) {
