@@ -71,6 +71,36 @@ fn slow_follower_holds_back_its_busy_partitions_until_it_catches_up_or_stalls() 
 }
 
 #[test]
+fn follower_catches_up_although_each_round_trip_adds_more_than_the_catch_up_window() {
+    let mut cluster = Cluster::start(2);
+    let partition = cluster.create(5, 2, &[("min.insync.replicas", "1")]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
+    let large = batch(&[&"x".repeat(50_000)]);
+    let produce = |cluster: &Cluster, batches: usize| {
+        for _ in 0..batches {
+            cluster.produce(partition, Acks::Leader, large.clone());
+        }
+        while cluster.sync() {}
+    };
+    cluster.kill(follower);
+    cluster.fence(follower);
+    // The first slot of a stream carries 20 batches, and each round trip two more than the log grows by.
+    produce(&cluster, 60);
+    cluster.member(leader).replicas.set_catch_up_window(2 * large.len() as u64);
+    cluster.boot(follower);
+
+    let round_trips = (0..60).position(|_| {
+        cluster.clock.advance(Duration::from_millis(50));
+        cluster.members.values().for_each(|member| member.replicas.tick());
+        produce(&cluster, 8);
+        cluster.exchange();
+        cluster.ends(follower, partition)[0] == cluster.ends(leader, partition)[0]
+    });
+    assert!(round_trips.expect("the follower catches up") >= 10, "the window did not limit the backlog");
+}
+
+#[test]
 fn late_retry_keeps_the_empty_epoch_of_a_leader() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 2, &[]);
