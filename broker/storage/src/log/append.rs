@@ -200,6 +200,7 @@ impl Log {
             state.epoch_frame_due = true;
         }
         state.record_batch(batch.header(), Marker::parse(batch.header(), batch.body()), now_ms);
+        state.update_recent_snapshots(batch.total_bytes() as u64);
         if self.engine.has_bug(StoreBug::StableAtMarkerAppend) {
             state.producers.transactions.on_high_watermark(Offset(i64::MAX));
         }

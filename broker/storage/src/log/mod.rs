@@ -218,8 +218,7 @@ impl Log {
     /// is blocked on its disk.
     pub fn record_high_watermark(&self, high_watermark: Offset) -> bool {
         let Some(mut state) = self.core.state.try_lock_for(BLOCKED_AFTER) else { return false };
-        let clamped = high_watermark.clamp(state.start, state.end);
-        state.high_watermark = clamped;
+        state.set_high_watermark(high_watermark);
         if self.core.transactions.has_unstable() {
             state.prune_transactions();
             self.core.transactions.publish(&state);

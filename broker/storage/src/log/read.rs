@@ -11,7 +11,7 @@ use crate::{
         layout::SegmentId,
         scan::{ByteRange, Pacing, Paging, Walk, WalkError},
     },
-    state::{LogState, load},
+    state::{LogState, load, tail_readers::TailPin},
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -39,6 +39,8 @@ pub(crate) struct ReadPlan {
     epoch_end: Offset,
     /// Whether reading from disk must not yield to commits.
     is_urgent: bool,
+    /// Present if the segment has uncommitted batches. Keep the plan for as long as you access the segment's file.
+    pin: Option<TailPin>,
 }
 
 /// Whether the position in the segment is known.
@@ -198,6 +200,10 @@ impl Log {
         }
         let length = usize::try_from(walk.position - from).unwrap_or(usize::MAX);
         let bytes = open.file.slice(from, length).map_err(WalkError::Disk)?;
+        let bytes = match &plan.pin {
+            Some(pin) => pin.attach(bytes, next_offset),
+            None => bytes,
+        };
         Ok(ReadRun { bytes, next_offset })
     }
 
@@ -311,6 +317,7 @@ impl ReadPlan {
             epoch: next_epoch.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.epoch),
             epoch_end: epochs.get(next_epoch).map_or(Offset(i64::MAX), |entry| entry.start),
             is_urgent: state.options.has_urgent_reads,
+            pin: state.tail_readers.pin(segment.end, state.high_watermark),
         }
     }
 

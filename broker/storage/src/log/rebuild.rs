@@ -78,8 +78,11 @@ pub(crate) fn rebuild_producers(
 }
 
 fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
+    let newest_on_disk = state.snapshots.iter().filter(|end| **end <= bound).max();
+    let recent = state.recent_snapshots.all().iter().filter(|(end, _)| Some(end) > newest_on_disk);
     // A snapshot that no checkpoint has written yet is newer than those on disk.
-    if let Some((end, content)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
+    let in_memory = state.snapshots_due.iter().chain(recent).filter(|(end, _)| *end <= bound);
+    if let Some((end, content)) = in_memory.max_by_key(|(end, _)| *end)
         && let Ok(producers) = Producers::decode_snapshot(content, *end)
     {
         return (producers, *end);

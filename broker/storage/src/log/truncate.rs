@@ -1,7 +1,10 @@
-//! Truncation by copying. Bytes that a reader may hold are never overwritten: the retained prefix of the last segment
-//! is copied to a new file, which takes the old file's name. The order is: write and sync the copy, write and sync the
-//! journal frame, rename and sync the directory, and only then lower the log end. Any failure before the frame is
-//! queued leaves the log unchanged.
+//! Truncation. Bytes that a reader may hold are never overwritten. If [no reader](crate::state::tail_readers) can hold the
+//! removed batches, their segment is shortened in place, at a cost that does not depend on its size. Otherwise its retained
+//! prefix is copied to a new file, which takes the old file's name.
+//!
+//! The order is: allocate the copy, write and sync the journal frame, shorten or replace the file, sync the directory, and only
+//! then publish the log end. Any failure before the frame is queued leaves the log unchanged. The copy is always allocated,
+//! because a reader may arrive while the frame is synced, and a full disk can then no longer reject the truncation.
 
 mod keep;
 mod prefix;
@@ -22,10 +25,10 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
-use cairn_disk::{Caching, DiskErrorKind, DiskResult, OpenMode};
+use cairn_disk::{Caching, DiskErrorKind, DiskFile, DiskResult, OpenMode};
 use cairn_record::Batch;
 use prefix::copy_prefix;
-use std::path::PathBuf;
+use std::sync::{Arc, Weak};
 
 impl Log {
     /// Removes everything at or above `end`. The truncation is durable on return.
@@ -61,7 +64,7 @@ impl Log {
         }
         let point = truncation_point(&engine.files, log, &mut state, end);
         let (end, position) = point.map_err(|error| engine.truncate_error(error))?;
-        let copy = self.copy_kept(&mut state, end, position)?;
+        let copy = self.allocate_copy(&state, end, position)?;
         let producers = self.producers_at(&mut state, end).map_err(|error| engine.truncate_error(error))?;
         let covers = state.covers;
         let body = FrameBody::Truncate {
@@ -106,7 +109,7 @@ impl Log {
         let is_pending = !self.core.state.lock().replaced.is_empty();
         if is_pending && !engine.checkpoint_logs([self.core.id].into())? {
             let detail = "a checkpoint has to come before the truncation";
-            return Err(TruncateError::NoSpace(std::sync::Arc::new(engine.no_space(detail))));
+            return Err(TruncateError::NoSpace(Arc::new(engine.no_space(detail))));
         }
         Ok(())
     }
@@ -121,55 +124,71 @@ impl Log {
         rebuild_producers(files, self.core.id, state, end, now_ms).map(Some)
     }
 
-    /// Copies the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.
-    fn copy_kept(
+    /// Allocates a file for the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.
+    fn allocate_copy(
         &self,
-        state: &mut LogState,
+        state: &LogState,
         end: Offset,
         position: u64,
-    ) -> Result<Option<PathBuf>, TruncateError> {
+    ) -> Result<Option<Arc<dyn DiskFile>>, TruncateError> {
         let engine = &*self.engine;
-        let log = self.core.id;
-        let is_split = |segment: &&mut Segment| segment.base < end && end < segment.end;
-        let kept = state.segments.iter_mut().find(is_split).filter(|_| position > 0);
+        let is_split = |segment: &&Segment| segment.base < end && end < segment.end;
+        let kept = state.segments.iter().find(is_split).filter(|_| position > 0);
         let Some(segment) = kept else { return Ok(None) };
         let name = format!("{}{TEMPORARY_SUFFIX}", segment.name().name());
-        let copy = engine.files.directory(log).join(name);
-        let copied = engine.reserve.with_space(|| {
-            let source = segment.file(&engine.files, log)?;
-            let target = engine.files.disk.open(&copy, OpenMode::CreateOrTruncate, Caching::Buffered)?;
-            target.allocate(0, position)?;
-            copy_prefix(&*source.file, &*target, position)?;
-            target.sync_data()
+        let path = engine.files.directory(self.core.id).join(name);
+        let allocated = engine.reserve.with_space(|| {
+            let copy = engine.files.disk.open(&path, OpenMode::CreateOrTruncate, Caching::Buffered)?;
+            copy.allocate(0, position).map(|()| Some(copy))
         });
-        match copied {
-            Ok(()) => Ok(Some(copy)),
-            Err(error) => {
-                // A partial copy has a temporary name, so the next startup removes it at the latest.
-                if let Err(error) = engine.files.disk.remove_file(&copy) {
-                    tracing::debug!(%error, "cannot remove the copy made for a rejected truncation");
-                }
-                Err(engine.truncate_error(error))
+        allocated.map_err(|error| {
+            // The file has a temporary name, so the next startup removes it at the latest.
+            if let Err(error) = engine.files.disk.remove_file(&path) {
+                tracing::debug!(%error, "cannot remove the file allocated for a rejected truncation");
             }
-        }
+            engine.truncate_error(error)
+        })
     }
 
-    /// Installs the copy and lowers the log end. The truncate frame must be durable.
+    /// Durably reduces the segment's file to its published length. With `has_readers`, replaces it with `copy`.
+    fn shorten(&self, segment: &mut Segment, copy: &dyn DiskFile, has_readers: bool) -> DiskResult<()> {
+        let files = &self.engine.files;
+        let log = self.core.id;
+        let open = segment.file(files, log)?;
+        // Shortening a file rewrites its last page, which must be readable.
+        if !has_readers && open.file.prefault(segment.bytes.saturating_sub(1), 1).is_ok() {
+            open.file.set_len(segment.bytes)?;
+            open.sync()?;
+            files.disk.remove_file(copy.path())?;
+        } else {
+            copy_prefix(&*open.file, copy, segment.bytes)?;
+            copy.sync_data()?;
+            files.disk.rename(copy.path(), &files.file(log, segment.name()))?;
+        }
+        files.evict(&open);
+        segment.open = Weak::new();
+        segment.generation = files.next_generation();
+        segment.synced_bytes = segment.bytes;
+        Ok(())
+    }
+
+    /// Lowers the log end, and removes what follows it from the files. The truncate frame must be durable.
     fn swap(
         &self,
         state: &mut LogState,
         end: Offset,
         position: u64,
-        copy: Option<PathBuf>,
+        copy: Option<Arc<dyn DiskFile>>,
     ) -> DiskResult<()> {
         let files = &self.engine.files;
         let log = self.core.id;
+        let has_readers = state.tail_readers.may_reach(end, state.high_watermark);
         let removed = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
             // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
             // been evicted from memory.
             kept.fresh_from = kept.bytes;
-            // A copy has no preallocated space. Neither has a file that a checkpoint trimmed, even if that checkpoint
+            // A shortened file has no preallocated space. Neither has a file that a checkpoint trimmed, even if that checkpoint
             // was then rejected.
             kept.allocated = 0;
         }
@@ -187,13 +206,7 @@ impl Log {
         if let Some(copy) = copy
             && let Some(segment) = state.segments.last_mut()
         {
-            if let Some(open) = segment.open.upgrade() {
-                files.evict(&open);
-            }
-            files.disk.rename(&copy, &files.file(log, segment.name()))?;
-            segment.open = std::sync::Weak::new();
-            segment.generation = files.next_generation();
-            segment.synced_bytes = segment.bytes;
+            self.shorten(segment, &*copy, has_readers)?;
             files.remove(log, segment.index_name())?;
             truncate_index(files, log, segment)?;
         }

@@ -6,7 +6,9 @@ pub(crate) mod cleaning;
 pub(crate) mod codec;
 pub(crate) mod epochs;
 pub(crate) mod producers;
+pub(crate) mod recent_snapshots;
 pub(crate) mod retention;
+pub(crate) mod tail_readers;
 pub(crate) mod tombstones;
 pub(crate) mod transactions;
 
@@ -20,7 +22,9 @@ use cairn_record::{BatchHeader, Marker};
 use cleaning::CleaningState;
 use epochs::EpochCache;
 use producers::Producers;
+use recent_snapshots::RecentSnapshots;
 use std::sync::atomic::{AtomicI64, Ordering};
+use tail_readers::TailReaders;
 
 /// The state of one log.
 pub(crate) struct LogState {
@@ -55,6 +59,8 @@ pub(crate) struct LogState {
     pub(crate) snapshot_base: Option<Offset>,
     /// Snapshots taken at segment rolls, ascending, to be written by the next checkpoint.
     pub(crate) snapshots_due: Vec<(Offset, Vec<u8>)>,
+    pub(crate) recent_snapshots: RecentSnapshots,
+    pub(crate) tail_readers: TailReaders,
     /// This state includes every frame of the log below this sequence.
     pub(crate) covers: u64,
     /// Sequence of a truncate frame that is queued but not yet applied to this state.
@@ -105,6 +111,8 @@ impl LogState {
             snapshots: Vec::new(),
             snapshot_base: None,
             snapshots_due: Vec::new(),
+            recent_snapshots: RecentSnapshots::default(),
+            tail_readers: TailReaders::default(),
             covers: 0,
             truncating: None,
             reused_by: None,
@@ -199,6 +207,26 @@ impl LogState {
         self.end = end;
     }
 
+    /// Takes a [recent snapshot](recent_snapshots) if one is due after an append of `bytes`. Recovery takes none, because it
+    /// corrects the producer state afterwards.
+    pub(crate) fn update_recent_snapshots(&mut self, bytes: u64) {
+        if self.recent_snapshots.count(bytes, self.options.segment_bytes, self.high_watermark) {
+            self.recent_snapshots.take(&self.producers, self.end);
+        }
+    }
+
+    /// Sets the high watermark, within the log's range. It may fall.
+    pub(crate) fn set_high_watermark(&mut self, high_watermark: Offset) {
+        self.tail_readers.record_former(self.high_watermark);
+        self.high_watermark = high_watermark.clamp(self.start, self.end);
+    }
+
+    /// Discards the producer snapshots in memory that include batches at or after `end`.
+    pub(crate) fn discard_snapshots_after(&mut self, end: Offset) {
+        self.snapshots_due.retain(|(at, _)| *at <= end);
+        self.recent_snapshots.discard_after(end);
+    }
+
     /// Replaces the producer state with one that was rebuilt from the batches.
     pub(crate) fn replace_producers(&mut self, producers: Producers) {
         self.producers = producers;
@@ -246,6 +274,7 @@ impl LogState {
         self.epoch_frame_due = false;
         self.replace_producers(Producers::default());
         self.snapshots_due.clear();
+        self.recent_snapshots = RecentSnapshots::default();
     }
 
     /// Resets the log to `start`, at or after its end, with the leader's producer state. Removes and returns the
@@ -271,11 +300,12 @@ impl LogState {
             last.fresh_from = last.fresh_from.min(position);
         }
         self.end = end;
+        self.tail_readers.record_former(self.high_watermark);
         self.high_watermark = self.high_watermark.min(end);
         self.rewind_compaction(end);
         self.epochs.truncate_from_end(end);
         self.epoch_frame_due = false;
-        self.snapshots_due.retain(|(at, _)| *at <= end);
+        self.discard_snapshots_after(end);
         let start = self.start;
         self.damaged.iter_mut().for_each(|range| range.to = range.to.min(end));
         self.damaged.retain(|range| range.from < end && range.to > start);

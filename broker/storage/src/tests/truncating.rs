@@ -1,6 +1,73 @@
-//! Truncation copies the kept part of a segment, and truncated records never reappear.
+//! Truncation changes no bytes that a reader holds, and truncated records never reappear.
 
 use super::*;
+use std::os::unix::fs::MetadataExt as _;
+
+/// Truncates 20 records of one segment to 15 while a reader holds the `held` ones. Returns whether the segment was copied.
+fn is_copied(high_watermarks: &[i64], held: std::ops::Range<i64>) -> bool {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    let (store, _) = open(&path);
+    let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
+    fill(&log, 20);
+    let (first, later) = high_watermarks.split_first().expect("a high watermark");
+    assert!(log.record_high_watermark(Offset(*first)));
+    let held = log.read(Offset(held.start), Offset(held.end), 1 << 20, Residency::MayBlock).expect("read");
+    let held_bytes = held.bytes.to_vec();
+    for high_watermark in later {
+        assert!(log.record_high_watermark(Offset(*high_watermark)));
+    }
+    let file = damage::segments(&path).remove(0);
+    let inode = file.metadata().expect("the segment").ino();
+
+    log.truncate(Offset(15)).expect("truncated");
+    let metadata = file.metadata().expect("the segment");
+    assert_eq!(metadata.len(), 15 * batch(0, 100).total_bytes() as u64);
+    assert_eq!(std::fs::read_dir(file.parent().expect("a directory")).expect("listed").count(), 1);
+    log.append(&batch(15, 300), EPOCH).expect("appended");
+    store.sync().expect("synced");
+    assert_eq!(held.bytes.as_ref(), held_bytes.as_slice());
+    drop((log, store));
+    let (store, report) = open(&path);
+    assert_eq!(report.problems, Vec::<String>::new());
+    assert_eq!(check_all(&store.log(LOG).expect("there")), 16);
+    metadata.ino() != inode
+}
+
+#[test]
+fn truncation_copies_a_segment_only_if_a_reader_may_hold_its_tail() {
+    assert!(!is_copied(&[15], 0..15), "the reader holds only committed records");
+    assert!(is_copied(&[15], 10..16), "the reader holds an uncommitted record");
+    assert!(is_copied(&[18], 0..18), "committed records are truncated");
+    assert!(is_copied(&[18, 15], 0..18), "the high watermark has fallen");
+}
+
+#[test]
+fn truncation_rebuilds_producers_without_reading_the_start_of_the_segment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    let (store, _) = open(&path);
+    let options = LogOptions { segment_bytes: 1 << 20, ..LogOptions::default() };
+    let log = store.create_log(LOG, Offset::ZERO, options).expect("created");
+    let send = |sequence: i32| {
+        let number = u64::try_from(sequence).expect("positive");
+        log.append(&idempotent(number, 1000, Some((5, 0, sequence))), EPOCH).expect("appended")
+    };
+    for sequence in 0..200 {
+        assert!(log.record_high_watermark(Offset(sequence.min(140).into())));
+        send(sequence);
+    }
+    store.checkpoint().expect("a checkpoint");
+    // A rebuild that read this batch would count every producer as possibly forgotten.
+    damage::flip(&damage::segments(&path)[0], 100 * batch(0, 1000).total_bytes() + HEADER_BYTES + 20);
+    // The second truncation must not use a snapshot of records that the first one removed.
+    for end in [170, 140] {
+        log.truncate(Offset(end.into())).expect("truncated");
+        assert!(!log.may_have_forgotten(6));
+        assert!((end - 5..end).all(|sequence| send(sequence).duplicate));
+        assert!(!send(end).duplicate);
+    }
+}
 
 #[test]
 fn truncated_log_accepts_appends_and_readers_keep_their_bytes() {

@@ -154,7 +154,7 @@ impl Log {
     fn rebuild_after_repair(&self, state: &mut LogState, outdated_from: Offset) -> DiskResult<()> {
         let files = &self.engine.files;
         let log = self.core.id;
-        state.snapshots_due.retain(|(at, _)| *at <= outdated_from);
+        state.discard_snapshots_after(outdated_from);
         for snapshot in state.snapshots.extract_if(.., |at| *at > outdated_from) {
             files.remove(log, LogFile::Producers(snapshot))?;
         }
