@@ -10,7 +10,7 @@
 //! Invariants:
 //! * `durable ≤ log end`. The durable offset is what the journal has synced. Only truncation lowers it.
 //! * A log's segments hold contiguous record batches, and zeros after the published end.
-//! * Published bytes never change; a truncation copies the prefix it keeps.
+//! * Published bytes never change while a reader may hold them. A truncation then copies the prefix that it keeps.
 //! * Startup scans no segment. The checkpoint and the journal determine each log's end, apart from batches that were not
 //!   synced yet.
 //! * After a failed sync, or a failed write into allocated blocks, the store appends and acknowledges nothing more.

@@ -1,13 +1,10 @@
-//! Truncation. Bytes that a reader may hold are never overwritten. If [no reader](crate::state::tail_readers) can hold the
-//! removed batches, their segment is shortened in place, at a cost that does not depend on its size. Otherwise its retained
-//! prefix is copied to a new file, which takes the old file's name.
-//!
-//! The order is: allocate the copy, write and sync the journal frame, shorten or replace the file, sync the directory, and only
-//! then publish the log end. Any failure before the frame is queued leaves the log unchanged. The copy is always allocated,
-//! because a reader may arrive while the frame is synced, and a full disk can then no longer reject the truncation.
+//! Truncation. The order is: prepare the [shortening](shorten) of the last retained segment, write and sync the journal frame,
+//! shorten the segment, sync the directory, and only then publish the log end. Any failure before the frame is queued leaves the
+//! log unchanged.
 
 mod keep;
 mod prefix;
+mod shorten;
 
 use super::{Log, rebuild_producers, start::PRODUCERS_SENT_MAX};
 use crate::{
@@ -17,7 +14,7 @@ use crate::{
     segment::{
         Segment,
         files::{OpenSegment, SegmentFiles},
-        layout::{LogFile, TEMPORARY_SUFFIX},
+        layout::LogFile,
         resync::find_next_readable,
         scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
@@ -25,10 +22,10 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
-use cairn_disk::{Caching, DiskErrorKind, DiskFile, DiskResult, OpenMode};
+use cairn_disk::{DiskErrorKind, DiskResult};
 use cairn_record::Batch;
-use prefix::copy_prefix;
-use std::sync::{Arc, Weak};
+use shorten::Shortening;
+use std::sync::Arc;
 
 impl Log {
     /// Removes everything at or above `end`. The truncation is durable on return.
@@ -64,7 +61,7 @@ impl Log {
         }
         let point = truncation_point(&engine.files, log, &mut state, end);
         let (end, position) = point.map_err(|error| engine.truncate_error(error))?;
-        let copy = self.allocate_copy(&state, end, position)?;
+        let shortening = Shortening::prepare(engine, log, &mut state, end, position)?;
         let producers = self.producers_at(&mut state, end).map_err(|error| engine.truncate_error(error))?;
         let covers = state.covers;
         let body = FrameBody::Truncate {
@@ -96,7 +93,7 @@ impl Log {
             }
             state.replace_producers(producers);
         }
-        let swapped = self.swap(&mut state, end, position, copy).map_err(|error| engine.fail(error));
+        let swapped = self.swap(&mut state, end, position, shortening).map_err(|error| engine.fail(error));
         // A failed swap has lowered the end too. A reader that saw the old end would never reach it.
         engine.publish(&self.core, &state);
         Ok(swapped?)
@@ -124,68 +121,20 @@ impl Log {
         rebuild_producers(files, self.core.id, state, end, now_ms).map(Some)
     }
 
-    /// Allocates a file for the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.
-    fn allocate_copy(
-        &self,
-        state: &LogState,
-        end: Offset,
-        position: u64,
-    ) -> Result<Option<Arc<dyn DiskFile>>, TruncateError> {
-        let engine = &*self.engine;
-        let is_split = |segment: &&Segment| segment.base < end && end < segment.end;
-        let kept = state.segments.iter().find(is_split).filter(|_| position > 0);
-        let Some(segment) = kept else { return Ok(None) };
-        let name = format!("{}{TEMPORARY_SUFFIX}", segment.name().name());
-        let path = engine.files.directory(self.core.id).join(name);
-        let allocated = engine.reserve.with_space(|| {
-            let copy = engine.files.disk.open(&path, OpenMode::CreateOrTruncate, Caching::Buffered)?;
-            copy.allocate(0, position).map(|()| Some(copy))
-        });
-        allocated.map_err(|error| {
-            // The file has a temporary name, so the next startup removes it at the latest.
-            if let Err(error) = engine.files.disk.remove_file(&path) {
-                tracing::debug!(%error, "cannot remove the file allocated for a rejected truncation");
-            }
-            engine.truncate_error(error)
-        })
-    }
-
-    /// Durably reduces the segment's file to its published length. With `has_readers`, replaces it with `copy`.
-    fn shorten(&self, segment: &mut Segment, copy: &dyn DiskFile, has_readers: bool) -> DiskResult<()> {
-        let files = &self.engine.files;
-        let log = self.core.id;
-        let open = segment.file(files, log)?;
-        // Shortening a file rewrites its last page, which must be readable.
-        if !has_readers && open.file.prefault(segment.bytes.saturating_sub(1), 1).is_ok() {
-            open.file.set_len(segment.bytes)?;
-            open.sync()?;
-            files.disk.remove_file(copy.path())?;
-        } else {
-            copy_prefix(&*open.file, copy, segment.bytes)?;
-            copy.sync_data()?;
-            files.disk.rename(copy.path(), &files.file(log, segment.name()))?;
-        }
-        files.evict(&open);
-        segment.open = Weak::new();
-        segment.generation = files.next_generation();
-        segment.synced_bytes = segment.bytes;
-        Ok(())
-    }
-
     /// Lowers the log end, and removes what follows it from the files. The truncate frame must be durable.
     fn swap(
         &self,
         state: &mut LogState,
         end: Offset,
         position: u64,
-        copy: Option<Arc<dyn DiskFile>>,
+        shortening: Option<Shortening>,
     ) -> DiskResult<()> {
         let files = &self.engine.files;
         let log = self.core.id;
         let has_readers = state.tail_readers.may_reach(end, state.high_watermark);
         let removed = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
-            // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
+            // Treat nothing as recently written: a page of a copy may be lost, and a reactivated segment may have
             // been evicted from memory.
             kept.fresh_from = kept.bytes;
             // A shortened file has no preallocated space. Neither has a file that a checkpoint trimmed, even if that checkpoint
@@ -203,10 +152,10 @@ impl Log {
             files.remove(log, LogFile::Producers(snapshot))?;
         }
         state.snapshot_base.take_if(|base| *base > end);
-        if let Some(copy) = copy
+        if let Some(shortening) = shortening
             && let Some(segment) = state.segments.last_mut()
         {
-            self.shorten(segment, &*copy, has_readers)?;
+            shortening.apply(&self.engine, log, segment, has_readers)?;
             files.remove(log, segment.index_name())?;
             truncate_index(files, log, segment)?;
         }

@@ -1,5 +1,7 @@
 //! Producer snapshots near a log's end, kept only in memory. A truncation rebuilds the producer state from the last snapshot before
 //! the new end, and without these it would read the whole active segment while commits wait for the replica. Does no I/O.
+//!
+//! A broker has none after a restart, when it is usually out of sync.
 
 use super::producers::Producers;
 use cairn_base::ids::Offset;

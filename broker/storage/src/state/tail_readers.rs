@@ -1,7 +1,8 @@
 //! Tracks the readers of a log's uncommitted tail, so that a truncation knows whether it may shorten a file in place. Readers hold
 //! slices of memory maps, whose bytes must neither change nor disappear. Does no I/O.
 //!
-//! Readers of committed records are not tracked, because slow consumers hold their slices for a long time.
+//! Readers of records below the log's recorded high watermark are not tracked, because slow consumers hold their slices for a
+//! long time.
 
 use bytes::Bytes;
 use cairn_base::ids::Offset;

@@ -1,6 +1,7 @@
 //! Truncation changes no bytes that a reader holds, and truncated records never reappear.
 
 use super::*;
+use cairn_disk::testing::{DiskOp, Stall};
 use std::os::unix::fs::MetadataExt as _;
 
 /// Truncates 20 records of one segment to 15 while a reader holds the `held` ones. Returns whether the segment was copied.
@@ -40,6 +41,30 @@ fn truncation_copies_a_segment_only_if_a_reader_may_hold_its_tail() {
     assert!(is_copied(&[15], 10..16), "the reader holds an uncommitted record");
     assert!(is_copied(&[18], 0..18), "committed records are truncated");
     assert!(is_copied(&[18, 15], 0..18), "the high watermark has fallen");
+}
+
+#[test]
+fn reader_that_arrives_while_the_truncate_frame_is_written_keeps_its_bytes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    let stall = Arc::new(Stall::default());
+    let setup = setup_on(stall.disk(OsDisk::shared()), &path, small_options());
+    let (store, _) = Store::open(setup).expect("the store opens");
+    let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
+    fill(&log, 20);
+    store.sync().expect("synced");
+    stall.begin(DiskOp::Write, &path.join("journal"));
+    let (held, held_bytes) = std::thread::scope(|scope| {
+        scope.spawn(|| log.truncate(Offset(15)).expect("truncated"));
+        stall.wait_until_stalled();
+        let held = log.read(Offset(15), Offset(20), 1 << 20, Residency::MayBlock).expect("read");
+        let held_bytes = held.bytes.to_vec();
+        assert!(stall.end());
+        (held, held_bytes)
+    });
+    log.append(&batch(15, 300), EPOCH).expect("appended");
+    assert_eq!(check_all(&log), 16);
+    assert_eq!(held.bytes.as_ref(), held_bytes.as_slice());
 }
 
 #[test]

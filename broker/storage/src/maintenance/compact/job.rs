@@ -19,7 +19,7 @@ use crate::{
     engine::{Engine, LogCore},
     log::rewrite::{Output, Source},
     options::StoreBug,
-    state::tombstones::Tombstones,
+    state::{tail_readers::TailPin, tombstones::Tombstones},
 };
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskError, DiskErrorKind};
@@ -98,6 +98,8 @@ pub(super) struct Job {
     rewriting: RewriteGroup,
     /// Whether the job has replaced segments since the compactor last cleared this.
     pub(super) has_replaced: bool,
+    /// A survey reads whole segments, and so may read uncommitted batches.
+    _pin: Option<TailPin>,
 }
 
 impl Job {

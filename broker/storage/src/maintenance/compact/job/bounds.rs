@@ -45,6 +45,7 @@ impl Job {
         let rewinds = state.cleaning.rewinds;
         let floor = drop_limit(&state, core.cleaning.get());
         let aborted = state.producers.transactions.aborted(Offset::ZERO..mapped_to).into_iter().collect();
+        let pin = state.tail_readers.pin(mapped_to, state.high_watermark);
         drop((state, write_guard));
         let log = core.id;
         let segments = sources.len();
@@ -81,6 +82,7 @@ impl Job {
             skipped_sources: BTreeSet::new(),
             is_map_full: false,
             has_replaced: false,
+            _pin: pin,
             rewriting: RewriteGroup { from: 0, at: 0, output: None },
         })
     }
