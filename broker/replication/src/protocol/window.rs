@@ -9,6 +9,8 @@ use std::time::Duration;
 const QUEUE_TIME: Duration = Duration::from_millis(60);
 /// The smallest window.
 const BYTES_MIN: u64 = 1 << 20;
+/// A sample with at most this many bytes in flight measures the path instead of a queue.
+const UNQUEUED_BYTES_MAX: u64 = 128 << 10;
 /// A follower that has consumed nothing for this long is stalled instead of slow.
 const STALL_TIME: Duration = Duration::from_secs(1);
 /// Producers wait once the records that are not yet sent fill this many windows, and at least `UNSENT_BYTES_MIN`. A
@@ -38,7 +40,7 @@ pub(crate) struct Window {
     consumed_at: Option<Monotonic>,
     /// The time from a push to its report if it waits for no other push.
     round_trip: Duration,
-    /// The shortest of all samples. Unlike `round_trip`, a standing queue never raises it.
+    /// The shortest sample, counting from the last one without a queue. Unlike `round_trip`, a standing queue never raises it.
     round_trip_min: Duration,
     /// See [`Self::growth_bytes_max`].
     growth_bytes_max: u64,
@@ -108,6 +110,10 @@ impl Window {
         self.bytes_consumed = bytes_consumed;
         self.consumed_at = Some(now);
         if let Some(sample) = self.sample.take_if(|sample| sample.bytes_sent <= bytes_consumed) {
+            if sample.bytes_sent.saturating_sub(sample.bytes_consumed) <= UNQUEUED_BYTES_MAX {
+                // The path may have become slower.
+                self.round_trip_min = Duration::MAX;
+            }
             self.resize(bytes_consumed - sample.bytes_consumed, now.since(sample.sent_at));
         }
     }
@@ -196,6 +202,16 @@ mod tests {
         let mut link = Link::new();
         link.run(50_000, 1);
         assert!(link.run(50_000, 200) <= 20 * MIB);
+    }
+
+    #[test]
+    fn growth_keeps_its_room_when_the_round_trip_grows() {
+        let mut window = Window::new(32 * MIB);
+        for (sent_ms, reported_ms) in [(0, 1), (1000, 1200)] {
+            window.record_sent(MIB / 16, at(sent_ms));
+            window.record_consumed(window.bytes_sent(), at(reported_ms));
+            assert!(window.growth_bytes_max() > MIB / 16, "{window:?}");
+        }
     }
 
     #[test]
