@@ -18,8 +18,8 @@ use tokio::sync::watch;
 const REMOTE_FAILURE_WAIT: Duration = Duration::from_millis(500);
 /// The shortest wait for a download, for callers that take an empty result for the end of the log.
 const REMOTE_LOAD_WAIT: Duration = Duration::from_secs(1);
-/// How long a fetch that asks for no wait retries a blocked log, if it has no other records. A log also appears blocked while
-/// the holder of its lock is preempted, and an empty response would then hide records from a client of a healthy disk.
+/// How long a fetch with no wait or no minimum retries a blocked log, if it has no other records. A log also appears blocked
+/// while the holder of its lock is preempted, and an empty response would then hide records from a client of a healthy disk.
 const BLOCKED_LOG_WAIT: Duration = Duration::from_secs(1);
 /// A response with less room takes no further remote partition. A batch that did not fit would count as read in the cache.
 const REMOTE_ROOM_BYTES: usize = 1 << 20;
