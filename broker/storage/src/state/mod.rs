@@ -217,8 +217,9 @@ impl LogState {
 
     /// Sets the high watermark, within the log's range. It may fall.
     pub(crate) fn set_high_watermark(&mut self, high_watermark: Offset) {
-        self.tail_readers.record_former(self.high_watermark);
-        self.high_watermark = high_watermark.clamp(self.start, self.end);
+        let high_watermark = high_watermark.clamp(self.start, self.end);
+        self.tail_readers.update(self.high_watermark.max(high_watermark), self.end);
+        self.high_watermark = high_watermark;
     }
 
     /// Discards the producer snapshots in memory that include batches at or after `end`.
@@ -290,6 +291,7 @@ impl LogState {
     /// returns the segments at or after `end`, and the last one if nothing of it is retained. The caller must update
     /// the producer state and the end of the index.
     pub(crate) fn lower_end(&mut self, end: Offset, position: u64) -> Vec<Segment> {
+        self.tail_readers.update(self.high_watermark, self.end);
         let is_kept = |segment: &Segment| segment.end <= end || (segment.base < end && position > 0);
         let kept = self.segments.partition_point(is_kept);
         let removed = self.segments.split_off(kept);
@@ -300,7 +302,6 @@ impl LogState {
             last.fresh_from = last.fresh_from.min(position);
         }
         self.end = end;
-        self.tail_readers.record_former(self.high_watermark);
         self.high_watermark = self.high_watermark.min(end);
         self.rewind_compaction(end);
         self.epochs.truncate_from_end(end);

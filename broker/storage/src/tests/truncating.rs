@@ -4,13 +4,14 @@ use super::*;
 use cairn_disk::testing::{DiskOp, Stall};
 use std::os::unix::fs::MetadataExt as _;
 
-/// Truncates 20 records of one segment to 15 while a reader holds the `held` ones. Returns whether the segment was copied.
+/// A reader takes the `held` records at the end of a log, at the first high watermark. The log receives the other high watermarks,
+/// grows to 20 records, and is truncated to 15. Returns whether its segment was copied.
 fn is_copied(high_watermarks: &[i64], held: std::ops::Range<i64>) -> bool {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
-    fill(&log, 20);
+    fill(&log, held.end);
     let (first, later) = high_watermarks.split_first().expect("a high watermark");
     assert!(log.record_high_watermark(Offset(*first)));
     let held = log.read(Offset(held.start), Offset(held.end), 1 << 20, Residency::MayBlock).expect("read");
@@ -18,6 +19,7 @@ fn is_copied(high_watermarks: &[i64], held: std::ops::Range<i64>) -> bool {
     for high_watermark in later {
         assert!(log.record_high_watermark(Offset(*high_watermark)));
     }
+    fill(&log, 20 - log.end().get());
     let file = damage::segments(&path).remove(0);
     let inode = file.metadata().expect("the segment").ino();
 
@@ -39,6 +41,8 @@ fn is_copied(high_watermarks: &[i64], held: std::ops::Range<i64>) -> bool {
 fn truncation_copies_a_segment_only_if_a_reader_may_hold_its_tail() {
     assert!(!is_copied(&[15], 0..15), "the reader holds only committed records");
     assert!(is_copied(&[15], 10..16), "the reader holds an uncommitted record");
+    assert!(is_copied(&[10, 15], 10..16), "the high watermark has not passed the reader's records");
+    assert!(!is_copied(&[10, 15], 10..15), "the reader's records have since been committed");
     assert!(is_copied(&[18], 0..18), "committed records are truncated");
     assert!(is_copied(&[18, 15], 0..18), "the high watermark has fallen");
 }
