@@ -85,8 +85,10 @@ fn follower_catches_up_although_each_round_trip_adds_more_than_the_catch_up_wind
     };
     cluster.kill(follower);
     cluster.fence(follower);
-    // The first slot of a stream carries 20 batches, and each round trip two more than the log grows by.
+    // Each round trip carries two batches more than the log grows by.
     produce(&cluster, 60);
+    // A follower that has only just fallen behind is joining the ISR, and no catch-up window applies to it.
+    cluster.advance_time(Duration::from_secs(5));
     cluster.member(leader).replicas.set_catch_up_window(2 * large.len() as u64);
     cluster.boot(follower);
 
