@@ -3,7 +3,7 @@
 //! prefix is copied to a new file, which takes the old file's name.
 //!
 //! The copy is always allocated before the truncate frame, when a full disk can still reject the truncation, because a reader may
-//! arrive while the frame is synced. If it is already needed, it is also filled then, outside the store's checkpoint lock.
+//! arrive while the frame is synced. If it is already needed, it is also filled then, under no lock but the log's write lock.
 
 use super::prefix::copy_prefix;
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
 };
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{Caching, DiskFile, DiskResult, OpenMode};
+use parking_lot::MutexGuard;
 use std::sync::{Arc, Weak};
 
 /// A prepared shortening of one segment.
@@ -25,31 +26,37 @@ pub(super) struct Shortening {
 }
 
 impl Shortening {
-    /// Prepares a truncation to offset `end`, at byte `position`. Returns `None` if it splits no segment.
+    /// Prepares a truncation to offset `end`, at byte `position`. Returns `None` if it splits no segment. The caller holds the log's
+    /// write lock, which keeps the segment unchanged while `state` is unlocked.
     ///
     /// # Errors
     /// The disk is full, or has failed.
     pub(super) fn prepare(
         engine: &Engine,
         log: LogId,
-        state: &mut LogState,
+        state: &mut MutexGuard<'_, LogState>,
         end: Offset,
         position: u64,
     ) -> Result<Option<Self>, TruncateError> {
         let files = &engine.files;
-        let has_readers = state.tail_readers.may_reach(end, state.high_watermark);
+        let high_watermark = state.high_watermark;
+        let has_readers = state.tail_readers.may_reach(end, high_watermark);
         let is_split = |segment: &&mut Segment| segment.base < end && end < segment.end;
         let kept = state.segments.iter_mut().find(is_split).filter(|_| position > 0);
         let Some(segment) = kept else { return Ok(None) };
         let path = files.directory(log).join(format!("{}{TEMPORARY_SUFFIX}", segment.name().name()));
-        let prepared = engine.reserve.with_space(|| {
+        let allocated = engine.reserve.with_space(|| {
             let source = segment.file(files, log)?;
             let copy = files.disk.open(&path, OpenMode::CreateOrTruncate, Caching::Buffered)?;
             copy.allocate(0, position)?;
+            Ok((source, copy))
+        });
+        let prepared = allocated.and_then(|(source, copy)| {
             // Shortening a file in place rewrites its last page, which must be readable.
             let is_filled = has_readers || source.file.prefault(position - 1, 1).is_err();
             if is_filled {
-                fill(&*copy, &*source.file, position)?;
+                // A checkpoint that waited for this log would delay every other log's truncation.
+                MutexGuard::unlocked(state, || fill(&*copy, &*source.file, position))?;
             }
             Ok(Some(Self { copy, is_filled }))
         });
