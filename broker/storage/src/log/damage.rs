@@ -41,6 +41,7 @@ impl Log {
     /// Diagnoses a failed scan of `plan`, and records any corruption.
     pub(super) fn diagnose(&self, plan: &ReadPlan, error: WalkError) -> ReadFailure {
         let bad = match error {
+            WalkError::WouldBlock if self.is_stale(plan) => return ReadFailure::Stale,
             WalkError::WouldBlock => return ReadFailure::Error(ReadError::WouldBlock),
             WalkError::Bad(bad) => *bad,
             WalkError::Disk(error) if error.kind == DiskErrorKind::NotFound => BadBatch {

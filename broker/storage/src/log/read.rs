@@ -231,7 +231,8 @@ impl Log {
         Ok(is_below_bound)
     }
 
-    /// Returns the segment's file. Blocks if it has to be opened.
+    /// Returns the segment's file. Blocks if it has to be opened, and then fails with `WouldBlock` if the plan is stale: its byte
+    /// range and its pin do not apply to the file that now has the name.
     pub(crate) fn open(&self, plan: &ReadPlan) -> Result<Arc<OpenSegment>, WalkError> {
         if let Some(open) = &plan.open {
             return Ok(Arc::clone(open));
@@ -242,10 +243,12 @@ impl Log {
         let open = self.engine.files.open_segment(self.core.id, plan.id).map_err(WalkError::Disk)?;
         let mut state = self.core.state.lock();
         let segment = state.segment_of_base(plan.base);
+        let Some(segment) = segment.filter(|segment| segment.generation == plan.generation) else {
+            self.engine.files.evict(&open);
+            return Err(WalkError::WouldBlock);
+        };
         // Keep a handle that an append opened concurrently: only that handle leads to the direct I/O write buffer.
-        if let Some(segment) = segment.filter(|segment| segment.generation == plan.generation)
-            && segment.open.strong_count() == 0
-        {
+        if segment.open.strong_count() == 0 {
             segment.open = Arc::downgrade(&open);
         } else {
             self.engine.files.evict(&open);

@@ -1,6 +1,13 @@
 //! Truncation changes no bytes that a reader holds, and truncated records never reappear.
 
 use super::*;
+use crate::{
+    log::ReadPlan,
+    segment::{
+        layout::TEMPORARY_SUFFIX,
+        scan::{Paging, WalkError},
+    },
+};
 use cairn_disk::testing::{DiskOp, Stall};
 use std::os::unix::fs::MetadataExt as _;
 
@@ -69,6 +76,47 @@ fn reader_that_arrives_while_the_truncate_frame_is_written_keeps_its_bytes() {
     log.append(&batch(15, 300), EPOCH).expect("appended");
     assert_eq!(check_all(&log), 16);
     assert_eq!(held.bytes.as_ref(), held_bytes.as_slice());
+}
+
+#[test]
+fn checkpoint_and_read_finish_while_a_truncation_copies_the_segment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    let stall = Arc::new(Stall::default());
+    let setup = setup_on(stall.disk(OsDisk::shared()), &path, small_options());
+    let (store, _) = Store::open(setup).expect("the store opens");
+    let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
+    fill(&log, 20);
+    store.sync().expect("synced");
+    let _held = log.read(Offset(15), Offset(20), 1 << 20, Residency::MayBlock).expect("read");
+    let mut copy = damage::segments(&path).remove(0).into_os_string();
+    copy.push(TEMPORARY_SUFFIX);
+    stall.begin(DiskOp::Write, Path::new(&copy));
+    std::thread::scope(|scope| {
+        scope.spawn(|| log.truncate(Offset(15)).expect("truncated"));
+        stall.wait_until_stalled();
+        store.checkpoint().expect("a checkpoint");
+        assert_eq!(check_all(&log), 20);
+        assert!(stall.end(), "the checkpoint or the read waited for the copy");
+    });
+    log.append(&batch(15, 300), EPOCH).expect("appended");
+    assert_eq!(check_all(&log), 16);
+}
+
+#[test]
+fn plan_does_not_open_the_file_that_replaced_its_segment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _) = open(&directory.path().join("data"));
+    let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
+    fill(&log, 20);
+    let core = Arc::clone(&store.engine().logs.read()[&LOG]);
+    let mut state = core.state.lock();
+    // As if the cache had closed the file.
+    state.segments[0].open = std::sync::Weak::new();
+    let plan = ReadPlan::new(&state, &state.segments[0], Paging::Read, |_| (Offset::ZERO, 0), Offset::ZERO);
+    drop(state);
+    log.truncate(Offset(15)).expect("truncated");
+    assert!(matches!(log.open(&plan), Err(WalkError::WouldBlock)));
 }
 
 #[test]
