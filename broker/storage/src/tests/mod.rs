@@ -30,7 +30,7 @@ use cairn_base::{
     clock::SystemClock,
     ids::{LeaderEpoch, LogId, Offset},
 };
-use cairn_disk::{OsDisk, SharedDisk};
+use cairn_disk::{DiskError, DiskErrorKind, DiskResult, OsDisk, SharedDisk};
 use cairn_record::{Batch, BatchBuilder, BatchHeader, BatchOptions, DecompressLimit, HEADER_BYTES};
 use parking_lot::Mutex;
 use std::{path::Path, sync::Arc};
@@ -47,6 +47,12 @@ impl StoreListener for DurableRecorder {
         self.0.lock().extend_from_slice(advances);
     }
     fn store_failed(&self, _failure: &StoreFailure) {}
+}
+
+fn no_space<T>(path: &Path) -> DiskResult<T> {
+    let path = path.to_path_buf();
+    let detail = "injected by the test".to_string();
+    Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
 }
 
 /// Small sizes, so that rolls and checkpoints happen in every test.

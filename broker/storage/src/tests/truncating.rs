@@ -8,8 +8,11 @@ use crate::{
         scan::{Paging, WalkError},
     },
 };
-use cairn_disk::testing::{DiskOp, Stall};
-use std::os::unix::fs::MetadataExt as _;
+use cairn_disk::testing::{DiskOp, HookedDisk, Stall};
+use std::{
+    os::unix::fs::MetadataExt as _,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 /// A reader takes the `held` records at the end of a log, at the first high watermark. The log receives the other high watermarks,
 /// grows to 20 records, and is truncated to 15. Returns whether its segment was copied.
@@ -101,6 +104,25 @@ fn checkpoint_and_read_finish_while_a_truncation_copies_the_segment() {
     });
     log.append(&batch(15, 300), EPOCH).expect("appended");
     assert_eq!(check_all(&log), 16);
+}
+
+#[test]
+fn copy_uses_the_reserve_if_allocation_reserved_nothing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let is_full = AtomicBool::new(true);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |operation, path| {
+        let is_copy = path.to_string_lossy().ends_with(&format!(".log{TEMPORARY_SUFFIX}"));
+        let fails = is_copy && operation == DiskOp::Write && is_full.swap(false, Ordering::Relaxed);
+        if fails { no_space(path) } else { Ok(()) }
+    });
+    let setup = setup_on(disk, &directory.path().join("data"), small_options());
+    let (store, _) = Store::open(setup).expect("the store opens");
+    let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
+    fill(&log, 20);
+    store.sync().expect("synced");
+    let _held = log.read(Offset(15), Offset(20), 1 << 20, Residency::MayBlock).expect("read");
+    log.truncate(Offset(15)).expect("truncated");
+    assert_eq!(check_all(&log), 15);
 }
 
 #[test]

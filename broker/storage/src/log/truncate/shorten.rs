@@ -56,7 +56,7 @@ impl Shortening {
             let is_filled = has_readers || source.file.prefault(position - 1, 1).is_err();
             if is_filled {
                 // A checkpoint that waited for this log would delay every other log's truncation.
-                MutexGuard::unlocked(state, || fill(&*copy, &*source.file, position))?;
+                MutexGuard::unlocked(state, || fill(engine, &*copy, &*source.file, position))?;
             }
             Ok(Some(Self { copy, is_filled }))
         });
@@ -81,7 +81,7 @@ impl Shortening {
         let open = segment.file(files, log)?;
         if is_filled || has_readers {
             if !is_filled {
-                engine.reserve.with_space(|| fill(&*copy, &*open.file, segment.bytes))?;
+                fill(engine, &*copy, &*open.file, segment.bytes)?;
             }
             files.disk.rename(copy.path(), &files.file(log, segment.name()))?;
         } else {
@@ -99,7 +99,10 @@ impl Shortening {
     }
 }
 
-fn fill(copy: &dyn DiskFile, source: &dyn DiskFile, bytes: u64) -> DiskResult<()> {
-    copy_prefix(source, copy, bytes)?;
-    copy.sync_data()
+/// Needs the reserve only on a full file system that ignores allocation, such as ZFS.
+fn fill(engine: &Engine, copy: &dyn DiskFile, source: &dyn DiskFile, bytes: u64) -> DiskResult<()> {
+    engine.reserve.with_space(|| {
+        copy_prefix(source, copy, bytes)?;
+        copy.sync_data()
+    })
 }

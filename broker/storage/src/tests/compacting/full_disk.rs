@@ -2,14 +2,7 @@
 //! rereading the log in vain.
 
 use super::*;
-use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use std::sync::atomic::{AtomicBool, Ordering};
-
-pub(super) fn no_space<T>(path: &Path) -> DiskResult<T> {
-    let path = path.to_path_buf();
-    let detail = "injected by the test".to_string();
-    Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
-}
 
 /// A store with a log that is due for compaction, on a disk that has no space for the files that `rejects` selects.
 fn store_due_for_compaction(

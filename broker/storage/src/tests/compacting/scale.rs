@@ -117,11 +117,7 @@ fn keys_beyond_all_buckets_take_further_rounds() {
 #[test]
 fn compaction_continues_without_space_for_a_spill() {
     let disk = HookedDisk::shared(OsDisk::shared(), |operation, path: &Path| {
-        if operation == DiskOp::Allocate && path.ends_with("keys.tmp") {
-            full_disk::no_space(path)
-        } else {
-            Ok(())
-        }
+        if operation == DiskOp::Allocate && path.ends_with("keys.tmp") { no_space(path) } else { Ok(()) }
     });
     let fixture = Fixture::new(disk, 4 * SMALL_MEMORY);
     assert!(fixture.load_and_update().rounds > 2);
