@@ -130,6 +130,18 @@ fn truncated_records_do_not_return() {
     at_each_step(&store_options(), 0, MIDDLE, truncate_and_refill);
 }
 
+#[test]
+fn round_does_not_read_the_file_that_replaced_its_source() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let change: Change = Arc::new(|_, log| {
+        log.truncate(Offset(5)).expect("truncated");
+        write_rest(log, 1);
+    });
+    let (store, log, _) = race(directory.path(), &store_options(), 0, &change);
+    assert_eq!(store.status().compaction.bytes_read, 0);
+    check(&log, 0, 5, 0);
+}
+
 #[cfg(feature = "planted-bugs")]
 #[test]
 #[should_panic(expected = "wrong record at 35")]

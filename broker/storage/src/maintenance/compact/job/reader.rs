@@ -57,6 +57,7 @@ impl Job {
                 let opened = engine.files.open_unshared(log, source.id, OpenMode::ReadWrite);
                 let file =
                     opened.map_err(|error| self.classify_read_error(source, WalkError::Disk(error)))?;
+                self.check_not_replaced(source)?;
                 SourceReader { file, position: 0, offset: source.id.base, batches: VecDeque::new() }
             }
         };
@@ -84,6 +85,15 @@ impl Job {
         reader.position = walk.position;
         reader.offset = walk.offset;
         Ok(self.reader.insert(reader).batches.pop_front())
+    }
+
+    /// Fails if the file with the source's name may be another one, to which neither its byte range nor the job's pin applies. A
+    /// survey's last source may have grown.
+    fn check_not_replaced(&self, source: &Source) -> Result<(), Interruption> {
+        let mut state = self.core.state.lock();
+        let is_same =
+            state.segment_of_base(source.id.base).is_none_or(|segment| source.is_prefix_of(segment));
+        if is_same { Ok(()) } else { Err(Interruption::Stale) }
     }
 
     /// Fails if the source has a known corrupt range. A scan can miss a corrupt base offset that a read has found through the
