@@ -102,8 +102,9 @@ impl Run<'_> {
         let clock = Stopwatch::start();
         let workload = Workload::start(client, self.options.clone(), &recorder).await?;
         let cold_reader = &ColdReader { client, topic: &self.options.topic, recorder: &recorder };
+        let group = &*self.options.topic;
         let experiment =
-            Experiment { args: self.args, global: &self.global, workload: &workload, cold_reader };
+            Experiment { args: self.args, global: &self.global, workload: &workload, group, cold_reader };
         let mut measurements = Vec::new();
         let stopped = match experiment.warm_up(&recorder).await {
             Ok(()) => self.run_schedule(&experiment, schedule, injector, &mut measurements).await.err(),

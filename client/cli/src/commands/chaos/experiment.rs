@@ -11,7 +11,7 @@ use super::{
 use crate::{
     commands::{
         cluster::health,
-        doctor::{self, Finding, Severity},
+        doctor::{self, Finding, FindingId, Severity},
     },
     support::{failure::Failure, global_args::GlobalArgs, output::Output, table::printable},
 };
@@ -33,6 +33,8 @@ pub(super) struct Experiment<'a> {
     pub(super) args: &'a RunArgs,
     pub(super) global: &'a GlobalArgs,
     pub(super) workload: &'a Workload,
+    /// The name of the workload's consumer group.
+    pub(super) group: &'a str,
     pub(super) cold_reader: &'a ColdReader<'a>,
 }
 
@@ -67,7 +69,7 @@ impl Experiment<'_> {
             ),
             None => None,
         };
-        let known = warnings(self.global).await;
+        let known = warnings(self.global, self.group).await;
         let wait = self.args.recovery_timeout.0;
         let status = safety::wait_until_safe(self.global, self.args.allow_downtime, wait).await?;
         output.print_note(&format!("{}: {}", step.fault.name(), report::target(&step, status.controller)));
@@ -87,7 +89,7 @@ impl Experiment<'_> {
             is_over.store(true, Ordering::Relaxed);
             recovery
         });
-        let watch = watch_doctor(&global, &known, Stopwatch::start(), &is_over);
+        let watch = watch_doctor(&global, self.group, &known, Stopwatch::start(), &is_over);
         let (recovery, findings) = tokio::join!(disturb, watch);
         if recovery.is_ok() {
             sleep(self.args.interval.0).await;
@@ -227,16 +229,24 @@ impl Experiment<'_> {
 }
 
 /// The doctor's current findings of at least warning severity, most important first.
-async fn warnings(global: &GlobalArgs) -> Vec<Finding> {
+async fn warnings(global: &GlobalArgs, group: &str) -> Vec<Finding> {
     let mut findings = doctor::diagnose(&Box::pin(doctor::collect(global, doctor::Coverage::AllPairs)).await);
-    findings.retain(|finding| finding.severity >= Severity::Warning);
     findings
+        .retain(|finding| finding.severity >= Severity::Warning && !is_caused_by_workload(finding, group));
+    findings
+}
+
+/// The workload's members leave and rejoin `group` on purpose. The doctor's finding about that disappears when the coordinator
+/// moves, and would count as the detection of whichever fault is in effect when it returns.
+fn is_caused_by_workload(finding: &Finding, group: &str) -> bool {
+    finding.id == FindingId::RebalanceStorm && finding.group.as_deref() == Some(group)
 }
 
 /// Returns each finding that is not among the `known` ones, and when it first appeared. The last examination always finishes,
 /// because its timeouts can outlast a short fault.
 async fn watch_doctor(
     global: &GlobalArgs,
+    group: &str,
     known: &[Finding],
     clock: Stopwatch,
     is_over: &AtomicBool,
@@ -247,7 +257,7 @@ async fn watch_doctor(
         if is_over.load(Ordering::Relaxed) {
             return found;
         }
-        for finding in warnings(global).await {
+        for finding in warnings(global, group).await {
             let is_same = |other: &Finding| {
                 (other.id, other.severity, &other.brokers) == (finding.id, finding.severity, &finding.brokers)
             };
