@@ -8,7 +8,7 @@ const COPY_BYTES: u64 = 4 << 20;
 /// The unit in which unreadable data is skipped.
 const PAGE_BYTES: usize = 4096;
 
-/// Copies the first `bytes` of `source` to `target`, which must be preallocated and never written to.
+/// Copies the first `bytes` of `source` to `target`, which must be preallocated and contain only zeros or the same bytes.
 ///
 /// # Errors
 /// Writing the target fails, or the source cannot be mapped.

@@ -3,7 +3,7 @@
 //! prefix is copied to a new file, which takes the old file's name.
 //!
 //! The copy is always allocated before the truncate frame, when a full disk can still reject the truncation, because a reader may
-//! arrive while the frame is synced. If it is already needed, it is also filled then, under no lock but the log's write lock.
+//! arrive while the frame is synced. If it is already needed, it is also filled then, with the log's state unlocked.
 
 use super::prefix::copy_prefix;
 use crate::{
