@@ -175,8 +175,10 @@ impl ReplicationStreams {
         let notify = Arc::new(NotifyWaker::default());
         let replicas = self.replicas.clone();
         let leader = peer.broker;
+        let epoch = peer.epoch;
         let waker = Arc::clone(&notify);
-        let receiver = tokio::task::spawn_blocking(move || replicas.open_receiver(leader, waker)).await;
+        let receiver =
+            tokio::task::spawn_blocking(move || replicas.open_receiver(leader, epoch, waker)).await;
         let receiver = Arc::new(receiver.map_err(to_status)?);
         let applier = Arc::clone(&receiver);
         let checker = Arc::clone(&receiver);

@@ -169,7 +169,9 @@ impl Cluster {
         let epoch = self.state.broker(BrokerId(follower)).expect("registered").epoch;
         let sender = self.member(leader).replicas.open_sender(BrokerId(follower), epoch, Arc::new(NoopWaker));
         let sender = sender.expect("no later registration");
-        let receiver = self.member(follower).replicas.open_receiver(BrokerId(leader), Arc::new(NoopWaker));
+        let epoch = self.state.broker(BrokerId(leader)).expect("registered").epoch;
+        let receiver =
+            self.member(follower).replicas.open_receiver(BrokerId(leader), epoch, Arc::new(NoopWaker));
         self.members.get_mut(&leader).expect("there").senders.insert(follower, sender);
         self.members.get_mut(&follower).expect("there").receivers.insert(leader, receiver);
     }

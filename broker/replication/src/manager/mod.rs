@@ -284,9 +284,9 @@ impl Replicas {
         Ok(log.producers())
     }
 
-    /// Returns the leaders whose connections broke within this duration and are still down. They are dead or about to
-    /// return.
-    pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
+    /// Returns the leaders whose connections broke within this duration and are still down, each with the broker epoch
+    /// of that connection. They are dead, about to return, or already running under a later epoch.
+    pub fn lost_leaders(&self, within: Duration) -> Vec<(BrokerId, BrokerEpoch)> {
         self.inner.shared.lost_leaders(within)
     }
 

@@ -18,7 +18,7 @@ use crate::{
     },
     stream::handles::StreamWaker,
 };
-use cairn_base::ids::BrokerId;
+use cairn_base::ids::{BrokerEpoch, BrokerId};
 use std::sync::Arc;
 
 /// The follower's end of a connection. Dropping it ends the connection.
@@ -94,10 +94,15 @@ impl Replicas {
         self.inner.table.maintenance_waker.get_or_init(|| Box::new(wake));
     }
 
-    /// Opens the follower's end of a connection to a leader, and ends any earlier connection to it. Each partition
-    /// followed from that leader restarts its stream with a new position.
-    pub fn open_receiver(&self, leader: BrokerId, waker: Arc<dyn StreamWaker>) -> ReplicaReceiver {
-        let queue = Arc::new(ReceiverQueue::new(leader, waker));
+    /// Opens the follower's end of a connection to a leader with this broker epoch, and ends any earlier connection to it.
+    /// Each partition followed from that leader restarts its stream with a new position.
+    pub fn open_receiver(
+        &self,
+        leader: BrokerId,
+        epoch: BrokerEpoch,
+        waker: Arc<dyn StreamWaker>,
+    ) -> ReplicaReceiver {
+        let queue = Arc::new(ReceiverQueue::new(leader, epoch, waker));
         // Register before visiting the partitions, so that one which starts to follow meanwhile finds this connection.
         if let Some(earlier) = self.inner.shared.set_receiver(&queue) {
             earlier.end();

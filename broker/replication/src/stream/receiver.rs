@@ -2,7 +2,10 @@
 //! streams.
 
 use super::handles::{PartitionHandle, StreamWaker};
-use cairn_base::{clock::Monotonic, ids::BrokerId};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, BrokerId},
+};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 
@@ -12,6 +15,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// State shared between the replica receiver and the partitions.
 pub(crate) struct ReceiverQueue<P> {
     pub(crate) leader: BrokerId,
+    /// The leader's broker epoch, according to the image for which this broker opened the connection.
+    pub(crate) epoch: BrokerEpoch,
     waker: Arc<dyn StreamWaker>,
     changes: Mutex<Changes<P>>,
 }
@@ -51,8 +56,8 @@ impl<P> Changes<P> {
 }
 
 impl<P: PartitionHandle> ReceiverQueue<P> {
-    pub(crate) fn new(leader: BrokerId, waker: Arc<dyn StreamWaker>) -> Self {
-        Self { leader, waker, changes: Mutex::new(Changes::new()) }
+    pub(crate) fn new(leader: BrokerId, epoch: BrokerEpoch, waker: Arc<dyn StreamWaker>) -> Self {
+        Self { leader, epoch, waker, changes: Mutex::new(Changes::new()) }
     }
 
     /// Records that a partition's position changed. Returns whether the reporter must be woken.

@@ -61,8 +61,8 @@ pub(crate) struct SharedState<P> {
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
     senders: RwLock<BTreeMap<BrokerId, Arc<SenderQueue<P>>>>,
     receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue<P>>>>,
-    /// For each leader whose connection is down, the time when it broke.
-    lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
+    /// For each leader whose connection is down, the broker epoch of that connection and the time when it broke.
+    lost_leaders: Mutex<BTreeMap<BrokerId, (BrokerEpoch, Monotonic)>>,
     /// The health of the connections from followers, and its latest summary.
     pub(crate) links: RwLock<LinkMonitor>,
     pub(crate) inbound_links: watch::Sender<InboundLinks>,
@@ -240,15 +240,16 @@ impl<P: PartitionHandle> SharedState<P> {
         let mut receivers = self.receivers.write();
         if receivers.get(&receiver.leader).is_some_and(|known| Arc::ptr_eq(known, receiver)) {
             receivers.remove(&receiver.leader);
-            self.lost_leaders.lock().insert(receiver.leader, self.clock.now());
+            self.lost_leaders.lock().insert(receiver.leader, (receiver.epoch, self.clock.now()));
         }
     }
 
     /// Returns the leaders whose connections broke within this duration and are still down.
-    pub(crate) fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
+    pub(crate) fn lost_leaders(&self, within: Duration) -> Vec<(BrokerId, BrokerEpoch)> {
         let now = self.clock.now();
         let lost = self.lost_leaders.lock();
-        lost.iter().filter(|(_, at)| now.since(**at) < within).map(|(leader, _)| *leader).collect()
+        let recent = lost.iter().filter(|(_, (_, at))| now.since(*at) < within);
+        recent.map(|(leader, (epoch, _))| (*leader, *epoch)).collect()
     }
 
     /// Schedules the partition for the next tick.

@@ -4,8 +4,8 @@
 //! Invariant: a broker never names itself in a hint. If it knows of no other leader, it sends no hint.
 
 use crate::{AppliedImages, Partitions};
-use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
-use cairn_metadata::{BrokerRecord, ClusterState, Endpoints};
+use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
+use cairn_metadata::{ClusterState, Endpoints};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl Partitions {
 
     /// Leaders that this broker recently lost contact with, and that clients may still treat as leaders.
     pub fn recently_lost_leaders(&self) -> Vec<BrokerId> {
-        self.replicas.lost_leaders(LOST_LEADER_LISTED_FOR)
+        self.replicas.lost_leaders(LOST_LEADER_LISTED_FOR).into_iter().map(|(leader, _)| leader).collect()
     }
 
     /// Waits briefly if a leader was just lost and has no successor yet. Clients that request metadata at that moment
@@ -100,10 +100,7 @@ impl Partitions {
         if lost.is_empty() {
             return;
         }
-        let has_failed_over = |image: &ClusterState| {
-            !lost.iter().any(|leader| image.broker(*leader).is_some_and(BrokerRecord::is_live))
-        };
-        let failed_over = async { images.wait_for(|image| has_failed_over(image)).await.is_ok() };
+        let failed_over = async { images.wait_for(|image| has_failed_over(image, &lost)).await.is_ok() };
         // On timeout the leader may be alive after all, and the current metadata is correct.
         let _ = self.base.with_timeout(FAILOVER_TIMEOUT, failed_over).await;
     }
@@ -150,6 +147,14 @@ impl crate::ClusterView<'_> {
     }
 }
 
+/// Whether none of the lost processes can still be a leader. A broker that has restarted is live again, but under a later
+/// epoch. Its connection may stay down for as long as DNS caches have its old address, so the caller must not wait for it.
+fn has_failed_over(image: &ClusterState, lost: &[(BrokerId, BrokerEpoch)]) -> bool {
+    !lost.iter().any(|(leader, epoch)| {
+        image.broker(*leader).is_some_and(|record| record.is_live() && record.epoch == *epoch)
+    })
+}
+
 fn find_rack_replica(
     image: &ClusterState,
     own: BrokerId,
@@ -185,7 +190,31 @@ fn remote_leader(image: &ClusterState, own: BrokerId, partition: TopicPartition)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, apply, epoch, fence, registration, three_brokers};
+    use cairn_base::ids::IncarnationId;
+    use cairn_metadata::{Command, Registration};
+
+    #[test]
+    fn failover_stays_complete_when_the_lost_leader_restarts() {
+        let mut state = three_brokers();
+        let broker = BrokerId(1);
+        let lost = [(broker, epoch(&state, 1))];
+        assert!(!has_failed_over(&state, &lost));
+        fence(&mut state, 1);
+        assert!(has_failed_over(&state, &lost));
+
+        let restarted = Registration {
+            follows: Some(epoch(&state, 1)),
+            disk_epoch: Some(epoch(&state, 1)),
+            incarnation: IncarnationId(uuid::Uuid::from_u128(11)),
+            ..registration(1)
+        };
+        apply(&mut state, &Command::RegisterBroker(restarted));
+        let epoch = epoch(&state, 1);
+        apply(&mut state, &Command::UnfenceBroker { broker, epoch });
+        assert!(has_failed_over(&state, &lost), "the process that was lost has ended");
+        assert!(!has_failed_over(&state, &[(broker, epoch)]), "the new process can be lost too");
+    }
 
     #[test]
     fn hint_names_the_leader_and_never_this_broker() {

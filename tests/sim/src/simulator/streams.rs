@@ -94,7 +94,8 @@ impl Streams {
             };
             let flags = Arc::new(WakeFlags::default());
             flags.wake();
-            let receiver = replicas.open_receiver(leader.0, Arc::clone(&flags) as Arc<dyn StreamWaker>);
+            let receiver =
+                replicas.open_receiver(leader.0, leader.1, Arc::clone(&flags) as Arc<dyn StreamWaker>);
             self.streams.insert(connection, Stream { side: Side::Receiver(leader, receiver), flags });
             env.send(connection, Endpoint::Broker(local), Message::Hello { follower: local, epoch });
         }

@@ -46,3 +46,16 @@ fn replaced_follower_does_not_end_its_successors_link() {
     assert!(sender(known).is_none());
     assert!(!successor.has_ended());
 }
+
+#[test]
+fn lost_leader_is_the_replaced_process_until_its_successor_is_connected() {
+    let mut cluster = Cluster::start(2);
+    let lost = |cluster: &Cluster| cluster.member(1).replicas.lost_leaders(Duration::from_secs(2));
+    let replaced = cluster.state.broker(BrokerId(2)).expect("registered").epoch;
+    cluster.register(2, false);
+    cluster.member(1).replicas.apply_image(&cluster.state);
+    cluster.members.get_mut(&1).expect("it runs").receivers.remove(&2);
+    assert_eq!(lost(&cluster), [(BrokerId(2), replaced)]);
+    cluster.connect(2, 1);
+    assert_eq!(lost(&cluster), []);
+}
