@@ -232,8 +232,10 @@ impl<P: PartitionHandle> SharedState<P> {
 
     /// Installs the connection to a leader and returns the previous one.
     pub(crate) fn set_receiver(&self, receiver: &Arc<ReceiverQueue<P>>) -> Option<Arc<ReceiverQueue<P>>> {
+        // Lock first, or the previous connection could end in between and record a loss.
+        let mut receivers = self.receivers.write();
         self.lost_leaders.lock().remove(&receiver.leader);
-        self.receivers.write().insert(receiver.leader, Arc::clone(receiver))
+        receivers.insert(receiver.leader, Arc::clone(receiver))
     }
 
     pub(crate) fn remove_receiver(&self, receiver: &Arc<ReceiverQueue<P>>) {

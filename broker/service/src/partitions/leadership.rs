@@ -91,16 +91,19 @@ impl Partitions {
     /// Waits briefly if a leader was just lost and has no successor yet. Clients that request metadata at that moment
     /// have lost it too. An immediate response would send them back to it, and most do not refresh again soon.
     pub async fn await_failover(&self) {
-        let mut images = self.base.images.clone();
-        if images.borrow().brokers.len() < 2 {
+        if self.base.images.borrow().brokers.len() < 2 {
             return;
         }
-        self.base.sleep(LOSS_DETECTION_DELAY).await;
-        let lost = self.replicas.lost_leaders(FAILOVER_TIMEOUT);
-        if lost.is_empty() {
-            return;
-        }
-        let failed_over = async { images.wait_for(|image| has_failed_over(image, &lost)).await.is_ok() };
+        // A connection that reopens also ends the wait, and no image announces that.
+        let failed_over = async {
+            loop {
+                self.base.sleep(LOSS_DETECTION_DELAY).await;
+                let lost = self.replicas.lost_leaders(FAILOVER_TIMEOUT);
+                if has_failed_over(&self.base.images.borrow(), &lost) {
+                    return;
+                }
+            }
+        };
         // On timeout the leader may be alive after all, and the current metadata is correct.
         let _ = self.base.with_timeout(FAILOVER_TIMEOUT, failed_over).await;
     }
