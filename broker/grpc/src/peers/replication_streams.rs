@@ -249,6 +249,10 @@ async fn report(
         let report = loop {
             match receiver.report() {
                 Some(report) => break report,
+                // Aborting a task does not cancel its `open_receiver`, which can thus run after that of its successor.
+                None if receiver.has_ended() => {
+                    return Err(Status::aborted("another stream has replaced this one"));
+                }
                 None => notify.notified().await,
             }
         };

@@ -28,6 +28,12 @@ pub struct ReplicaReceiver {
 }
 
 impl ReplicaReceiver {
+    /// Whether another connection to the same leader has replaced this one, which then reports nothing more.
+    /// [`StreamWaker::wake`] is called when that happens.
+    pub fn has_ended(&self) -> bool {
+        self.queue.has_ended()
+    }
+
     /// Returns the changes since the last report. After `None` there is nothing to report until the next
     /// [`StreamWaker::wake`]. Does not block.
     pub fn report(&self) -> Option<Report> {
@@ -106,6 +112,7 @@ impl Replicas {
         // Register before visiting the partitions, so that one which starts to follow meanwhile finds this connection.
         if let Some(earlier) = self.inner.shared.set_receiver(&queue) {
             earlier.end();
+            earlier.wake();
         }
         let mut effects = Effects::default();
         for partition in self.inner.table.all() {

@@ -119,4 +119,8 @@ impl<P: PartitionHandle> ReceiverQueue<P> {
     pub(crate) fn end(&self) {
         *self.changes.lock() = Changes { ended: true, ..Changes::new() };
     }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.changes.lock().ended
+    }
 }

@@ -2,6 +2,7 @@
 //! not disrupt the new one.
 
 use super::*;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
 fn replaced_process_does_not_lead_its_successors_partitions() {
@@ -58,4 +59,25 @@ fn lost_leader_is_the_replaced_process_until_its_successor_is_connected() {
     assert_eq!(lost(&cluster), [(BrokerId(2), replaced)]);
     cluster.connect(2, 1);
     assert_eq!(lost(&cluster), []);
+}
+
+#[test]
+fn receiver_that_a_late_one_replaces_is_woken_and_has_ended() {
+    struct Woken(AtomicBool);
+    impl StreamWaker for Woken {
+        fn wake(&self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+        fn wake_cold(&self) {}
+    }
+    let cluster = Cluster::start(2);
+    let replicas = &cluster.member(1).replicas;
+    let epoch = cluster.state.broker(BrokerId(2)).expect("registered").epoch;
+    let woken = Arc::new(Woken(false.into()));
+    let current = replicas.open_receiver(BrokerId(2), epoch, Arc::clone(&woken) as Arc<dyn StreamWaker>);
+    assert!(!current.has_ended());
+    woken.0.store(false, Ordering::Relaxed);
+    drop(replicas.open_receiver(BrokerId(2), epoch, Arc::new(NoopWaker)));
+    assert!(current.has_ended());
+    assert!(woken.0.load(Ordering::Relaxed));
 }
