@@ -333,6 +333,8 @@ impl World {
                 };
             }
         }
+        // One event can commit both a transaction's marker and the queue state that results from it.
+        changed.sort_by_key(|id| self.env.queue_history.borrow().holds_queue_state(*id));
         for id in changed {
             if self.env.is_outcome_open()
                 && (latest.tiering.is_recovered || self.is_leader_behind(id, &latest))

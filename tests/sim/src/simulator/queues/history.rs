@@ -94,6 +94,11 @@ impl History {
         }
     }
 
+    /// Whether this partition stores the queues' state, which is checked against the other logs.
+    pub(in crate::simulator) fn holds_queue_state(&self, partition: TopicPartition) -> bool {
+        self.layout.is_some_and(|layout| layout.offsets == partition)
+    }
+
     /// Takes a partition's newly committed batches, and the highest log start of its replicas.
     pub(in crate::simulator) fn on_committed(
         &mut self,

@@ -97,6 +97,11 @@ fn new_queues_start_where_their_settings_say() {
 }
 
 #[test]
+fn one_event_may_commit_an_abort_and_the_state_that_skips_its_record() {
+    simulate(125_787, &new_queues()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 1..=5 {
         let run = || simulate(seed, &queues()).unwrap_or_else(|failure| panic!("{failure}"));
