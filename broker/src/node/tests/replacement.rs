@@ -66,7 +66,7 @@ struct FollowerStream {
 }
 
 impl FollowerStream {
-    async fn open(node: &Node, follower_epoch: BrokerEpoch) -> Self {
+    async fn open(node: &Node, follower_epoch: BrokerEpoch) -> Result<Self, Status> {
         let address = node.internal_address().expect("the internal listener is on");
         let endpoint = Channel::from_shared(format!("http://{address}")).expect("a URI");
         let mut client = ReplicaClient::new(endpoint.connect().await.expect("connects"));
@@ -80,8 +80,8 @@ impl FollowerStream {
         let (reports, outgoing) = mpsc::channel(1);
         let first = wire::Report { opening: Some(opening), ..wire::Report::default() };
         reports.send(first).await.expect("room");
-        let pushes = client.replicate(ReceiverStream::new(outgoing)).await.expect("a stream").into_inner();
-        Self { _reports: reports, pushes }
+        let pushes = client.replicate(ReceiverStream::new(outgoing)).await?.into_inner();
+        Ok(Self { _reports: reports, pushes })
     }
 
     async fn end(&mut self) -> Status {
@@ -94,10 +94,12 @@ fn newer_follower_epoch_ends_the_old_stream_and_rejects_reopening() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, _client) = start(&directory.path().join("data")).await;
-        let mut replaced = FollowerStream::open(&node, BrokerEpoch(100)).await;
-        let mut successor = FollowerStream::open(&node, BrokerEpoch(101)).await;
+        let mut replaced = FollowerStream::open(&node, BrokerEpoch(100)).await.expect("a stream");
+        let mut successor = FollowerStream::open(&node, BrokerEpoch(101)).await.expect("a stream");
         replaced.end().await;
-        let rejected = FollowerStream::open(&node, BrokerEpoch(100)).await.end().await;
+        let Err(rejected) = FollowerStream::open(&node, BrokerEpoch(100)).await else {
+            panic!("the response headers tell the follower that its stream is open");
+        };
         assert_eq!(rejected.code(), Code::FailedPrecondition);
         assert!(rejected.message().contains("broker 2"), "{rejected}");
         let quiet = timeout(Duration::from_millis(100), successor.pushes.message()).await;

@@ -12,7 +12,6 @@ use cairn_proto::internal_v1::{self as wire, replica_server::ReplicaServer};
 use cairn_replication::stream::{Push, ReplicaSender};
 use std::{
     convert::Infallible,
-    future::ready,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -55,24 +54,29 @@ impl ReplicaService {
         Self { services, stop }
     }
 
-    fn open(&self, request: http::Request<Body>) -> Body {
-        let (to_follower, pushes) = mpsc::channel(QUEUED_MAX);
+    /// Returns the response body only for an accepted stream. The follower takes the response headers as proof that it has its
+    /// leader back: it prepares every partition, and stops delaying Metadata responses.
+    async fn open(self, request: http::Request<Body>) -> Result<Body, Status> {
+        let Self { services, stop } = self;
         let reports = Messages::new(request.into_body(), REPORT_BYTES_MAX);
-        let services = self.services.clone();
-        let stop = self.stop.clone();
-        self.services.streams.spawn(async move {
-            let stream = FollowerStream { to_follower: to_follower.clone(), reports };
-            let outcome = tokio::select! {
-                outcome = stream.run(&services) => outcome,
-                () = stop.cancelled() => Err(Status::unavailable("this broker is shutting down")),
-            };
-            if let Err(status) = outcome {
+        let stream = until_stopped(&stop, FollowerStream::accept(&services, reports)).await?;
+        let (to_follower, pushes) = mpsc::channel(QUEUED_MAX);
+        services.streams.spawn(async move {
+            if let Err(status) = until_stopped(&stop, stream.run(&to_follower)).await {
                 tracing::debug!("replication stream to a follower ended: {status}");
                 let _ = to_follower.send(Err(status)).await;
             }
         });
-        Body::new(PushBody::new(ReceiverStream::new(pushes)))
+        Ok(Body::new(PushBody::new(ReceiverStream::new(pushes))))
     }
+}
+
+async fn until_stopped<T>(
+    stop: &CancellationToken,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let outcome = stop.run_until_cancelled(work).await;
+    outcome.unwrap_or_else(|| Err(Status::unavailable("this broker is shutting down")))
 }
 
 impl Service<http::Request<Body>> for ReplicaService {
@@ -85,11 +89,14 @@ impl Service<http::Request<Body>> for ReplicaService {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let response = match request.uri().path() {
-            peers::REPLICATE_PATH => super::super::streams::response(self.open(request)),
-            _ => Status::unimplemented("no such method").into_http(),
-        };
-        Box::pin(ready(Ok(response)))
+        let service = self.clone();
+        Box::pin(async move {
+            let body = match request.uri().path() {
+                peers::REPLICATE_PATH => service.open(request).await,
+                _ => Err(Status::unimplemented("no such method")),
+            };
+            Ok(body.map_or_else(Status::into_http, super::super::streams::response))
+        })
     }
 }
 
@@ -108,27 +115,35 @@ impl WithBatches for wire::Push {
 
 /// The stream to one follower. Receiving reports, sending from memory and sending from disk run concurrently.
 struct FollowerStream {
-    to_follower: ToFollower,
+    sender: Arc<ReplicaSender>,
+    waker: Arc<NotifyWaker>,
     reports: Messages<wire::Report>,
 }
 
 impl FollowerStream {
-    async fn run(mut self, services: &InternalServices) -> Result<(), Status> {
-        let Some(first) = self.reports.message().await? else { return Ok(()) };
+    async fn accept(
+        services: &InternalServices,
+        mut reports: Messages<wire::Report>,
+    ) -> Result<Self, Status> {
+        let first = reports.message().await?.unwrap_or_default();
+        let replicas = services.partitions()?;
         let (follower, epoch) = check_opening(services, first.opening.as_ref())?;
         let waker = Arc::new(NotifyWaker::default());
-        let replicas = services.partitions()?;
         let sender = replicas.open_sender(follower, epoch, Arc::clone(&waker) as _).ok_or_else(|| {
             Status::failed_precondition(format!("a newer process has registered as broker {follower}"))
         })?;
         let sender = Arc::new(sender);
         handle_report(&sender, first)?;
-        let Self { to_follower, reports } = self;
+        Ok(Self { sender, waker, reports })
+    }
+
+    async fn run(self, to_follower: &ToFollower) -> Result<(), Status> {
+        let Self { sender, waker, reports } = self;
         let drained = Notify::new();
         tokio::select! {
             ended = receive(&sender, reports, &drained) => ended,
-            ended = send_from_memory(&sender, &waker, &drained, &to_follower) => ended,
-            ended = send_from_disk(&sender, &waker, &to_follower) => ended,
+            ended = send_from_memory(&sender, &waker, &drained, to_follower) => ended,
+            ended = send_from_disk(&sender, &waker, to_follower) => ended,
         }
     }
 }
