@@ -153,8 +153,10 @@ impl crate::ClusterView<'_> {
 /// Whether none of the lost processes can still be a leader. A broker that has restarted is live again, but under a later
 /// epoch. Its connection may stay down for as long as DNS caches have its old address, so the caller must not wait for it.
 fn has_failed_over(image: &ClusterState, lost: &[(BrokerId, BrokerEpoch)]) -> bool {
+    let partitions = || image.topics.values().flat_map(|topic| topic.numbered());
     !lost.iter().any(|(leader, epoch)| {
         image.broker(*leader).is_some_and(|record| record.is_live() && record.epoch == *epoch)
+            && partitions().any(|(_, record)| record.leader == Some(*leader))
     })
 }
 
@@ -194,7 +196,7 @@ fn remote_leader(image: &ClusterState, own: BrokerId, partition: TopicPartition)
 mod tests {
     use super::*;
     use crate::fixture::{PARTITION, apply, epoch, fence, registration, three_brokers};
-    use cairn_base::ids::IncarnationId;
+    use cairn_base::ids::{IncarnationId, TopicId};
     use cairn_metadata::{Command, Registration};
 
     #[test]
@@ -215,6 +217,21 @@ mod tests {
         apply(&mut state, &Command::RegisterBroker(restarted));
         let epoch = epoch(&state, 1);
         apply(&mut state, &Command::UnfenceBroker { broker, epoch });
+        assert!(
+            has_failed_over(&state, &[(broker, epoch)]),
+            "a broker that leads nothing needs no successor"
+        );
+
+        let led_by_it = Command::CreateTopic {
+            topic: TopicId(uuid::Uuid::from_u128(12)),
+            name: "u".into(),
+            partitions: 1,
+            replication_factor: 1,
+            assignment: vec![[broker].into_iter().collect()],
+            configs: std::collections::BTreeMap::new(),
+            internal: false,
+        };
+        apply(&mut state, &led_by_it);
         assert!(has_failed_over(&state, &lost), "the process that was lost has ended");
         assert!(!has_failed_over(&state, &[(broker, epoch)]), "the new process can be lost too");
     }
