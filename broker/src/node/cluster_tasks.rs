@@ -100,7 +100,8 @@ impl ClusterTasks {
         internal::serve(listener, services, limits, self.metrics.clone(), self.stop.clone())
     }
 
-    /// Starts accepting requests from followers.
+    /// Starts accepting requests from followers. Call it after registering: until then, the metadata names this broker's
+    /// previous process, and a follower would take an accepted stream as a sign that the previous process is alive.
     pub(super) fn set_replicas(&self, replicas: &Replicas) {
         // This is the only place that sets it.
         let _ = self.replicas.set(replicas.clone());

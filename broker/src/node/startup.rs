@@ -64,6 +64,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     startup.serve_http(certificates)?;
     let recovered = startup.recover(&directory, &extra, security_options).await?;
     let registered = startup.register(&recovered, directory, extra, last_shutdown).await?;
+    startup.cluster_tasks.set_replicas(&recovered.stores.replicas);
     startup.start_clock(&recovered.stores, &registered.directory).await;
     let defaults =
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
@@ -195,7 +196,6 @@ impl Startup {
         })
         .await?;
         cairn_telemetry::tracing::name_topics_from(stores.metadata.watch());
-        self.cluster_tasks.set_replicas(&stores.replicas);
         let security = Security::new(
             security,
             stores.metadata.watch(),
