@@ -214,7 +214,11 @@ class Drills:
         expected |= {"archive": invoices, "clicks": numbers[: self.clicks]}
         eventually(f"the records on {site.name}", lambda: {topic: site.read(topic) for topic in expected}, expected)
         eventually(f"the schemas on {site.name}", lambda: {name: site.query(f"schema get {name}")["id"] for name in self.schemas}, self.schemas)
-        eventually("the table's rows", lambda: sorted(StaticTable.from_metadata(self.table.as_uri()).scan().to_arrow()["n"].to_pylist()), numbers)
+        eventually("the table's rows", self.read_table, numbers)
+
+    def read_table(self) -> list[int]:
+        """A JSON field gets its column with the first rows, so an empty table has none for it."""
+        return sorted(row["n"] for row in StaticTable.from_metadata(self.table.as_uri()).scan().to_arrow().to_pylist())
 
     def check_standby(self) -> None:
         self.check_records(self.standby)
