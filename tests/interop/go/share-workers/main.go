@@ -25,10 +25,23 @@ func number(text string) int {
 	return parsed
 }
 
+func flush(client *kgo.Client, queue string) {
+	if err := client.FlushAcks(context.Background()); err != nil {
+		log.Println(queue, err)
+	}
+}
+
 // Runs the jobs of one poll, and returns false after a crash.
-func poll(client *kgo.Client) bool {
+func poll(client *kgo.Client, queue string, isStrict bool) bool {
+	// In strict mode, franz-go fetches only during a poll, but may send the next fetch just before that poll returns. The
+	// records of this fetch have used up a part of their locks during the previous jobs.
+	fetchedAhead := isStrict && client.BufferedFetchRecords() > 0
 	fetches := client.PollFetches(context.Background())
 	fetches.EachError(func(topic string, _ int32, err error) { log.Println(topic, err) })
+	if fetchedAhead {
+		client.MarkAcks(kgo.AckRenew)
+		flush(client, queue)
+	}
 	for _, record := range fetches.Records() {
 		words := strings.Fields(string(record.Value))
 		fmt.Println(record.Topic, words[0])
@@ -52,10 +65,8 @@ func work(queue string, recordsMax int) {
 		if err != nil {
 			log.Fatal(err)
 		}
-		for poll(client) {
-			if err := client.FlushAcks(context.Background()); err != nil {
-				log.Println(queue, err)
-			}
+		for poll(client, queue, recordsMax > 0) {
+			flush(client, queue)
 		}
 		client.Close()
 	}
