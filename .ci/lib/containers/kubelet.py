@@ -107,6 +107,10 @@ class Pod:
         condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
         api(f"pods/{self.name}/status", "PATCH", {"status": {"phase": phase, "conditions": [condition]}})
 
+    def print_event(self, event: str) -> None:
+        """Writes the line in one call: `print` writes each word separately, so the lines of two pods could mix."""
+        os.write(sys.stdout.fileno(), f"{self.name} {event}\n".encode())
+
     def probe(self, probe: Json) -> bool:
         get = probe["httpGet"]
         host = f"[{self.endpoint.address}]" if ":" in self.endpoint.address else self.endpoint.address
@@ -147,15 +151,15 @@ class Pod:
             if time.monotonic() - started < readiness.get("initialDelaySeconds", 0):
                 continue
             if (is_ready := self.probe(readiness)) != self.is_ready:
-                print(self.name, "ready" if is_ready else "unready", flush=True)
+                self.print_event("ready" if is_ready else "unready")
                 self.report("Running", is_ready)
             if is_ready and time.monotonic() - last_live > readiness["timeoutSeconds"] + liveness["timeoutSeconds"]:
-                print(self.name, "failed its liveness probe", flush=True)
+                self.print_event("failed its liveness probe")
         if process.poll() is None:
-            print(self.name, "stopping", flush=True)
+            self.print_event("stopping")
             self.terminate(process, readiness)
         self.report("Running")
-        print(self.name, "exited", process.wait(0), flush=True)
+        self.print_event(f"exited {process.wait(0)}")
         self.deleted.wait()
         return process.returncode == 0
 
