@@ -108,7 +108,8 @@ pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec
     }
 }
 
-/// Removes the first frame from `buffer` if it is complete. Rejects an oversized frame by its header alone.
+/// Removes the first frame from `buffer` if it is complete, and otherwise makes room for its rest. Rejects an oversized frame by
+/// its header alone.
 pub(crate) fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<(u8, Bytes)>, Malformed> {
     let Some((header, rest)) = buffer.split_first_chunk() else { return Ok(None) };
     let (kind, size) = parse_header(*header);
@@ -116,6 +117,8 @@ pub(crate) fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Opti
         return Err(Malformed);
     }
     if rest.len() < size {
+        // A buffer that grew with each read would copy a large frame several times, and end with twice its size.
+        buffer.reserve(size - rest.len() + CHUNK_BYTES);
         return Ok(None);
     }
     buffer.advance(HEADER_BYTES);
@@ -337,6 +340,21 @@ mod tests {
         assert_eq!(parse_outputs(two_outputs().repeat(2).into(), &spec()), Err(Malformed));
         assert_eq!(take_frame(&mut BytesMut::from(&header(kind::LOG, 11)[..]), 10), Err(Malformed));
         assert_eq!(take_frame(&mut BytesMut::from(&header(kind::LOG, 10)[..]), 10), Ok(None));
+    }
+
+    #[test]
+    fn large_frame_arrives_in_one_allocation() {
+        let size = 64 * CHUNK_BYTES;
+        let mut buffer = BytesMut::from(&header(kind::LOG, size)[..]);
+        assert_eq!(take_frame(&mut buffer, size), Ok(None));
+        let capacity = buffer.capacity();
+        assert!((size..size + 2 * CHUNK_BYTES).contains(&capacity), "{capacity}");
+        for _ in 0..64 {
+            assert_eq!(take_frame(&mut buffer, size), Ok(None));
+            buffer.put_bytes(1, CHUNK_BYTES);
+            assert_eq!(buffer.capacity(), capacity);
+        }
+        assert_eq!(take_frame(&mut buffer, size), Ok(Some((kind::LOG, vec![1; size].into()))));
     }
 
     #[test]
