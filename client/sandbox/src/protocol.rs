@@ -108,8 +108,8 @@ pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec
     }
 }
 
-/// Removes the first frame from `buffer` if it is complete, and otherwise makes room for its rest. Rejects an oversized frame by
-/// its header alone.
+/// Removes the first frame from `buffer` if it is complete, and makes room for the rest of a large one. Rejects an oversized
+/// frame by its header alone.
 pub(crate) fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<(u8, Bytes)>, Malformed> {
     let Some((header, rest)) = buffer.split_first_chunk() else { return Ok(None) };
     let (kind, size) = parse_header(*header);
@@ -117,8 +117,11 @@ pub(crate) fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Opti
         return Err(Malformed);
     }
     if rest.len() < size {
-        // A buffer that grew with each read would copy a large frame several times, and end with twice its size.
-        buffer.reserve(size - rest.len() + CHUNK_BYTES);
+        // A buffer that grew with each read would copy a large frame several times, and end with twice its size. Smaller
+        // frames take less memory if they share the buffers of the reads.
+        if size > 2 * CHUNK_BYTES {
+            buffer.reserve(size - rest.len() + CHUNK_BYTES);
+        }
         return Ok(None);
     }
     buffer.advance(HEADER_BYTES);
@@ -343,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn large_frame_arrives_in_one_allocation() {
+    fn buffer_grows_once_for_a_large_frame() {
         let size = 64 * CHUNK_BYTES;
         let mut buffer = BytesMut::from(&header(kind::LOG, size)[..]);
         assert_eq!(take_frame(&mut buffer, size), Ok(None));
