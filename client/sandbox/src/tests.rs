@@ -1,7 +1,7 @@
 //! Tests the parent against real children that crash, loop, stall and are killed.
 
 use crate::{Code, Error, Jq, Launcher, Outcome, Sandbox, Spec, testing};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::time::Duration;
 
 fn spec(expression: &str) -> Spec {
@@ -12,9 +12,13 @@ async fn start(spec: Spec) -> Sandbox {
     Sandbox::start(spec, testing::launcher(), None).await.unwrap()
 }
 
+fn child(sandbox: &Sandbox) -> Option<Pid> {
+    Pid::from_raw(sandbox.child_id()?.try_into().unwrap())
+}
+
 fn signal(sandbox: &Sandbox, signal: Signal) {
-    if let Some(id) = sandbox.child_id() {
-        kill_process(Pid::from_raw(id.try_into().unwrap()).unwrap(), signal).unwrap();
+    if let Some(child) = child(sandbox) {
+        kill_process(child, signal).unwrap();
     }
 }
 
@@ -77,10 +81,14 @@ async fn signals_and_cancelled_calls_fail_no_record_while_both_pipes_are_full() 
 async fn stopped_child_is_replaced_and_its_record_succeeds() {
     let mut sandbox = start(spec(".")).await;
     signal(&sandbox, Signal::STOP);
+    // `kill` returns before all threads have stopped, and one that still runs could process the record.
+    let (_, status) = waitpid(Some(child(&sandbox).unwrap()), WaitOptions::UNTRACED).unwrap().unwrap();
+    assert!(status.stopped(), "{status:?}");
     sandbox.submit([testing::input("1")]);
     tokio::time::pause();
     let mut outcome = None;
     while sandbox.restarts() == 0 {
+        assert!(outcome.is_none(), "the stopped child answered: {outcome:?}");
         outcome = tokio::time::timeout(Duration::from_millis(700), sandbox.next()).await.ok();
     }
     // The next child starts in real time.
