@@ -3,12 +3,13 @@
 import base64
 import json
 import os
+import random
 import secrets
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 from clients import CERTIFICATE, OAUTHBEARER, TIMEOUT_SECONDS, CheckError, Login
@@ -26,16 +27,23 @@ TOPIC_PREFIXES = {
     f"User:{TOKEN_SUBJECT}": "token.",
     f"User:CN={CERTIFICATE_NAME}": "certificate.",
 }
+# These are below the ephemeral range, so the kernel cannot give a stopped broker's port to another socket.
+_UNUSED_PORTS = iter(random.sample(range(20_000, 32_000), 1_000))
 
 
 def topic_prefix(mechanism: str) -> str:
     return {OAUTHBEARER: "token.", CERTIFICATE: "certificate."}.get(mechanism, "password.")
 
 
-def free_addresses(count: int) -> list[str]:
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server((HOST, 0))) for _ in range(count)]
-        return [f"{HOST}:{bound.getsockname()[1]}" for bound in sockets]
+def free_address() -> str:
+    """Returns a free address that no earlier call has returned."""
+    for port in _UNUSED_PORTS:
+        try:
+            socket.create_server((HOST, port)).close()
+        except OSError:
+            continue
+        return f"{HOST}:{port}"
+    raise CheckError("no free ports")
 
 
 def _environment() -> dict[str, str]:
@@ -104,7 +112,7 @@ class Broker:
         self._scratch = scratch
         self._trusted = Credentials(programs / "cairn", scratch / "trusted")
         self._untrusted = Credentials(programs / "cairn", scratch / "untrusted")
-        self._sasl, self._mtls, self._grpc, self._internal = free_addresses(4)
+        self._sasl, self._mtls, self._grpc, self._internal = (free_address() for _ in range(4))
         self.log_file = scratch / "broker.log"
 
     def login(self, mechanism: str, *, valid: bool = True, bootstrap: str | None = None) -> Login:

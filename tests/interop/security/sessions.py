@@ -19,7 +19,7 @@ from clients import (
 )
 from proxy import Proxy
 from records import expect_records, make_records
-from secure_broker import HOST, Broker, free_addresses, topic_prefix
+from secure_broker import HOST, Broker, free_address, topic_prefix
 
 SESSION_SECONDS = 5
 # A connection that stays in use for this long has re-authenticated.
@@ -109,9 +109,9 @@ def short_sessions(broker: Broker, clients: list[Client]) -> Iterator[SessionChe
     flags = [f"--auth-session-ms-max={SESSION_SECONDS * 1000}"]
     with ExitStack() as stack:
         proxies = {name: stack.enter_context(Proxy(HOST).serving()) for name in names}
-        for (name, proxy), address in zip(proxies.items(), free_addresses(len(names)), strict=True):
-            proxy.target = address
-            flags.append(f"--listeners=kafka://{address}?name={name}&advertise={proxy.address}&tls=on&auth=scram,oauth")
+        for name, proxy in proxies.items():
+            proxy.target = free_address()
+            flags.append(f"--listeners=kafka://{proxy.target}?name={name}&advertise={proxy.address}&tls=on&auth=scram,oauth")
         with broker.running(*flags):
             yield SessionCheck(broker, proxies)
 
