@@ -101,9 +101,10 @@ async fn broker_without_a_quorum_is_live_but_not_ready() -> Result<()> {
     let path = fixture.path().join("notify");
     let manager = UnixDatagram::bind(&path)?;
     let silent = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
-    let free_address = || anyhow::Ok(TcpListener::bind("127.0.0.43:0")?.local_addr()?.to_string());
-    let http = free_address()?;
-    let internal = free_address()?;
+    let free = [TcpListener::bind("127.0.0.43:0")?, TcpListener::bind("127.0.0.43:0")?];
+    let http = free[0].local_addr()?.to_string();
+    let internal = free[1].local_addr()?.to_string();
+    drop(free);
     let quorum = format!("1@{internal},2@{},3@{}", silent[0].local_addr()?, silent[1].local_addr()?);
     let broker = fixture
         .small_broker()
