@@ -100,6 +100,16 @@ pub enum Feature {
     BackupCatchUp,
     /// The cost of checking who owns the store does not grow with the number of earlier claims.
     BoundedClaims,
+    /// Metadata commands and snapshots of format 7.
+    MetadataFormat7,
+    /// A queue's state holds its dead jobs until they are redriven or discarded.
+    DeadJobs,
+    /// Replicas and tiered objects record when their records arrived.
+    ArrivalTimes,
+    /// A checksum covers the base offsets of a segment with gaps.
+    OffsetChecksums,
+    /// A new replica receives the state of every producer.
+    AllProducersSent,
 }
 
 impl Feature {
@@ -147,6 +157,11 @@ impl Feature {
             | Self::KafkaBatchSize
             | Self::BackupCatchUp
             | Self::BoundedClaims => 5,
+            Self::MetadataFormat7
+            | Self::DeadJobs
+            | Self::ArrivalTimes
+            | Self::OffsetChecksums
+            | Self::AllProducersSent => 6,
         })
     }
 }
@@ -155,7 +170,7 @@ impl FeatureLevel {
     /// The level of the first release, and of every cluster until it is raised.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
 
     /// The number itself.
     pub const fn get(self) -> u32 {

@@ -20,7 +20,9 @@ const COMMAND_FORMAT: u32 = format_at(FeatureLevel::LATEST);
 
 /// The format of commands and snapshots at a level. Each level has its own, so that builds of lower levels stop at it.
 pub(crate) const fn format_at(level: FeatureLevel) -> u32 {
-    if level.allows(Feature::MetadataFormat6) {
+    if level.allows(Feature::MetadataFormat7) {
+        7
+    } else if level.allows(Feature::MetadataFormat6) {
         6
     } else if level.allows(Feature::MetadataFormat5) {
         5
