@@ -15,6 +15,8 @@ COPY --from=files /image/ /
 ENV PATH=/usr/local/bin:/usr/bin:/bin \
     CAIRN_DEV=true
 WORKDIR /tmp
+# Kafka's images let group 0 write to their data directories, so a volume that Kafka has used can hold Cairn's data too.
+USER 65532:0
 
 # Compose and the Node.js module wait for this check. With a start period, Docker would first run it after 5 s.
 HEALTHCHECK --interval=1s --timeout=10s --start-period=1ms --retries=120 CMD ["cairn-broker", "--health-check"]
