@@ -16,7 +16,7 @@ use std::{
 };
 
 /// The highest feature level of this build.
-pub(super) const LATEST: u32 = 5;
+pub(super) const LATEST: u32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stored fixtures age, so nothing in them may expire.
 const CENTURY_MS: &str = "3153600000000";

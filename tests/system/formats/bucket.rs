@@ -4,6 +4,7 @@
 //! `fixtures/level-N` has the broker's directories in `tiered.zst`, and those of the cluster that it mirrors and links in
 //! `mirror-source.zst`. `bucket.zst` has the bucket, a sealer's evidence, the key that was generated for it, and any table.
 
+mod level_five;
 mod level_four;
 
 use super::{
@@ -110,6 +111,9 @@ impl Site {
         if has_table && copied.is_ok() {
             copied = level_four::expect_rows(self, jobs.end).await;
         }
+        if self.brokers.level >= 5 && copied.is_ok() {
+            copied = level_five::expect_function_output(self).await;
+        }
         worker.kill()?;
         worker.wait()?;
         copied
@@ -146,6 +150,9 @@ impl Site {
         if self.brokers.level >= 4 {
             level_four::check_stored_state(self).await?;
         }
+        if self.brokers.level >= 5 {
+            level_five::check_stored_state(self).await?;
+        }
         Ok(())
     }
 }
@@ -178,6 +185,9 @@ async fn write(site: &mut Site) -> Result<()> {
     }
     if site.brokers.level >= 4 {
         level_four::create(site)?;
+    }
+    if site.brokers.level >= 5 {
+        level_five::create(site).await?;
     }
     site.produce("prices --key-delimiter =", "a=1\nb=2\na=3\n")?;
     site.produce("payments --schema latest", "{\"cents\":1250}\n")?;
@@ -247,6 +257,16 @@ async fn level_4_directories_open_with_their_bucket_and_every_feature_continues(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn level_4_bucket_alone_restores() -> Result<()> {
     restore_bucket(4).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn level_5_directories_open_with_their_bucket_and_every_feature_continues() -> Result<()> {
+    open_directories(5).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn level_5_bucket_alone_restores() -> Result<()> {
+    restore_bucket(5).await
 }
 
 /// With `WRITE_FIXTURE=DIRECTORY` in the environment, this test also stores the files there.

@@ -135,6 +135,16 @@ async fn three_killed_level_4_brokers_open_and_raise() -> Result<()> {
     open(4, "three-killed", 3).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_killed_level_5_broker_opens_and_raises() -> Result<()> {
+    open(5, "one-killed", 1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_killed_level_5_brokers_open_and_raise() -> Result<()> {
+    open(5, "three-killed", 3).await
+}
+
 /// A paused broker holds the level. When it resumes the controller proposes the raise, and `delay` later all are killed.
 async fn kill_during_raise(delay: Duration) -> Result<()> {
     let mut brokers = Brokers::new(1, 3)?;
