@@ -15,6 +15,9 @@ pub enum DiskErrorKind {
     /// `allocate`, `create` and `open` it is a recoverable rejection. From a write to allocated blocks or a file sync
     /// it is as fatal as `Failed`.
     NoSpace,
+    /// The process or the kernel lacks memory or address space (ENOMEM, or EAGAIN from a map). A read or a map may succeed
+    /// later. From a write or a sync it is as fatal as `Failed`.
+    NoMemory,
     /// The name does not exist.
     NotFound,
     /// The name exists already.
@@ -48,12 +51,28 @@ impl DiskError {
         use std::io::ErrorKind;
         let kind = match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => DiskErrorKind::NoSpace,
+            ErrorKind::OutOfMemory | ErrorKind::WouldBlock => DiskErrorKind::NoMemory,
             ErrorKind::NotFound => DiskErrorKind::NotFound,
             ErrorKind::AlreadyExists => DiskErrorKind::AlreadyExists,
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => DiskErrorKind::Denied,
             _ => DiskErrorKind::Failed,
         };
         Self { kind, operation, path: path.to_path_buf(), detail: error.to_string() }
+    }
+
+    /// Whether a read that failed with this error shows that the stored data is missing or unreadable. Other errors describe the
+    /// state of the process, such as its memory, open files or permissions, and must never be recorded as corruption.
+    pub fn implies_corruption(&self) -> bool {
+        match self.kind {
+            DiskErrorKind::NotFound | DiskErrorKind::TooLarge => true,
+            // Creating a map reads no data.
+            DiskErrorKind::Failed => self.operation != "map",
+            DiskErrorKind::NoSpace
+            | DiskErrorKind::NoMemory
+            | DiskErrorKind::AlreadyExists
+            | DiskErrorKind::Locked
+            | DiskErrorKind::Denied => false,
+        }
     }
 
     /// A file longer than its reader accepts.

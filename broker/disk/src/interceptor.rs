@@ -34,6 +34,10 @@ pub trait Interceptor: Send + Sync + 'static {
     fn read_at(&self, file: &dyn DiskFile, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
         file.read_at(position, buffer)
     }
+    /// Replaces [`DiskFile::prefault`].
+    fn prefault(&self, file: &dyn DiskFile, position: u64, length: usize) -> DiskResult<()> {
+        file.prefault(position, length)
+    }
     /// Replaces [`DiskFile::write_at`].
     fn write_at(&self, file: &dyn DiskFile, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         file.write_at(position, parts)
@@ -163,7 +167,7 @@ impl DiskFile for InterceptedFile {
         self.inner.start_read(position, length);
     }
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        self.inner.prefault(position, length)
+        self.interceptor.prefault(&*self.inner, position, length)
     }
     fn release(&self, position: u64, length: u64) {
         self.inner.release(position, length);

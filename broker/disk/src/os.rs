@@ -276,6 +276,19 @@ mod tests {
     }
 
     #[test]
+    fn lack_of_a_resource_does_not_imply_corruption() {
+        let path = Path::new("a segment");
+        for error in [Errno::NOMEM, Errno::AGAIN, Errno::MFILE, Errno::NFILE, Errno::ACCESS] {
+            assert!(!open_error("open", path, error).implies_corruption(), "{error}");
+        }
+        assert!(!os_error("map", path, Errno::NODEV).implies_corruption());
+        // MADV_POPULATE_READ reports an unreadable page as EFAULT.
+        for error in [Errno::IO, Errno::FAULT, Errno::BADMSG] {
+            assert!(os_error("read", path, error).implies_corruption(), "{error}");
+        }
+    }
+
+    #[test]
     fn a_directory_is_opened_once_few_enough_files_are_open() {
         let mut errors = vec![Errno::MFILE, Errno::NFILE];
         let opened = open_directory(|| errors.pop().map_or(Ok("opened"), |error| Err(error.into())));

@@ -124,7 +124,7 @@ pub enum TruncateError {
     /// The directory is fenced.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// There is no space to copy the retained part of the segment.
+    /// There is no space to copy the retained part of the segment, or no memory to read it.
     #[error("rejected, no space left: {0}")]
     NoSpace(Arc<DiskError>),
     /// The offset is outside the log.

@@ -189,11 +189,11 @@ impl Engine {
         }
     }
 
-    /// Classifies an I/O error in a truncation: a full disk rejects the truncation, and any other error fences the
-    /// directory.
+    /// Classifies an I/O error in a truncation: a lack of space or memory rejects the truncation, and any other error
+    /// fences the directory.
     pub(crate) fn truncate_error(&self, cause: DiskError) -> TruncateError {
         match cause.kind {
-            DiskErrorKind::NoSpace => TruncateError::NoSpace(Arc::new(cause)),
+            DiskErrorKind::NoSpace | DiskErrorKind::NoMemory => TruncateError::NoSpace(Arc::new(cause)),
             _ => TruncateError::Failed(self.fail(cause)),
         }
     }

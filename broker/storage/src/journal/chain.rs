@@ -111,7 +111,10 @@ fn read_pages(file: &RingFile) -> Result<[HeaderPage; 2], OpenError> {
         // A block may be larger than a page. It is then read once for each page in it.
         let start = index * PAGE_BYTES - (index * PAGE_BYTES) % block;
         let into = pages.as_mut_slice().get_mut(start..start + block).unwrap_or_default();
-        *read = file.file.read_at(start as u64, into).is_ok_and(|count| count == block);
+        *read = match file.file.read_at(start as u64, into) {
+            Err(error) if !error.implies_corruption() => return Err(error.into()),
+            count => count.is_ok_and(|count| count == block),
+        };
     }
     let page = |index: usize, is_read: bool| {
         let bytes = pages.as_slice().get(index * PAGE_BYTES..(index + 1) * PAGE_BYTES).filter(|_| is_read);

@@ -2,7 +2,7 @@
 //! byte once. Unreadable ranges appear as zeros and are recorded.
 
 use bytes::Bytes;
-use cairn_disk::{AlignedBuffer, DiskFile, DiskResult};
+use cairn_disk::{AlignedBuffer, DiskError, DiskFile, DiskResult};
 use std::sync::Arc;
 
 /// Reads double within these sizes, so that a short journal costs little and a long one keeps the disk busy.
@@ -18,6 +18,8 @@ pub(super) struct FileBytes {
     block_bytes: usize,
     /// The position and error of the last failed read.
     unreadable: Option<(usize, String)>,
+    /// The first error that does not imply corruption.
+    error: Option<DiskError>,
 }
 
 impl FileBytes {
@@ -27,7 +29,7 @@ impl FileBytes {
         let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
         let length = length - length % block_bytes;
         let buffer = AlignedBuffer::new(length)?;
-        Ok(Self { file: Some(file), buffer, length, filled: 0, block_bytes, unreadable: None })
+        Ok(Self { file: Some(file), buffer, length, filled: 0, block_bytes, unreadable: None, error: None })
     }
 
     /// Wraps content that is already in memory.
@@ -37,7 +39,15 @@ impl FileBytes {
         if let Some(target) = buffer.as_mut_slice().get_mut(..length) {
             target.copy_from_slice(content);
         }
-        Ok(Self { file: None, buffer, length, filled: length, block_bytes: 4096, unreadable: None })
+        Ok(Self {
+            file: None,
+            buffer,
+            length,
+            filled: length,
+            block_bytes: 4096,
+            unreadable: None,
+            error: None,
+        })
     }
 
     /// The file's length in bytes.
@@ -85,6 +95,9 @@ impl FileBytes {
             Ok(_) => Some("the file is shorter than it was".to_string()),
             Err(error) => {
                 into.fill(0);
+                if !error.implies_corruption() {
+                    self.error.get_or_insert_with(|| error.clone());
+                }
                 Some(error.to_string())
             }
         }
@@ -97,8 +110,11 @@ impl FileBytes {
     }
 
     /// Converts the buffer into shared bytes. Any slice keeps the whole buffer alive.
-    pub(super) fn into_bytes(self) -> Bytes {
-        Bytes::from_owner(Owner(self.buffer))
+    ///
+    /// # Errors
+    /// A read failed although the file may be intact, so nothing may be concluded from the bytes.
+    pub(super) fn into_bytes(self) -> DiskResult<Bytes> {
+        self.error.map_or_else(|| Ok(Bytes::from_owner(Owner(self.buffer))), Err)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Grows the ring. The next file is zero-filled in the background, in bounded pieces, so a
-//! concurrent journal write waits for at most one piece. Running out of space frees the unfinished file and changes
-//! nothing else. Any other error fences the directory.
+//! concurrent journal write waits for at most one piece. Running out of space or memory frees the unfinished file and
+//! changes nothing else. Any other error fences the directory.
 
 use super::{file::UnfinishedFile, ring::Ring, shared::Shared};
 use crate::{StoreFailure, load::PIECE_BYTES};
@@ -50,7 +50,7 @@ impl Shared {
         let mut preparation = self.preparation.lock();
         match self.prepare_chunk(&mut preparation) {
             Ok(more) => Ok(more),
-            Err(error) if error.kind == DiskErrorKind::NoSpace => {
+            Err(error) if matches!(error.kind, DiskErrorKind::NoSpace | DiskErrorKind::NoMemory) => {
                 let number =
                     preparation.unfinished.take().map_or(preparation.next_number, |file| file.number());
                 UnfinishedFile::discard(&*self.disk, &self.directory, number);

@@ -145,7 +145,7 @@ impl Scan {
         // Generations that corruption separated from the chain are kept until a checkpoint covers the generation that
         // followed.
         for entry in off_chain {
-            scan.keep_live(entry, None, Vec::new());
+            scan.keep_live(entry, Bytes::new(), Vec::new());
         }
         let next_sequence = scan.next_sequence;
         scan.live.iter_mut().for_each(|live| live.free_at = live.free_at.min(next_sequence));
@@ -168,7 +168,7 @@ impl Scan {
                 let later = all_groups(&mut bytes, &entry);
                 later_end = later_end.max(entry.header.first_sequence).max(later.sequence_end);
                 self.bytes_read += bytes.bytes_read();
-                self.keep_live(entry, Some(bytes), later.spans);
+                self.keep_live(entry, bytes.into_bytes()?, later.spans);
                 continue;
             }
             let bound = successor.map(|next| next.predecessor);
@@ -193,7 +193,7 @@ impl Scan {
                 self.record_known_gap(&mut bytes, &entry, &mut walked, next.first_sequence);
             }
             self.bytes_read += bytes.bytes_read();
-            self.keep_live(entry, Some(bytes), walked.spans);
+            self.keep_live(entry, bytes.into_bytes()?, walked.spans);
             if let (Some(live), Some(next)) = (self.live.last_mut(), successor) {
                 live.free_at = next.first_sequence;
             }
@@ -290,8 +290,7 @@ impl Scan {
         self.damage.push(damage_at(entry.file.file.path(), walked, detail, true));
     }
 
-    fn keep_live(&mut self, entry: FileWithHeader, bytes: Option<FileBytes>, spans: Vec<Span>) {
-        let bytes = bytes.map_or_else(Bytes::new, FileBytes::into_bytes);
+    fn keep_live(&mut self, entry: FileWithHeader, bytes: Bytes, spans: Vec<Span>) {
         self.live.push(LiveFile { file: entry.file, free_at: u64::MAX, bytes, spans, header: entry.header });
     }
 

@@ -14,12 +14,12 @@ use crate::{
         hole::Hole,
         index::Index,
         layout::{LogFile, SegmentId},
-        resync::find_next_readable,
+        resync::{find_next_readable, if_intact},
         scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
 };
 use cairn_base::ids::Offset;
-use cairn_disk::{DiskErrorKind, read_file};
+use cairn_disk::{DiskErrorKind, DiskResult, read_file};
 use cairn_record::{BatchHeader, HEADER_BYTES};
 use std::sync::Arc;
 
@@ -57,18 +57,26 @@ impl Log {
             WalkError::Disk(error) => return ReadFailure::Error(ReadError::Disk(Arc::new(error))),
         };
         match self.quarantine(plan, bad) {
-            Some((range, _)) => ReadFailure::Error((&range).into()),
-            None => ReadFailure::Stale,
+            Ok(Some((range, _))) => ReadFailure::Error((&range).into()),
+            Ok(None) => ReadFailure::Stale,
+            Err(error) => ReadFailure::Error(ReadError::Disk(Arc::new(error))),
         }
     }
 
     /// Records and reports corruption. Returns the corrupt range and the position of the next intact batch, or `None`
     /// if the plan is stale and proves nothing.
-    pub(crate) fn quarantine(&self, plan: &ReadPlan, bad: BadBatch) -> Option<(DamagedRange, u64)> {
+    ///
+    /// # Errors
+    /// The end of the corruption cannot be determined now. Nothing was recorded.
+    pub(crate) fn quarantine(
+        &self,
+        plan: &ReadPlan,
+        bad: BadBatch,
+    ) -> DiskResult<Option<(DamagedRange, u64)>> {
         if self.is_stale(plan) {
-            return None;
+            return Ok(None);
         }
-        let (to, resume_at) = self.find_next_readable(plan, &bad);
+        let (to, resume_at) = self.find_next_readable(plan, &bad)?;
         let file = self.engine.files.file(self.core.id, LogFile::Segment(plan.id));
         let BadBatch { offset: from, position, detail, .. } = bad;
         let range = DamagedRange { from, to, file, position, detail };
@@ -76,7 +84,7 @@ impl Log {
         let is_unchanged =
             state.segment_of_base(plan.base).is_some_and(|found| found.generation == plan.generation);
         if !is_unchanged {
-            return None;
+            return Ok(None);
         }
         let segment = plan.base;
         if state.record_damage(range.clone()) {
@@ -91,7 +99,7 @@ impl Log {
                 position, detail = %range.detail, "damaged batches are quarantined: reads of these offsets fail");
             self.engine.commits.notify_damage(self.core.id, &range);
         }
-        Some((range, resume_at))
+        Ok(Some((range, resume_at)))
     }
 
     /// Clears a segment's known corrupt ranges after the whole segment was read without error. Their offsets are served
@@ -160,7 +168,8 @@ impl Log {
                 Err(WalkError::Bad(_)) if !may_wait => return Err(WalkError::WouldBlock),
                 Err(WalkError::Bad(bad)) => {
                     let bad = walk.first_damage(bad);
-                    let (next_offset, next_position) = self.find_next_readable(plan, &bad);
+                    let (next_offset, next_position) =
+                        self.find_next_readable(plan, &bad).map_err(WalkError::Disk)?;
                     if next_offset > wanted {
                         return Err(WalkError::Bad(bad));
                     }
@@ -178,21 +187,25 @@ impl Log {
     }
 
     /// Returns the offset and position of the first readable batch after `bad`, or the segment's end.
-    pub(super) fn find_next_readable(&self, plan: &ReadPlan, bad: &BadBatch) -> (Offset, u64) {
+    pub(super) fn find_next_readable(&self, plan: &ReadPlan, bad: &BadBatch) -> DiskResult<(Offset, u64)> {
         let byte_range = plan.full_range();
-        let at_end = (byte_range.end, byte_range.limit);
-        let Ok(open) = self.open(plan) else { return at_end };
+        let Some(open) = if_intact(self.open(plan))? else { return Ok((byte_range.end, byte_range.limit)) };
         find_next_readable(&*open.file, byte_range, bad, |position| self.next_indexed(plan, &open, position))
     }
 
-    fn next_indexed(&self, plan: &ReadPlan, open: &OpenSegment, position: u64) -> Option<(Offset, u64)> {
+    fn next_indexed(
+        &self,
+        plan: &ReadPlan,
+        open: &OpenSegment,
+        position: u64,
+    ) -> DiskResult<Option<(Offset, u64)>> {
         let mut state = self.core.state.lock();
-        let segment = state.segment_of_base(plan.base)?;
+        let Some(segment) = state.segment_of_base(plan.base) else { return Ok(None) };
         if segment.index_complete {
-            return segment.index.first_after(position);
+            return Ok(segment.index.first_after(position));
         }
         drop(state);
-        self.full_index(plan, open).ok()?.first_after(position)
+        Ok(if_intact(self.full_index(plan, open))?.and_then(|index| index.first_after(position)))
     }
 
     /// Returns the complete index of a segment whose older entries are in its index file. If that file is missing or
@@ -258,7 +271,8 @@ impl Log {
                 Err(WalkError::Bad(bad)) => {
                     // The corrupt batches may have had any timestamp, so no lookup by time may start after them.
                     index.raise_max_timestamp(plan.max_timestamp_ms);
-                    let (offset, position) = find_next_readable(&*open.file, byte_range, &bad, |_| None);
+                    let (offset, position) = find_next_readable(&*open.file, byte_range, &bad, |_| Ok(None))
+                        .map_err(WalkError::Disk)?;
                     if position < byte_range.limit {
                         index.force_entry(offset, position);
                     }

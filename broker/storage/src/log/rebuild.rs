@@ -21,7 +21,7 @@ pub(crate) fn rebuild_producers(
     end: Offset,
     now_ms: i64,
 ) -> DiskResult<Producers> {
-    let (mut producers, from) = newest_snapshot(files, log, state, end);
+    let (mut producers, from) = newest_snapshot(files, log, state, end)?;
     let first_stored = state.segments.first().map_or(state.start, |first| first.base);
     let mut is_complete = from >= first_stored && state.compacted_to <= from.max(state.start);
     if !is_complete {
@@ -77,7 +77,12 @@ pub(crate) fn rebuild_producers(
     Ok(producers)
 }
 
-fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
+fn newest_snapshot(
+    files: &SegmentFiles,
+    log: LogId,
+    state: &LogState,
+    bound: Offset,
+) -> DiskResult<(Producers, Offset)> {
     let newest_on_disk = state.snapshots.iter().filter(|end| **end <= bound).max();
     let recent = state.recent_snapshots.all().iter().filter(|(end, _)| Some(end) > newest_on_disk);
     // A snapshot that no checkpoint has written yet is newer than those on disk.
@@ -85,20 +90,21 @@ fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Of
     if let Some((end, content)) = in_memory.max_by_key(|(end, _)| *end)
         && let Ok(producers) = Producers::decode_snapshot(content, *end)
     {
-        return (producers, *end);
+        return Ok((producers, *end));
     }
     for end in state.snapshots.iter().rev().filter(|end| **end <= bound) {
         let path = files.file(log, LogFile::Producers(*end));
-        let decoded =
-            read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX).map_err(|error| error.to_string()).and_then(
-                |content| Producers::decode_snapshot(&content, *end).map_err(|error| error.to_string()),
-            );
+        let decoded = match read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX) {
+            Ok(content) => Producers::decode_snapshot(&content, *end).map_err(|error| error.to_string()),
+            Err(error) if error.implies_corruption() => Err(error.to_string()),
+            Err(error) => return Err(error),
+        };
         match decoded {
-            Ok(producers) => return (producers, *end),
+            Ok(producers) => return Ok((producers, *end)),
             Err(problem) => {
                 tracing::warn!(file = %path.display(), problem, "skipping an unusable producer snapshot")
             }
         }
     }
-    (Producers::default(), Offset::ZERO)
+    Ok((Producers::default(), Offset::ZERO))
 }

@@ -228,7 +228,7 @@ fn position_in_segment(
             Ok(Some(header)) => return Ok((end.min(Offset(header.base_offset)), walk.position)),
             Ok(None) | Err(WalkError::WouldBlock) => return Ok((end, walk.position)),
             Err(WalkError::Bad(bad)) => {
-                let (next_offset, next_position) = next_readable(segment, &open, &bad);
+                let (next_offset, next_position) = next_readable(segment, &open, &bad)?;
                 if next_offset > end {
                     return Ok((end.min(bad.offset), bad.position));
                 }
@@ -239,8 +239,8 @@ fn position_in_segment(
     }
 }
 
-fn next_readable(segment: &Segment, open: &OpenSegment, bad: &BadBatch) -> (Offset, u64) {
-    let indexed = |position| segment.index.first_after(position);
+fn next_readable(segment: &Segment, open: &OpenSegment, bad: &BadBatch) -> DiskResult<(Offset, u64)> {
+    let indexed = |position| Ok(segment.index.first_after(position));
     find_next_readable(&*open.file, byte_range_of(segment, segment.base, 0), bad, indexed)
 }
 
@@ -302,7 +302,7 @@ pub(super) fn for_each_batch(
             }
             Ok(None) | Err(WalkError::WouldBlock) => return Ok(()),
             Err(WalkError::Bad(bad)) => {
-                let (next_offset, next_position) = next_readable(segment, open, &bad);
+                let (next_offset, next_position) = next_readable(segment, open, &bad)?;
                 walk.resume_at(next_offset, next_position);
                 visit(segment, Found::Damage(&bad, walk.offset));
             }

@@ -83,7 +83,8 @@ fn make_durable(
             Ok(Some(intact)) => reserve.with_space(|| file.write_at(batch.position, &[&**intact.bytes()]))?,
             Ok(None) => missing.push(*batch),
             // An unreadable batch is corruption, which a later read reports.
-            Err(_) => {}
+            Err(error) if error.implies_corruption() => {}
+            Err(error) => return Err(error),
         }
     }
     if !files.planted.is(StoreBug::DeferredNotSyncedAtStartup) {

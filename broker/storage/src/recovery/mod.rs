@@ -357,7 +357,10 @@ fn load_producers(
 ) -> Result<(), OpenError> {
     let Some(base) = state.snapshot_base else { return Ok(()) };
     let path = files.file(log, LogFile::Producers(base));
-    let file = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX);
+    let file = match read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX) {
+        Err(error) if !error.implies_corruption() => return Err(error.into()),
+        read => read,
+    };
     // A truncation after the checkpoint removes the snapshot.
     let is_missing = matches!(&file, Err(error) if error.kind == DiskErrorKind::NotFound);
     let producers = file

@@ -184,7 +184,10 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             Err(_) if end < self.byte_range.limit => load(end),
             loaded => loaded,
         };
-        loaded.map_err(|error| self.bad(None, error.to_string()))
+        loaded.map_err(|error| match error.implies_corruption() {
+            true => self.bad(None, error.to_string()),
+            false => WalkError::Disk(error),
+        })
     }
 
     /// Returns the bytes of the next header, if the window has them.

@@ -13,6 +13,7 @@ mod in_place;
 mod journal_salvage;
 mod lifecycle;
 mod maintenance;
+mod out_of_memory;
 mod producer_expiry;
 mod removing;
 mod repair;

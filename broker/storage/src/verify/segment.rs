@@ -98,8 +98,8 @@ impl SegmentCheck<'_> {
                 Err(WalkError::WouldBlock) => break,
                 Err(WalkError::Bad(bad)) => {
                     let full_range = self.byte_range(0, self.segment.base);
-                    let indexed = |position| self.segment.index.first_after(position);
-                    let (offset, position) = find_next_readable(file, full_range, &bad, indexed);
+                    let indexed = |position| Ok(self.segment.index.first_after(position));
+                    let (offset, position) = find_next_readable(file, full_range, &bad, indexed)?;
                     self.report_damage(verification, bad.position, bad.offset, offset, &bad.detail);
                     walk = Walk::new(file, self.byte_range(position, offset));
                 }

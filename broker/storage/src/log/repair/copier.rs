@@ -134,7 +134,9 @@ impl SegmentCopier {
                 }
                 Ok(None) => return Ok(None),
                 Err(WalkError::Bad(bad)) => {
-                    let (to, position) = log.find_next_readable(&self.plan, &bad);
+                    let (to, position) = log
+                        .find_next_readable(&self.plan, &bad)
+                        .map_err(|error| RepairError::Disk(Arc::new(error)))?;
                     return Ok(Some((bad.offset, to, position)));
                 }
                 Err(error) => return Err(to_repair_error(error)),

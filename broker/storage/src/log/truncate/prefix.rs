@@ -11,7 +11,7 @@ const PAGE_BYTES: usize = 4096;
 /// Copies the first `bytes` of `source` to `target`, which must be preallocated and contain only zeros or the same bytes.
 ///
 /// # Errors
-/// Writing the target fails, or the source cannot be mapped.
+/// Writing the target fails, or reading the source fails for a reason other than corruption.
 pub(super) fn copy_prefix(source: &dyn DiskFile, target: &dyn DiskFile, bytes: u64) -> DiskResult<()> {
     let mut done = 0;
     while done < bytes {
@@ -37,6 +37,7 @@ fn copy_pages(source: &dyn DiskFile, target: &dyn DiskFile, from: u64, length: u
                 page.get_mut(count..).unwrap_or_default().fill(0);
                 target.write_at(position, &[page])?;
             }
+            Err(error) if !error.implies_corruption() => return Err(error),
             Err(error) => {
                 tracing::error!(position, %error, "cannot read a page that a truncation keeps, leaving zeros in its place")
             }

@@ -134,7 +134,8 @@ impl ScrubReader {
             Err(WalkError::Bad(bad)) => {
                 self.is_damaged = true;
                 let known = log.damaged_ranges().len();
-                let Some((range, resume_at)) = log.quarantine(&self.plan, *bad) else {
+                // After an error, the next pass retries.
+                let Ok(Some((range, resume_at))) = log.quarantine(&self.plan, *bad) else {
                     return result(self, 0, true);
                 };
                 self.offset = range.to;

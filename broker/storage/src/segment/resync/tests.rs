@@ -55,7 +55,10 @@ fn find_corruption(file: &MemorySegment, byte_range: ByteRange) -> Option<(u64, 
             Ok(Some(header)) => walk.advance(&header),
             Ok(None) => return None,
             Err(crate::segment::scan::WalkError::Bad(bad)) => {
-                return Some((bad.position, find_next_readable(file, byte_range, &bad, |_| None)));
+                return Some((
+                    bad.position,
+                    find_next_readable(file, byte_range, &bad, |_| Ok(None)).expect("readable"),
+                ));
             }
             Err(error) => panic!("{error:?}"),
         }
