@@ -119,6 +119,7 @@ impl Store {
         }
         let sequence = engine.enqueue(id, &mut state, FrameBody::Delete { cause })?;
         state.closed = true;
+        engine.erase_from_journal(&state.segments);
         for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
             engine.files.evict(&open);
         }

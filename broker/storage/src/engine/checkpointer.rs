@@ -112,13 +112,19 @@ impl Engine {
             self.begin_pass(&mut checkpointer, false);
         }
         let is_early = |pass: &Pass| !pass.is_due(self.journal.uncheckpointed_bytes(), self.clock.now());
-        if checkpointer.pass.as_ref().is_some_and(is_early) && !self.journal.is_ring_full() {
+        if checkpointer.pass.as_ref().is_some_and(is_early) && !self.is_checkpoint_urgent() {
             return Ok(CheckpointStep::Waiting);
         }
         let step = self.step(&mut checkpointer);
         // An unfair unlock would let this thread take the next step too, while a truncation waits.
         MutexGuard::unlock_fair(checkpointer);
         step
+    }
+
+    /// Whether the pass runs at full speed. Without appends, its schedule would delay the erasure of deleted records for minutes.
+    fn is_checkpoint_urgent(&self) -> bool {
+        self.journal.is_ring_full()
+            || (self.journal.erasure_needs_checkpoint() && !self.journal.monitor().has_delayed_commits())
     }
 
     /// Whether the pass has fallen so far behind that appends must wait for its next step.
@@ -131,6 +137,7 @@ impl Engine {
         let bytes_max = self.options.checkpoint_after_bytes.min(self.journal.ring_bytes_max() / 2);
         self.journal.is_ring_full()
             || self.journal.prefers_checkpoint()
+            || self.journal.erasure_needs_checkpoint()
             || self.journal.uncheckpointed_bytes() >= bytes_max
     }
 

@@ -18,8 +18,17 @@ pub(crate) struct PendingDeletion {
 }
 
 impl Engine {
+    /// Schedules the erasure of the journal's copies of these segments' batches. Call it wherever records leave a log.
+    pub(crate) fn erase_from_journal(&self, segments: &[Segment]) {
+        let below = segments.iter().map(|segment| segment.journaled_below).max();
+        if self.journal.request_erasure(below.unwrap_or(0)) {
+            self.work.wake();
+        }
+    }
+
     /// Schedules the files of segments removed from a log for deletion once frame `sequence` is durable.
     pub(crate) fn schedule_deletion(&self, log: LogId, segments: &[Segment], sequence: u64) {
+        self.erase_from_journal(segments);
         let mut pending_deletions = self.pending_deletions.lock();
         for segment in segments {
             if let Some(open) = segment.open.upgrade() {

@@ -357,7 +357,11 @@ impl Engine {
             location: in_place_allowed.then_some(location),
             is_awaited: !core.journaled.may_defer_sync(),
         };
-        self.enqueue_frame(core.id, state, queued)
+        let sequence = self.enqueue_frame(core.id, state, queued)?;
+        if let Some(active) = state.segments.last_mut() {
+            active.journaled_below = sequence + 1;
+        }
+        Ok(sequence)
     }
 
     fn enqueue_frame(&self, log: LogId, state: &mut LogState, frame: Queued) -> Result<u64, StoreFailure> {

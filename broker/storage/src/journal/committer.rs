@@ -5,15 +5,18 @@
 use super::{
     JournalEnd,
     deferred::Deferred,
+    file::RingFile,
     frame::{Frame, FrameBody},
     frame_codec::FRAME_HEADER_BYTES,
     group::{Group, GroupBytes, is_append, merge},
+    header::FileHeader,
     in_place::{SegmentWrite, sync_segments},
     queue::{Linger, State},
+    ring::Ring,
     shared::Shared,
 };
 use crate::{
-    JournalOptions,
+    JournalOptions, StoreFailure,
     load::{Commit, CommitPlan, DiskCost},
     options::StoreBug,
 };
@@ -74,6 +77,27 @@ impl Committer {
             shared.fail(error);
             false
         })
+    }
+
+    /// Ends the generation early, so that its file can be erased.
+    pub(super) fn leave_file(&mut self, shared: &Shared) -> Result<(), StoreFailure> {
+        shared.failure().map_or(Ok(()), Err)?;
+        self.try_leave_file(shared).map_err(|error| shared.fail(error))
+    }
+
+    fn try_leave_file(&mut self, shared: &Shared) -> DiskResult<()> {
+        // The next header declares everything before it durable.
+        let written = shared.ring.lock().end().sequence;
+        if shared.queue.lock().synced < written {
+            self.sync(shared)?;
+        }
+        let mut ring = shared.ring.lock();
+        if let Some((file, header)) = ring.next_generation(0) {
+            begin_generation(shared, &mut ring, file, &header)?;
+            // The committer's thread may have to write a sync marker, or retry a frame that did not fit.
+            shared.unblock(&ring);
+        }
+        Ok(())
     }
 
     fn try_step(&mut self, shared: &Shared) -> DiskResult<bool> {
@@ -180,9 +204,7 @@ impl Committer {
                 return Ok(Gathered::Nothing);
             };
             drop(queue);
-            file.begin(&header)?;
-            ring.begin(file, &header);
-            shared.publish(&ring);
+            begin_generation(shared, &mut ring, file, &header)?;
         }
     }
 
@@ -268,4 +290,14 @@ impl Committer {
         self.commit.durable_bytes = shared.group_synced(sequence);
         Ok(())
     }
+}
+
+/// Continues the journal in a file that the ring has chosen.
+fn begin_generation(shared: &Shared, ring: &mut Ring, file: RingFile, header: &FileHeader) -> DiskResult<()> {
+    // Wait for zeros that may be in flight to this file. No more can start while the ring is locked.
+    shared.erasing.lock().clone()?;
+    file.begin(header)?;
+    ring.begin(file, header);
+    shared.publish(ring);
+    Ok(())
 }

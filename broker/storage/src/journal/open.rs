@@ -8,10 +8,12 @@
 use super::{
     Journal, JournalSetup, Scan,
     committer::Committer,
+    erase,
     file::{RingFile, UnfinishedFile},
     handle::Handle,
     header::{FileHeader, GenerationEnd},
     io_timer::IoTimer,
+    leftovers::Leftovers,
     live_file::LiveFile,
     prepare::{CHUNK_BYTES, Preparation},
     queue::Queue,
@@ -22,6 +24,7 @@ use crate::{
     load::DiskMonitor,
     segment::layout::{TEMPORARY_SUFFIX, journal_file_number},
 };
+use cairn_base::clock::Monotonic;
 use cairn_disk::{Disk, DiskErrorKind, DiskResult};
 use parking_lot::Mutex;
 use std::{
@@ -87,7 +90,10 @@ impl Journal {
             disk.sync_dir(parent)?;
         }
         let block_bytes = current.block_bytes();
-        let ring = Ring::new(used, current, end, free);
+        let leftovers =
+            Leftovers::at_startup(scan.written.iter().cloned(), scan.generation_max, scan.next_sequence);
+        let mut ring = Ring::new(used, current, end, free, leftovers);
+        ring.erase_at = Some(Monotonic(clock.now().0.saturating_add(erase::DELAY)));
         let committer = Committer::new(&options, open_segments_max)?;
         let shared = Shared {
             disk,
@@ -108,6 +114,8 @@ impl Journal {
                 chunk_bytes: CHUNK_BYTES,
                 bytes_seen: 0,
             }),
+            erasing: Mutex::new(Ok(())),
+            erase_below: AtomicU64::new(0),
             listener: Mutex::new(None),
             failure: OnceLock::new(),
             timer: IoTimer::default(),

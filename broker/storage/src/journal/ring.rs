@@ -11,7 +11,9 @@
 use super::{
     file::RingFile,
     header::{FileHeader, GenerationEnd},
+    leftovers::Leftovers,
 };
+use cairn_base::clock::Monotonic;
 use std::collections::VecDeque;
 
 /// Maximum size of the reserve for control frames at the end of the last file.
@@ -52,6 +54,9 @@ pub(super) struct Ring {
     /// The last free file was started before the previous generation was covered. It is reserved for control frames and
     /// appends that were already admitted.
     in_reserve: bool,
+    pub(super) leftovers: Leftovers,
+    /// When to begin erasing the marked leftovers. `None` between passes.
+    pub(super) erase_at: Option<Monotonic>,
 }
 
 impl Ring {
@@ -61,6 +66,7 @@ impl Ring {
         current: RingFile,
         end: GenerationEnd,
         free: VecDeque<RingFile>,
+        leftovers: Leftovers,
     ) -> Self {
         let bytes_written = used.iter().map(|used| used.bytes).sum();
         Self {
@@ -75,6 +81,8 @@ impl Ring {
             marks: VecDeque::from([(end.sequence, bytes_written)]),
             needed_bytes: None,
             in_reserve: false,
+            leftovers,
+            erase_at: None,
         }
     }
 
@@ -125,7 +133,17 @@ impl Ring {
     }
 
     fn all_covered(&self) -> bool {
-        self.covered >= self.end.sequence
+        self.is_covered(self.end.sequence)
+    }
+
+    /// Whether a checkpoint covers all frames below this sequence.
+    pub(super) fn is_covered(&self, below: u64) -> bool {
+        self.covered >= below
+    }
+
+    /// Updates the leftovers with what the current generation has written.
+    pub(super) fn record_written(&mut self) {
+        self.leftovers.record_written(self.current.number, self.current.data_start(), self.end);
     }
 
     /// Whether to end a generation early because it is fully covered and more than half used. With few files, that is
@@ -161,6 +179,7 @@ impl Ring {
 
     /// Starts the next generation, once its header is durable.
     pub(super) fn begin(&mut self, file: RingFile, header: &FileHeader) {
+        self.record_written();
         let reuses_current = file.number == self.current.number;
         let before = std::mem::replace(&mut self.current, file);
         let bytes = self.end.position.saturating_sub(before.data_start());
@@ -234,6 +253,10 @@ impl Ring {
     /// Whether a checkpoint would free a file.
     pub(super) fn has_used_files(&self) -> bool {
         !self.used.is_empty()
+    }
+
+    pub(super) fn free_files(&self) -> impl Iterator<Item = &RingFile> {
+        self.free.iter()
     }
 
     /// Number of free files.

@@ -20,7 +20,10 @@ use super::{
 use crate::OpenError;
 use bytes::Bytes;
 use cairn_disk::{Disk, DiskResult, OpenMode};
-use std::path::{Path, PathBuf};
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
 /// Frames that were synced and cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +63,8 @@ pub(crate) struct Scan {
     /// In generation order.
     pub(super) live: Vec<LiveFile>,
     pub(super) free: Vec<RingFile>,
+    /// The number and the data range of each file that has a header.
+    pub(super) written: Vec<(u32, Range<u64>)>,
     /// Where the accepted frames end.
     pub(super) end: GenerationEnd,
     /// The highest generation of any file.
@@ -114,7 +119,9 @@ impl Scan {
         let chain = files.chain(from);
         let oldest = chain.first().and_then(|first| files.with_header.get(*first)).map(|first| first.header);
         let oldest_generation = oldest.map(|oldest| oldest.generation);
+        let data_range = |file: &RingFile| (file.number, file.data_start()..file.bytes);
         let mut scan = Scan {
+            written: files.with_header.iter().map(|entry| data_range(&entry.file)).collect(),
             damage: Vec::new(),
             torn_tail: None,
             lost_writes: None,

@@ -1,5 +1,5 @@
-//! State shared by the journal's handles and its committer. The lock order is committer, ring, queue. The listener is
-//! called with the committer's lock held and no other.
+//! State shared by the journal's handles and its committer. The lock order is committer, ring, erasing, queue. The
+//! listener is called with the committer's lock held and no other.
 
 use super::{
     CommitListener,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{JournalOptions, StoreFailure, load::DiskMonitor, options::Planted};
 use cairn_base::clock::SharedClock;
-use cairn_disk::{DiskError, SharedDisk};
+use cairn_disk::{DiskError, DiskResult, SharedDisk};
 use parking_lot::Mutex;
 use std::{
     path::PathBuf,
@@ -39,6 +39,11 @@ pub(super) struct Shared {
     pub(super) ring: Mutex<Ring>,
     pub(super) queue: Queue,
     pub(super) preparation: Mutex<Preparation>,
+    /// Held while zeros are written to a free file. It keeps their error for the committer, which may use the file before the
+    /// directory is fenced. The kernel reports a failed write-back only once.
+    pub(super) erasing: Mutex<DiskResult<()>>,
+    /// Frames below this sequence may hold deleted records.
+    pub(super) erase_below: AtomicU64,
     pub(super) listener: Mutex<Option<Arc<dyn CommitListener>>>,
     pub(super) failure: OnceLock<StoreFailure>,
     pub(super) timer: IoTimer,

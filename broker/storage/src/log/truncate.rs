@@ -132,6 +132,7 @@ impl Log {
         let files = &self.engine.files;
         let log = self.core.id;
         let has_readers = state.tail_readers.may_reach(end, state.high_watermark);
+        self.engine.erase_from_journal(&state.segments);
         let removed = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
             // Treat nothing as recently written: a page of a copy may be lost, and a reactivated segment may have

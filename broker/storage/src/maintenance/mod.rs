@@ -8,6 +8,7 @@ mod scrub;
 use crate::{
     CommitDriver, StoreFailure,
     engine::{Engine, NO_SPACE_BACKOFF, checkpointer::CheckpointStep, deletions::PendingDeletion},
+    journal::erase::Erasure,
     segment::layout::{LOGS_DIRECTORY, LogFile},
 };
 use cairn_base::ids::LogId;
@@ -15,10 +16,19 @@ use cairn_disk::{Caching, DiskResult, OpenMode};
 use compact::Compactor;
 use parking_lot::Mutex;
 use scrub::Scrubber;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// Interval between rounds while appends continue.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between rounds that wait for a checkpoint.
+const CHECKPOINT_POLL: Duration = Duration::from_millis(250);
 
 /// A part of a store's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +37,7 @@ pub enum MaintenanceJob {
     Checkpoint,
     /// Prepares the journal's next file, and flushes write buffers.
     Journal,
-    /// Removes obsolete files, and runs one step each of compaction and scrubbing.
+    /// Removes obsolete files, and runs one step each of compaction, scrubbing and the erasure of journal files.
     Cleanup,
 }
 
@@ -51,6 +61,8 @@ pub(crate) struct Maintenance {
     pub(crate) scrubber: Scrubber,
     /// Held while removing files.
     pub(crate) removing: Mutex<()>,
+    /// Whether the journal's erasure needed a checkpoint in the last round.
+    awaits_checkpoint: AtomicBool,
 }
 
 impl Maintenance {
@@ -60,6 +72,7 @@ impl Maintenance {
             compactor: Compactor::new(&engine.options.compaction, now),
             scrubber: Scrubber::new(&engine.options.scrub, now),
             removing: Mutex::default(),
+            awaits_checkpoint: AtomicBool::new(false),
         }
     }
 
@@ -83,7 +96,24 @@ impl Maintenance {
         engine.reserve.restore().map_err(|error| engine.fail(error))?;
         let compaction = self.compactor.step(engine)?;
         let scrub = self.scrubber.step(engine);
-        Ok([has_deletions.then_some(BUSY_INTERVAL), compaction, scrub].into_iter().flatten().min())
+        let erasure = self.erase_journal(engine)?;
+        Ok([has_deletions.then_some(BUSY_INTERVAL), compaction, scrub, erasure].into_iter().flatten().min())
+    }
+
+    fn erase_journal(&self, engine: &Engine) -> Result<Option<Duration>, StoreFailure> {
+        let erasure = engine.journal.erase()?;
+        let was_waiting = self.awaits_checkpoint.swap(erasure == Erasure::NeedsCheckpoint, Ordering::Relaxed);
+        Ok(match erasure {
+            Erasure::Complete => None,
+            Erasure::Continues(delay) => Some(delay),
+            Erasure::NeedsCheckpoint => {
+                // Only once, because this job wakes too. The checkpoint's job then schedules its own rounds.
+                if !was_waiting {
+                    engine.work.wake();
+                }
+                Some(CHECKPOINT_POLL)
+            }
+        })
     }
 
     /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.

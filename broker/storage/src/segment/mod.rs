@@ -69,6 +69,8 @@ pub(crate) struct Segment {
     pub(crate) synced_bytes: u64,
     /// This process wrote the bytes from this position on through the page cache.
     pub(crate) fresh_from: u64,
+    /// The journal frames that this process queued for the segment's batches are below this sequence.
+    pub(crate) journaled_below: u64,
     /// Increases with each file that takes this segment's name.
     pub(crate) generation: u32,
     /// The file handle, while the file is open.
@@ -95,6 +97,7 @@ impl Segment {
             filled_to: 0,
             synced_bytes: 0,
             fresh_from: 0,
+            journaled_below: 0,
             generation: 0,
             open: Weak::new(),
             recent: RecentBatches::default(),

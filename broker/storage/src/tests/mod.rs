@@ -8,6 +8,7 @@ mod corrupt_headers;
 mod damage;
 mod deferred;
 mod deleting;
+mod erasing;
 mod following;
 mod in_place;
 mod journal_salvage;

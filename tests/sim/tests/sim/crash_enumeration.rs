@@ -1,6 +1,7 @@
 //! Simulates a power failure at every mutating disk call of random workloads. Recovers each possible disk state and
 //! compares it with what was acknowledged. To test the checker itself, it must find each planted bug.
 
+mod erasure;
 mod faults;
 mod full_ring;
 mod full_start;

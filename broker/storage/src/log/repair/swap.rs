@@ -109,6 +109,8 @@ impl Repair {
         }
         state.roll_due |= indexes.end == state.segments.len();
         let old: Vec<Segment> = state.segments.splice(indexes, repaired).collect();
+        // The new files have no record of these frames, so their deletion would not erase them.
+        engine.erase_from_journal(&old);
         for open in old.iter().filter_map(|old| old.open.upgrade()) {
             engine.files.evict(&open);
         }

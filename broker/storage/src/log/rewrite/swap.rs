@@ -22,6 +22,7 @@ impl Engine {
         // The new segment covers the same offsets as the group, wherever its last batch ends.
         segment.extend_to(group.last().map_or(segment.end, |last| last.end));
         let old: Vec<Segment> = state.segments.splice(indexes, [segment]).collect();
+        self.erase_from_journal(&old);
         for old in old {
             if let Some(open) = old.open.upgrade() {
                 self.files.evict(&open);
