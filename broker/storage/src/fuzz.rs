@@ -18,6 +18,7 @@ use std::path::Path;
 const INDEX_INTERVAL_BYTES: u64 = 4096;
 /// Magic and version of an index file and of a producer snapshot. In both, the offset from the file name follows.
 const INDEX_HEAD: &[u8; 5] = b"CIDX\x01";
+const GAPS_INDEX_HEAD: &[u8; 5] = b"CIDX\x02";
 const PRODUCERS_HEAD: &[u8; 5] = b"CPRD\x01";
 /// Realistic offsets: no log comes close to `i64::MAX`.
 const OFFSETS: std::ops::Range<i64> = 0..1 << 62;
@@ -25,7 +26,9 @@ const OFFSETS: std::ops::Range<i64> = 0..1 << 62;
 /// Decodes `data` as an index file.
 pub fn index(data: &[u8]) -> bool {
     let mut decoded = false;
-    for file in [data.to_vec(), with_valid_checksum(INDEX_HEAD, data)] {
+    for file in
+        [data.to_vec(), with_valid_checksum(INDEX_HEAD, data), with_valid_checksum(GAPS_INDEX_HEAD, data)]
+    {
         let Some(base) = offset_of(&file) else { continue };
         let Ok((index, segment_bytes)) = Index::decode_file(&file, base, INDEX_INTERVAL_BYTES) else {
             continue;

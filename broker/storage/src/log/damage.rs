@@ -5,11 +5,10 @@
 //! the same reason, a corrupt range includes the gaps on both sides of its batches. Compaction skips a segment that has a
 //! corrupt range.
 
-use super::{Log, read::ReadPlan, rewrite::Source};
+use super::{Log, gaps::read_index, read::ReadPlan, rewrite::Source};
 use crate::{
     DamagedRange, ReadError,
     segment::{
-        INDEX_BYTES_MAX,
         files::OpenSegment,
         hole::Hole,
         index::Index,
@@ -19,7 +18,7 @@ use crate::{
     },
 };
 use cairn_base::ids::Offset;
-use cairn_disk::{DiskErrorKind, DiskResult, read_file};
+use cairn_disk::{DiskErrorKind, DiskResult};
 use cairn_record::{BatchHeader, HEADER_BYTES};
 use std::sync::Arc;
 
@@ -49,6 +48,7 @@ impl Log {
                 offset: plan.base,
                 header: None,
                 detail: format!("the segment is missing ({error})"),
+                resume_at: None,
             },
             WalkError::Disk(error) if self.is_stale(plan) => {
                 tracing::debug!(%error, "the log changed during a read, retrying");
@@ -214,47 +214,38 @@ impl Log {
         if let Some(index) = open.index.get() {
             return Ok(Arc::clone(index));
         }
-        let index = match self.index_from_file(plan) {
+        let index = match self.index_from_file(plan).map_err(WalkError::Disk)? {
             Some(index) => index,
             None => self.index_from_batches(plan, open)?,
         };
         Ok(Arc::clone(open.index.get_or_init(|| Arc::new(index))))
     }
 
-    fn index_from_file(&self, plan: &ReadPlan) -> Option<Index> {
-        let path = self.engine.files.file(self.core.id, LogFile::Index(plan.id));
-        let interval = self.engine.options.index_interval_bytes;
-        let read = read_file(&*self.engine.files.disk, &path, INDEX_BYTES_MAX);
-        let problem = match read {
-            Err(error) => error.to_string(),
-            Ok(content) => match Index::decode_file(&content, plan.base, interval) {
-                Err(error) => error.to_string(),
-                Ok((mut index, _)) => {
-                    let mut state = self.core.state.lock();
-                    let segment = state.segment_of_base(plan.base)?;
-                    // The file may have extra entries: see `Segment::load_index`.
-                    if segment.generation == plan.generation
-                        && index.keep_first(segment.index_on_disk)
-                        && index.extend_from(&segment.index).is_ok()
-                    {
-                        return Some(index);
-                    }
-                    drop(state);
-                    // Not an error: a checkpoint may be about to write a longer index.
-                    tracing::info!(file = %path.display(),
-                        "the index file does not match the current segment, rebuilding the index from the batches");
-                    return None;
-                }
-            },
-        };
-        tracing::warn!(file = %path.display(), problem, "cannot load the index file, rebuilding the index from the batches");
-        None
+    fn index_from_file(&self, plan: &ReadPlan) -> DiskResult<Option<Index>> {
+        let files = &self.engine.files;
+        let Some(mut index) = read_index(files, self.core.id, plan.id)? else { return Ok(None) };
+        let mut state = self.core.state.lock();
+        let Some(segment) = state.segment_of_base(plan.base) else { return Ok(None) };
+        // The file may have extra entries: see `Segment::load_index`.
+        if segment.generation == plan.generation
+            && index.keep_first(segment.index_on_disk)
+            && index.extend_from(&segment.index).is_ok()
+        {
+            return Ok(Some(index));
+        }
+        drop(state);
+        // Not an error: a checkpoint may be about to write a longer index.
+        tracing::info!(file = %files.file(self.core.id, LogFile::Index(plan.id)).display(),
+            "the index file does not match the current segment, rebuilding the index from the batches");
+        Ok(None)
     }
 
     /// Builds the index by scanning the whole segment, skipping corrupt ranges.
     fn index_from_batches(&self, plan: &ReadPlan, open: &OpenSegment) -> Result<Index, WalkError> {
         let byte_range = ByteRange { paging: Paging::Read, ..plan.full_range() };
         let mut index = Index::new(plan.base, self.engine.options.index_interval_bytes);
+        // Checksums of these batches would confirm any offsets that they have.
+        index.forget_gaps();
         let mut walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), u64::MAX);
         loop {
             match walk.peek_verified() {

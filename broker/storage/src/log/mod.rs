@@ -8,6 +8,7 @@ mod append;
 mod cleaning;
 mod damage;
 mod follow;
+mod gaps;
 mod producers;
 mod read;
 mod rebuild;
@@ -33,6 +34,7 @@ use std::{sync::Arc, time::Duration};
 
 pub use cleaning::CompactionPause;
 pub use follow::Urgency;
+pub(crate) use gaps::GapChecksums;
 pub(crate) use read::ReadPlan;
 pub(crate) use rebuild::rebuild_producers;
 pub use repair::{MissingRange, Repair};

@@ -1,13 +1,13 @@
 //! The read path. A read is planned under the log's lock and accesses the data without it. If a truncation or a
 //! deletion makes the plan stale, the read is planned again, so a replaced file is never mistaken for corruption.
 
-use super::{Log, damage::ReadFailure};
+use super::{Log, damage::ReadFailure, gaps::GapChecksums, rewrite::Source};
 use crate::{
     ReadError, ReadRun, Residency,
     segment::{
         Segment,
         files::OpenSegment,
-        index::Index,
+        index::{Index, gaps::Interval},
         layout::SegmentId,
         scan::{ByteRange, Pacing, Paging, Walk, WalkError},
     },
@@ -41,6 +41,7 @@ pub(crate) struct ReadPlan {
     is_urgent: bool,
     /// Present if the segment has uncommitted batches. Keep the plan for as long as you access the segment's file.
     pin: Option<TailPin>,
+    gaps: GapChecksums,
 }
 
 /// Whether the position in the segment is known.
@@ -159,8 +160,16 @@ impl Log {
     fn execute(&self, plan: &ReadPlan, request: ReadRequest) -> Result<ReadRun, WalkError> {
         let open = self.open(plan)?;
         let byte_range = self.resolve_range(plan, &open, |index| index.lookup(request.offset))?;
-        let walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), request.bytes_max as u64);
+        let intervals = self.intervals(plan);
+        let walk = Walk::new(&*open.file, byte_range)
+            .paced(self.pacing(plan), request.bytes_max as u64)
+            .checking_gaps(&intervals);
         self.scan_from(plan, request.offset, walk, |walk| self.collect_run(plan, request, &open, walk))
+    }
+
+    /// Returns the argument of [`Walk::checking_gaps`] for a scan of `plan`.
+    pub(crate) fn intervals(&self, plan: &ReadPlan) -> impl Fn(u64) -> Result<Option<Interval>, WalkError> {
+        move |position| plan.gaps.interval_at(&self.engine, &self.core, plan.byte_range.paging, position)
     }
 
     /// Returns how a read of `plan` shares the disk with commits.
@@ -321,6 +330,7 @@ impl ReadPlan {
             epoch_end: epochs.get(next_epoch).map_or(Offset(i64::MAX), |entry| entry.start),
             is_urgent: state.options.has_urgent_reads,
             pin: state.tail_readers.pin(segment.end, state.high_watermark),
+            gaps: GapChecksums::new(Source::of(segment)),
         }
     }
 

@@ -159,7 +159,8 @@ impl Log {
         if byte_range.offset >= search.bound {
             return Ok(None);
         }
-        let walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), 0);
+        let intervals = self.intervals(plan);
+        let walk = Walk::new(&*open.file, byte_range).paced(self.pacing(plan), 0).checking_gaps(&intervals);
         self.scan_from(plan, search.start, walk, |walk| first_of(walk, search))
     }
 

@@ -220,7 +220,9 @@ fn position_in_segment(
         other => other?,
     };
     let (offset, position) = segment.index.lookup(end);
-    let mut walk = Walk::new(&*open.file, byte_range_of(segment, offset, position));
+    let end_boundary = segment.end_boundary().filter(|_| segment.index_complete);
+    let intervals = |position| Ok(end_boundary.and_then(|end| segment.index.interval_at(position, end)));
+    let mut walk = Walk::new(&*open.file, byte_range_of(segment, offset, position)).checking_gaps(&intervals);
     loop {
         match walk.peek_verified() {
             Ok(Some(header)) if header.next_offset() <= end.get() => walk.advance(&header),
@@ -273,8 +275,12 @@ pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Seg
         Found::Batch(batch, position) => {
             let header = batch.header();
             segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
+            segment.index.record_offsets(position, Offset(header.base_offset), Offset(header.next_offset()));
         }
-        Found::Damage(..) => segment.index.raise_max_timestamp(max_timestamp_ms),
+        Found::Damage(..) => {
+            segment.index.raise_max_timestamp(max_timestamp_ms);
+            segment.index.forget_gaps();
+        }
     })
 }
 

@@ -171,6 +171,7 @@ impl Replay<'_> {
             // Trust nothing before this position: reads there must verify the bytes.
             last.fresh_from = target.position;
             last.index.force_entry(target.base, target.position);
+            last.index.forget_gaps();
             self.record_hole(log, state, hole);
         }
         Ok(())

@@ -4,16 +4,21 @@
 //! An index is the greatest timestamp (8), the last append time (8), a count (4) and the entries. Each entry is a batch's
 //! offset relative to the segment's base (4), its byte position (4) and the greatest timestamp before it (8).
 //!
-//! An index file is `CIDX`, version 1 (1), the segment's base offset (8), the number of segment bytes covered (8), the
-//! index, and a CRC-32 of all preceding bytes (4).
+//! An index file is `CIDX`, a version (1), the segment's base offset (8), the number of segment bytes covered (8), the
+//! index, and a CRC-32 of all preceding bytes (4). Version 2 needs feature level 6, and has each entry's [checksum](gaps) (4) before
+//! the CRC. It is written only if one of them is not 0.
+
+pub(crate) mod gaps;
 
 use crate::decode::{Cursor, DecodeError, append_checksum, encode_count, verify_checksum};
 use cairn_base::ids::Offset;
+use gaps::Gaps;
 
 /// Encoded size of one entry.
 pub(crate) const ENTRY_BYTES: usize = 16;
 const FILE_MAGIC: [u8; 4] = *b"CIDX";
 const FILE_VERSION: u8 = 1;
+const FILE_VERSION_WITH_GAPS: u8 = 2;
 /// The greatest timestamp when there are no records.
 const NO_TIMESTAMP_MS: i64 = -1;
 
@@ -36,6 +41,8 @@ pub(crate) struct Index {
     entries: Vec<IndexEntry>,
     max_timestamp_ms: i64,
     last_append_ms: i64,
+    /// `None` if the gaps of some batches are unknown.
+    gaps: Option<Gaps>,
 }
 
 impl Index {
@@ -43,7 +50,8 @@ impl Index {
     pub(crate) fn new(base: Offset, interval_bytes: u64) -> Self {
         let max_timestamp_ms = NO_TIMESTAMP_MS;
         let last_append_ms = NO_TIMESTAMP_MS;
-        Self { base, interval_bytes, entries: Vec::new(), max_timestamp_ms, last_append_ms }
+        let gaps = Some(Gaps::none(base));
+        Self { base, interval_bytes, entries: Vec::new(), max_timestamp_ms, last_append_ms, gaps }
     }
 
     /// Records the batch written at `position`. Batches must be recorded in position order; recording the last indexed
@@ -154,6 +162,7 @@ impl Index {
     /// up to that end, because the greatest timestamp after the last entry is otherwise unknown.
     pub(crate) fn truncate(&mut self, end_position: u64) -> u64 {
         while self.entries.pop_if(|entry| u64::from(entry.position) >= end_position).is_some() {}
+        self.rewind_gaps();
         self.max_timestamp_ms =
             self.entries.last().map_or(NO_TIMESTAMP_MS, |entry| entry.max_timestamp_before_ms);
         self.entries.last().map_or(0, |entry| u64::from(entry.position))
@@ -219,6 +228,7 @@ impl Index {
     /// # Errors
     /// `tail` does not continue this index, which may then hold part of it.
     pub(crate) fn extend_from(&mut self, tail: &Index) -> Result<(), DecodeError> {
+        self.extend_gaps(tail);
         let mut encoded = Vec::new();
         tail.encode_tail(0, &mut encoded);
         let mut bytes = Cursor::new(&encoded);
@@ -241,6 +251,7 @@ impl Index {
         let mut index = Self::new(self.base, self.interval_bytes);
         index.max_timestamp_ms = self.max_timestamp_ms;
         index.last_append_ms = self.last_append_ms;
+        index.gaps = self.gaps.as_ref().map(Gaps::without_entries);
         index
     }
 
@@ -248,10 +259,14 @@ impl Index {
     pub(crate) fn encode_file(&self, segment_bytes: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(64 + self.entries.len() * ENTRY_BYTES);
         out.extend_from_slice(&FILE_MAGIC);
-        out.push(FILE_VERSION);
+        let has_gaps = self.has_entry_checksums();
+        out.push(if has_gaps { FILE_VERSION_WITH_GAPS } else { FILE_VERSION });
         out.extend_from_slice(&self.base.get().to_le_bytes());
         out.extend_from_slice(&segment_bytes.to_le_bytes());
         self.encode_tail(0, &mut out);
+        if has_gaps {
+            self.encode_entry_checksums(0, &mut out);
+        }
         append_checksum(out)
     }
 
@@ -269,7 +284,8 @@ impl Index {
         if bytes.array()? != FILE_MAGIC {
             return Err(bytes.error("this is not an index"));
         }
-        if bytes.u8()? != FILE_VERSION {
+        let version = bytes.u8()?;
+        if !matches!(version, FILE_VERSION | FILE_VERSION_WITH_GAPS) {
             return Err(bytes.error("unsupported index version"));
         }
         if bytes.i64()? != base.get() {
@@ -278,6 +294,12 @@ impl Index {
         let segment_bytes = bytes.u64()?;
         let mut index = Self::new(base, interval_bytes);
         index.decode_tail(&mut bytes)?;
+        if version == FILE_VERSION_WITH_GAPS {
+            index.decode_entry_checksums(&mut bytes)?;
+            if !index.has_entry_checksums() {
+                return Err(bytes.error("an index of version 2 has no checksum"));
+            }
+        }
         if index.entries.last().is_some_and(|last| u64::from(last.position) >= segment_bytes) {
             return Err(bytes.error("an index entry lies beyond the segment's end"));
         }

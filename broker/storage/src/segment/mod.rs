@@ -24,7 +24,7 @@ use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult, read_file};
 use cairn_record::BatchHeader;
 use files::{OpenSegment, SegmentFiles};
-use index::Index;
+use index::{Index, gaps::Boundary};
 use layout::{LogFile, SegmentId};
 use recent::RecentBatches;
 use std::sync::{Arc, Weak};
@@ -34,6 +34,7 @@ pub(crate) const INDEX_BYTES_MAX: usize = 256 << 20;
 const GAPLESS: u8 = 1;
 const TRIM_DUE: u8 = 2;
 const COMPACTED: u8 = 4;
+const GAP_CHECKSUMS: u8 = 8;
 /// Minimum encoded size: base, end, bytes, first append time, flags, index entries on disk, and an empty index tail.
 const SEGMENT_BYTES_MIN: usize = 8 + 8 + 8 + 8 + 1 + 4 + 20;
 
@@ -208,6 +209,7 @@ impl Segment {
         self.gapless &= base == self.end;
         self.index.record(base, self.bytes, header.max_timestamp_ms, now_ms);
         self.recent.record(self.generation, base, self.bytes);
+        self.index.record_offsets(self.bytes, base, end);
         self.bytes += bytes;
         self.end = end;
     }
@@ -216,6 +218,12 @@ impl Segment {
     pub(crate) fn extend_to(&mut self, end: Offset) {
         self.gapless &= end <= self.end;
         self.end = self.end.max(end);
+    }
+
+    /// Returns the segment's end, if it has gaps and [checksums](index::gaps) of them.
+    pub(crate) fn end_boundary(&self) -> Option<Boundary> {
+        let checksum = self.index.gap_checksum().filter(|_| !self.gapless)?;
+        Some(Boundary { position: self.bytes, offset: self.end, checksum })
     }
 
     /// Returns the id of the segment's file.
@@ -247,14 +255,17 @@ impl Segment {
     pub(crate) fn load_index(&mut self, files: &SegmentFiles, log: LogId) -> bool {
         let path = files.file(log, self.index_name());
         let Ok(content) = read_file(&*files.disk, &path, INDEX_BYTES_MAX) else { return false };
-        let decoded = Index::decode_file(&content, self.base, files.index_interval_bytes);
-        let Ok((mut complete, _)) = decoded else { return false };
-        if !complete.keep_first(self.index_on_disk) || complete.extend_from(&self.index).is_err() {
-            return false;
-        }
+        let Some(complete) = self.complete_index(&content, files.index_interval_bytes) else { return false };
         self.index = complete;
         self.index_complete = true;
         true
+    }
+
+    /// Joins the index file's entries with those of an incomplete index. Returns `None` if the file is not the expected one.
+    pub(crate) fn complete_index(&self, file: &[u8], interval_bytes: u64) -> Option<Index> {
+        let (mut complete, _) = Index::decode_file(file, self.base, interval_bytes).ok()?;
+        (complete.keep_first(self.index_on_disk) && complete.extend_from(&self.index).is_ok())
+            .then_some(complete)
     }
 
     /// Returns the number of index entries that are not in the index file.
@@ -271,12 +282,16 @@ impl Segment {
         let gapless = if self.gapless { GAPLESS } else { 0 };
         let trim_due = if self.trim_due { TRIM_DUE } else { 0 };
         let compacted = if self.version > 0 { COMPACTED } else { 0 };
-        out.push(gapless | trim_due | compacted);
+        let checksums = if self.end_boundary().is_some() { GAP_CHECKSUMS } else { 0 };
+        out.push(gapless | trim_due | compacted | checksums);
         if self.version > 0 {
             out.extend_from_slice(&self.version.to_le_bytes());
         }
         out.extend_from_slice(&encode_count(self.index_on_disk));
         self.index.encode_tail(self.index_tail_from(), out);
+        if checksums != 0 {
+            self.index.encode_gaps(self.index_tail_from(), out);
+        }
     }
 
     /// Decodes a segment at the cursor.
@@ -292,11 +307,18 @@ impl Segment {
         let flags = bytes.u8()?;
         let version = if flags & COMPACTED != 0 { bytes.u32()? } else { 0 };
         let index_on_disk = usize::try_from(bytes.u32()?).unwrap_or(usize::MAX);
-        if base.get() < 0 || end <= base || length == 0 || i64::try_from(length).is_err() || flags > 7 {
+        if base.get() < 0 || end <= base || length == 0 || i64::try_from(length).is_err() || flags > 15 {
             return Err(before.error("a segment's offsets, length or flags are out of range"));
         }
         let mut segment = Self::new(base, index_interval_bytes, first_append_ms);
         segment.index.decode_tail(bytes)?;
+        if flags & GAP_CHECKSUMS != 0 {
+            segment.index.decode_gaps(bytes)?;
+        } else if flags & GAPLESS != 0 {
+            segment.index.set_gapless_to(end);
+        } else {
+            segment.index.forget_gaps();
+        }
         if flags & COMPACTED != 0 && version == 0 {
             return Err(before.error("a compacted segment without a version"));
         }

@@ -23,6 +23,9 @@ pub(crate) fn find_next_readable<P: Pages + ?Sized>(
     bad: &BadBatch,
     next_indexed: impl Fn(u64) -> DiskResult<Option<(Offset, u64)>>,
 ) -> DiskResult<(Offset, u64)> {
+    if let Some(resume_at) = bad.resume_at {
+        return Ok(resume_at);
+    }
     let byte_range =
         ByteRange { offset: bad.offset, trusted_from: u64::MAX, paging: Paging::Read, ..segment };
     let finder = BatchFinder { file, byte_range };

@@ -4,7 +4,12 @@
 
 pub(crate) use super::pages::{Pacing, Pages};
 
-use super::pages::{WINDOW_BYTES_MAX, length_of, window_bytes};
+mod gaps;
+
+use super::{
+    index::gaps::Interval,
+    pages::{WINDOW_BYTES_MAX, length_of, window_bytes},
+};
 use crate::DamagedRange;
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -25,6 +30,8 @@ pub(crate) struct BadBatch {
     /// The header found there, if it is plausible.
     pub(crate) header: Option<BatchHeader>,
     pub(crate) detail: String,
+    /// The offset and position after the corruption, if a search for intact batches cannot find them.
+    pub(crate) resume_at: Option<(Offset, u64)>,
 }
 
 /// The reason why a step of the scan returned no batch.
@@ -75,6 +82,9 @@ pub(crate) fn read_batch(
     Ok(Batch::parse(Bytes::from(bytes)).ok().filter(|batch| batch.header() == header && batch.crc_ok()))
 }
 
+/// Returns the interval of a segment's index that holds a position, or `None` if its gaps have no checksums.
+pub(crate) type Intervals<'a> = &'a dyn Fn(u64) -> Result<Option<Interval>, WalkError>;
+
 /// A cursor on a batch boundary in a segment.
 pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     file: &'a P,
@@ -92,6 +102,9 @@ pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     expected_bytes: u64,
     /// The length of the next residency check. It shrinks when the scan nears a missing page.
     probe_bytes: u64,
+    intervals: Option<Intervals<'a>>,
+    /// The gaps below this position were compared with their checksums.
+    gaps_checked_to: u64,
 }
 
 impl<'a, P: Pages + ?Sized> Walk<'a, P> {
@@ -107,6 +120,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             pacing: Pacing::Unpaced,
             expected_bytes: 0,
             probe_bytes: WINDOW_BYTES_MAX,
+            intervals: None,
+            gaps_checked_to: 0,
         }
     }
 
@@ -115,15 +130,21 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         Self { pacing, expected_bytes, probe_bytes: window_bytes(expected_bytes), ..self }
     }
 
-    /// Starts another scan of the same file, with the same pacing.
+    /// Starts another scan of the same file, with the same pacing and checks.
     fn fork(&self, byte_range: ByteRange) -> Self {
-        Self::new(self.file, byte_range).paced(self.pacing, 0)
+        Self { intervals: self.intervals, ..Self::new(self.file, byte_range).paced(self.pacing, 0) }
     }
 
     fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
         let position = self.position;
         let offset = self.offset;
-        WalkError::Bad(Box::new(BadBatch { position, offset, header, detail: detail.into() }))
+        WalkError::Bad(Box::new(BadBatch {
+            position,
+            offset,
+            header,
+            detail: detail.into(),
+            resume_at: None,
+        }))
     }
 
     /// Classifies an I/O error. A file shorter than its published length is corrupt; other errors do not imply
@@ -210,8 +231,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         Ok(())
     }
 
-    /// Returns the next batch's header without advancing, or `None` at the end.
-    pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
+    /// Like [`Walk::peek`], but does not check the offsets.
+    fn peek_unchecked(&mut self) -> Result<Option<BatchHeader>, WalkError> {
         let left = self.byte_range.limit.saturating_sub(self.position);
         if left == 0 {
             return Ok(None);
@@ -230,6 +251,13 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
                 self.bad(None, format!("a batch of {bytes} bytes exceeds the remaining {left} bytes"))
             );
         }
+        Ok(Some(header))
+    }
+
+    /// Returns the next batch's header without advancing, or `None` at the end.
+    pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
+        let Some(header) = self.peek_unchecked()? else { return Ok(None) };
+        self.check_gaps()?;
         let base = Offset(header.base_offset);
         let follows = if self.byte_range.gapless { base == self.offset } else { base >= self.offset };
         if !follows || header.next_offset() > self.byte_range.end.get() {
@@ -262,8 +290,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             .is_ok_and(|next| last_offset_min < next.base_offset && next.base_offset < header.next_offset()))
     }
 
-    /// Like [`Walk::peek`], but also rejects a batch that starts below the `known` corrupt range at its position. Only a read from
-    /// that batch's index entry can notice that its base offset has moved into the gap before it.
+    /// Like [`Walk::peek`], but also rejects a batch that starts below the `known` corrupt range at its position. Without gap
+    /// checksums, only a read from that batch's index entry can notice that its base offset has moved into the gap before it.
     pub(crate) fn peek_with_known(
         &mut self,
         known: &[DamagedRange],

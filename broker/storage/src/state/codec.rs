@@ -6,8 +6,9 @@
 //! journal sequence that the entry covers (8), log start (8), log end (8), high watermark (8)
 //! if compacted:  offset below which the log is compacted (8)
 //! if segments:   count (4), each: base offset (8), end offset (8), size (8), first append time in ms (8),
-//!                flags (1: 1 no offset gaps, 2 end must be trimmed, 4 has a version), version N (4, if flagged),
-//!                number of entries in the index file (4), the rest of the index
+//!                flags (1: 1 no offset gaps, 2 end must be trimmed, 4 has a version, 8 has gap checksums, from level 6),
+//!                version N (4, if flagged), number of entries in the index file (4), the rest of the index,
+//!                if flagged: the checksum at each of those entries (4) and at the end (4), the end of the last batch (8)
 //! if epochs:     count (4), each: leader epoch (4), first offset (8)
 //! if holes:      count (4), each a lost or corrupt range: from (8), to (8), segment base offset (8), byte position (8)
 //! if producers:  snapshot offset (8, if flagged), then producers as in a snapshot

@@ -10,6 +10,7 @@ mod deferred;
 mod deleting;
 mod erasing;
 mod following;
+mod gap_checksums;
 mod in_place;
 mod journal_salvage;
 mod lifecycle;

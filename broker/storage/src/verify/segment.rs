@@ -2,16 +2,17 @@
 
 use super::Verification;
 use crate::{
-    OpenError, VerifyDamage,
+    OpenError, StoreOptions, VerifyDamage,
     segment::{
-        Segment,
+        INDEX_BYTES_MAX, Segment,
+        index::Index,
         resync::find_next_readable,
         scan::{ByteRange, Paging, Walk, WalkError},
     },
     state::epochs::EpochCache,
 };
 use cairn_base::ids::Offset;
-use cairn_disk::{Caching, DiskErrorKind, DiskFile, OpenMode};
+use cairn_disk::{Caching, DiskErrorKind, DiskFile, OpenMode, read_file};
 use cairn_record::{BatchHeader, HEADER_BYTES};
 use std::path::Path;
 
@@ -88,7 +89,12 @@ impl SegmentCheck<'_> {
         verification: &mut Verification<'_>,
         file: &dyn DiskFile,
     ) -> Result<(), OpenError> {
-        let mut walk = Walk::new(file, self.byte_range(0, self.segment.base));
+        // A truncation may have rewritten the segment's end since the checkpoint.
+        let end = self.segment.end_boundary().filter(|_| self.truncated_to >= self.segment.end);
+        let checksums = end.and_then(|end| Some((self.complete_index(verification)?, end)));
+        let intervals =
+            |position| Ok(checksums.as_ref().and_then(|(index, end)| index.interval_at(position, *end)));
+        let mut walk = Walk::new(file, self.byte_range(0, self.segment.base)).checking_gaps(&intervals);
         let mut reported = 0;
         while walk.offset < self.truncated_to {
             match self.next(&mut walk) {
@@ -101,7 +107,7 @@ impl SegmentCheck<'_> {
                     let indexed = |position| Ok(self.segment.index.first_after(position));
                     let (offset, position) = find_next_readable(file, full_range, &bad, indexed)?;
                     self.report_damage(verification, bad.position, bad.offset, offset, &bad.detail);
-                    walk = Walk::new(file, self.byte_range(position, offset));
+                    walk = Walk::new(file, self.byte_range(position, offset)).checking_gaps(&intervals);
                 }
             }
             if walk.position - reported >= PROGRESS_BYTES {
@@ -111,6 +117,16 @@ impl SegmentCheck<'_> {
         }
         verification.read_bytes(self.path, walk.position.saturating_sub(reported));
         Ok(())
+    }
+
+    /// Returns `None` if the index file is unusable, which its own verification reports.
+    fn complete_index(&self, verification: &Verification<'_>) -> Option<Index> {
+        if self.segment.index_complete {
+            return Some(self.segment.index.clone());
+        }
+        let path = self.path.with_file_name(self.segment.index_name().name());
+        let content = read_file(verification.disk, &path, INDEX_BYTES_MAX).ok()?;
+        self.segment.complete_index(&content, StoreOptions::default().index_interval_bytes)
     }
 
     fn next(&self, walk: &mut Walk<'_>) -> Result<bool, WalkError> {

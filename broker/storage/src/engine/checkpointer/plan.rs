@@ -9,7 +9,10 @@ use crate::{
     },
     state::LogState,
 };
-use cairn_base::ids::{LogId, Offset};
+use cairn_base::{
+    ids::{LogId, Offset},
+    levels::Feature,
+};
 use std::sync::{Arc, Weak};
 
 /// Maximum bytes of a log's producer state stored inline in the checkpoint. More goes to a producer snapshot.
@@ -106,7 +109,11 @@ impl Engine {
     /// entries have accumulated in the checkpoint.
     fn plan_indexes(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
         let active = state.segments.last().map(|segment| segment.base);
+        let stores_gaps = self.level.get().allows(Feature::OffsetChecksums);
         for segment in &mut state.segments {
+            if !stores_gaps && !segment.gapless {
+                segment.index.forget_gaps();
+            }
             let sealed = Some(segment.base) != active;
             let tail = segment.index_tail_entries();
             let full = tail >= index_tail_max(segment.index_on_disk);

@@ -120,7 +120,10 @@ impl SegmentCopier {
             end: source.end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(&*open.file, byte_range).paced(log.pacing(&self.plan), u64::MAX);
+        let intervals = log.intervals(&self.plan);
+        let mut walk = Walk::new(&*open.file, byte_range)
+            .paced(log.pacing(&self.plan), u64::MAX)
+            .checking_gaps(&intervals);
         let known = log.damage_in(source.id);
         loop {
             let next = walk.peek_with_known(&known).and_then(|header| {

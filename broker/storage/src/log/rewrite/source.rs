@@ -1,6 +1,6 @@
 //! The state of a segment when a rewrite began. The segment may be replaced only if it is still unchanged.
 
-use crate::segment::{Segment, layout::SegmentId};
+use crate::segment::{Segment, index::gaps::Boundary, layout::SegmentId};
 use cairn_base::ids::Offset;
 
 /// A snapshot of a segment's identity and extent.
@@ -13,6 +13,8 @@ pub(crate) struct Source {
     generation: u32,
     pub(crate) bytes: u64,
     pub(crate) gapless: bool,
+    /// See [`Segment::end_boundary`].
+    pub(crate) end_boundary: Option<Boundary>,
 }
 
 impl Source {
@@ -25,6 +27,7 @@ impl Source {
             generation: segment.generation,
             bytes: segment.bytes,
             gapless: segment.gapless,
+            end_boundary: segment.end_boundary(),
         }
     }
 

@@ -122,7 +122,7 @@ impl ScrubReader {
             is_done,
         };
         let log = Log::new(Arc::clone(engine), Arc::clone(&self.core));
-        match self.check(budget_bytes, &log.damage_in(self.source.id)) {
+        match self.check(&log, budget_bytes) {
             Ok(is_done) => {
                 if is_done && !self.is_damaged && !self.known.is_empty() {
                     log.clear_damage(&self.source, &self.known);
@@ -152,14 +152,16 @@ impl ScrubReader {
     }
 
     /// Verifies batches. Returns whether the end of the segment or range was reached.
-    fn check(&mut self, budget_bytes: u64, known: &[DamagedRange]) -> Result<bool, WalkError> {
+    fn check(&mut self, log: &Log, budget_bytes: u64) -> Result<bool, WalkError> {
+        let known = log.damage_in(self.source.id);
         let Source { bytes, gapless, end, .. } = self.source;
         let file = match &self.file {
             Ok(file) => file,
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 let detail = format!("the segment is missing ({error})");
                 let offset = self.offset;
-                return Err(WalkError::Bad(Box::new(BadBatch { position: 0, offset, header: None, detail })));
+                let bad = BadBatch { position: 0, offset, header: None, detail, resume_at: None };
+                return Err(WalkError::Bad(Box::new(bad)));
             }
             Err(error) => return Err(WalkError::Disk(error.clone())),
         };
@@ -172,15 +174,17 @@ impl ScrubReader {
             end,
             paging: Paging::Read,
         };
+        let intervals = log.intervals(&self.plan);
         // The scrubber paces whole steps.
-        let mut walk = Walk::new(file, byte_range).paced(Pacing::Unpaced, budget_bytes);
+        let mut walk =
+            Walk::new(file, byte_range).paced(Pacing::Unpaced, budget_bytes).checking_gaps(&intervals);
         let is_past_end = |offset: i64| self.range_end.is_some_and(|end| offset >= end.get());
         let mut is_done = false;
         let checked = loop {
             if walk.position - self.position >= budget_bytes {
                 break Ok(());
             }
-            match walk.peek_with_known(known) {
+            match walk.peek_with_known(&known) {
                 Ok(Some(header)) if is_past_end(header.base_offset) => {
                     is_done = true;
                     break Ok(());

@@ -4,6 +4,7 @@
 use super::{Interruption, Job, Source};
 use crate::{
     engine::Engine,
+    log::GapChecksums,
     segment::scan::{ByteRange, Pacing, Paging, Walk, WalkError},
 };
 use cairn_base::ids::Offset;
@@ -20,6 +21,7 @@ const READ_BYTES: u64 = 256 << 10;
 /// The read position in a source segment.
 pub(super) struct SourceReader {
     file: Arc<dyn DiskFile>,
+    gaps: GapChecksums,
     position: u64,
     offset: Offset,
     /// The verified batches before `position` that the job has not processed yet.
@@ -58,7 +60,8 @@ impl Job {
                 let file =
                     opened.map_err(|error| self.classify_read_error(source, WalkError::Disk(error)))?;
                 self.check_not_replaced(source)?;
-                SourceReader { file, position: 0, offset: source.id.base, batches: VecDeque::new() }
+                let gaps = GapChecksums::new(*source);
+                SourceReader { file, gaps, position: 0, offset: source.id.base, batches: VecDeque::new() }
             }
         };
         let byte_range = ByteRange {
@@ -71,7 +74,9 @@ impl Job {
             paging: Paging::Read,
         };
         let pacing = Pacing::Immediate(engine.journal.monitor());
-        let mut walk = Walk::new(&*reader.file, byte_range).paced(pacing, READ_BYTES);
+        let intervals = |position| reader.gaps.interval_at(engine, &self.core, Paging::Read, position);
+        let mut walk =
+            Walk::new(&*reader.file, byte_range).paced(pacing, READ_BYTES).checking_gaps(&intervals);
         let classify = |error| self.classify_read_error(source, error);
         while walk.position - reader.position < READ_BYTES
             && let Some(header) = walk.peek().map_err(classify)?
@@ -96,8 +101,8 @@ impl Job {
         if is_same { Ok(()) } else { Err(Interruption::Stale) }
     }
 
-    /// Fails if the source has a known corrupt range. A scan can miss a corrupt base offset that a read has found through the
-    /// index, and a rewritten file would have no trace of it.
+    /// Fails if the source has a known corrupt range. Without gap checksums, a scan can miss a corrupt base offset that a read
+    /// has found through the index, and a rewritten file would have no trace of it.
     fn check_not_quarantined(&self, source: &Source) -> Result<(), Interruption> {
         let base = source.id.base;
         let state = self.core.state.lock();

@@ -1,0 +1,72 @@
+//! Compares a segment's gaps with their [checksums](crate::segment::index::gaps), as a scan enters each interval of the index.
+//!
+//! A mismatch does not show which batch has moved, so the whole interval counts as corrupt. If a batch there is corrupt in another
+//! way, that explains the mismatch, and the scan reports only that batch when it reaches it.
+
+use super::{BadBatch, ByteRange, Intervals, Pages, Walk, WalkError};
+use crate::segment::index::gaps::{Interval, add_gap};
+use cairn_base::ids::Offset;
+
+impl<'a, P: Pages + ?Sized> Walk<'a, P> {
+    /// Makes the scan reject batches that have moved within the gaps beside them.
+    pub(crate) fn checking_gaps(self, intervals: Intervals<'a>) -> Self {
+        Self { intervals: (!self.byte_range.gapless).then_some(intervals), ..self }
+    }
+
+    /// Fails if the interval at the cursor has a batch that has moved.
+    pub(super) fn check_gaps(&mut self) -> Result<(), WalkError> {
+        let is_due = (self.gaps_checked_to..self.byte_range.trusted_from).contains(&self.position);
+        let Some(intervals) = self.intervals.filter(|_| is_due) else { return Ok(()) };
+        let Some(interval) = intervals(self.position)? else {
+            self.intervals = None;
+            return Ok(());
+        };
+        let Interval { from, to } = interval;
+        if from.position != self.position {
+            // A file that buffers one range at a time drops this scan's to load the earlier bytes.
+            self.ready = self.position;
+        }
+        let differs = |verifies| match self.gap_checksum(interval, verifies) {
+            Ok(checksum) => Ok(checksum != to.checksum),
+            Err(WalkError::Bad(_)) => Ok(false),
+            Err(error) => Err(error),
+        };
+        if differs(false)? && differs(true)? {
+            return Err(WalkError::Bad(Box::new(BadBatch {
+                position: self.position,
+                offset: self.offset,
+                header: None,
+                detail: format!(
+                    "a batch between bytes {} and {} has a wrong base offset",
+                    from.position, to.position
+                ),
+                resume_at: Some((to.offset, to.position)),
+            })));
+        }
+        self.gaps_checked_to = to.position;
+        Ok(())
+    }
+
+    /// Computes the checksum at an interval's end from its headers. With `verifies`, also verifies its batches.
+    fn gap_checksum(&self, Interval { from, to }: Interval, verifies: bool) -> Result<u32, WalkError> {
+        let mut walk = self.fork(ByteRange {
+            position: from.position,
+            offset: from.offset,
+            limit: to.position,
+            trusted_from: u64::MAX,
+            ..self.byte_range
+        });
+        if from.position == self.position {
+            walk.ready = self.ready;
+        }
+        let mut checksum = from.checksum;
+        while let Some(header) = walk.peek_unchecked()? {
+            if verifies {
+                walk.batch(&header, None)?;
+            }
+            checksum = add_gap(checksum, walk.position, walk.offset, Offset(header.base_offset));
+            walk.advance(&header);
+        }
+        Ok(checksum)
+    }
+}
