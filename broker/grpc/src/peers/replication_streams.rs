@@ -51,8 +51,9 @@ pub(crate) const REPLICATE_PATH: &str = "/cairn.internal.v1.Replica/Replicate";
 /// Delay before a lost link is reopened. It doubles after each attempt that fails immediately.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
-/// Size limit of a push: several batches, the first of which may have the maximum batch size.
-const PUSH_BYTES_MAX: usize = 64 << 20;
+/// Size limit of a push. The largest one carries the state of all of a log's producers to a new replica. Memory is allocated only
+/// as its frames arrive.
+const PUSH_BYTES_MAX: usize = 1 << 30;
 /// Pushes that arrive together go to the append threads together, up to this many.
 const ROUND_PUSHES_MAX: usize = 256;
 

@@ -230,7 +230,9 @@ impl Engine {
     /// maintenance. If that finds no space, the append is rejected when no other thread would make room or a checkpoint
     /// has just failed for lack of space.
     pub(crate) fn wait_for_room(&self, batch_bytes: usize) -> Result<(), AppendError> {
-        self.wait_for_file(batch_bytes)?;
+        if batch_bytes > self.batch_bytes_now() && self.exceeded_batch_limit(batch_bytes).is_none() {
+            self.wait_for_file(batch_bytes)?;
+        }
         if self.is_checkpoint_overdue() {
             self.continue_checkpoint()?;
         }
@@ -248,10 +250,7 @@ impl Engine {
 
     /// Ensures that a journal file can hold the batch, creating one if needed. A queued batch that fits no file would
     /// block every frame after it.
-    fn wait_for_file(&self, batch_bytes: usize) -> Result<(), AppendError> {
-        if batch_bytes <= self.batch_bytes_now() || self.exceeded_batch_limit(batch_bytes).is_some() {
-            return Ok(());
-        }
+    pub(crate) fn wait_for_file(&self, batch_bytes: usize) -> Result<(), AppendError> {
         loop {
             let bytes_now = self.journal.request_capacity(batch_bytes);
             self.batch_bytes_now.store(bytes_now, Ordering::Relaxed);

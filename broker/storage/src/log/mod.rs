@@ -38,6 +38,7 @@ pub(crate) use gaps::GapChecksums;
 pub(crate) use read::ReadPlan;
 pub(crate) use rebuild::rebuild_producers;
 pub use repair::{MissingRange, Repair};
+pub(crate) use start::RECENT_PRODUCERS_MAX;
 pub use transactions::TransactionalProducer;
 pub(crate) use truncate::{truncate_index, truncation_point};
 pub use upload::{SegmentSummary, UploadRange};

@@ -13,12 +13,14 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use cairn_base::ids::Offset;
+use cairn_base::{ids::Offset, levels::Feature};
 use cairn_disk::DiskResult;
 
-/// Maximum number of producers sent to a follower. The most recent are chosen, which include those with batches in
-/// flight. At up to 224 bytes each, they fit in any journal.
-pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
+/// Maximum number of producers in a truncate frame, in an uploaded object, and for a follower below feature level 6. The most
+/// recent are chosen, which include those with batches in flight. At up to 224 bytes each, they fit in any journal.
+pub(crate) const RECENT_PRODUCERS_MAX: usize = 2048;
+/// Maximum number of producers sent to a follower. They fit in the 1 GiB that recovery reads of a snapshot.
+const PRODUCERS_SENT_MAX: usize = 4_000_000;
 
 impl Log {
     /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
@@ -36,12 +38,14 @@ impl Log {
     /// cannot derive this state from the records, and without it would treat a retry as a new batch.
     pub fn start_snapshot(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
-        (state.start, self.snapshot_at(&state, state.start))
+        let sends_all = self.engine.level.get().allows(Feature::AllProducersSent);
+        let producers_max = if sends_all { PRODUCERS_SENT_MAX } else { RECENT_PRODUCERS_MAX };
+        (state.start, self.snapshot_at(&state, state.start, producers_max))
     }
 
     /// Encodes the producer state for a log that is reset to `start`. It holds no open transaction.
-    pub(super) fn snapshot_at(&self, state: &LogState, start: Offset) -> Bytes {
-        let mut producer_state = state.producers.for_replica_starting_at(start, PRODUCERS_SENT_MAX);
+    pub(super) fn snapshot_at(&self, state: &LogState, start: Offset, producers_max: usize) -> Bytes {
+        let mut producer_state = state.producers.for_replica_starting_at(start, producers_max);
         producer_state.limit_to(self.engine.level.get());
         producer_state.encode_snapshot(start).into()
     }
@@ -69,7 +73,9 @@ impl Log {
         // The leader may have learned of a higher level first.
         producer_state.limit_to(engine.level.get());
         let producers: Bytes = producer_state.encode_snapshot(start).into();
-        engine.wait_for_room(producers.len()).map_err(|error| match error {
+        // One frame makes the reset atomic. It gets a file of its own size if it exceeds the journal's limit for batches.
+        let room = engine.wait_for_file(producers.len()).and_then(|()| engine.wait_for_room(producers.len()));
+        room.map_err(|error| match error {
             AppendError::Failed(failure) => TruncateError::Failed(failure),
             AppendError::NoSpace(error) => TruncateError::NoSpace(error),
             _ => TruncateError::Closed,

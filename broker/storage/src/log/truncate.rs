@@ -6,7 +6,7 @@ mod keep;
 mod prefix;
 mod shorten;
 
-use super::{Log, rebuild_producers, start::PRODUCERS_SENT_MAX};
+use super::{Log, rebuild_producers, start::RECENT_PRODUCERS_MAX};
 use crate::{
     DeletionCause, TruncateError,
     journal::frame::FrameBody,
@@ -176,7 +176,7 @@ fn encode_frame_producers(producers: Option<&Producers>, end: Offset, state: &Lo
         return Bytes::new();
     }
     let producers = producers.unwrap_or(&state.producers);
-    producers.as_of(end, PRODUCERS_SENT_MAX).encode_snapshot(end).into()
+    producers.as_of(end, RECENT_PRODUCERS_MAX).encode_snapshot(end).into()
 }
 
 /// Returns the end offset and the size of the last segment after a truncation to `end`. `end` is lowered to the start

@@ -1,7 +1,7 @@
 //! What tiered storage needs from a log: ranges of batches with the state that describes them, and the sizes and ages of
 //! segments. Storage does not know what has been uploaded, so the caller passes the offsets.
 
-use super::Log;
+use super::{Log, start::RECENT_PRODUCERS_MAX};
 use crate::{AbortedTransaction, ReadError, Residency, segment::Segment};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -59,7 +59,7 @@ impl Log {
             let later = state.epochs.entries().iter().filter(|entry| from < entry.start && entry.start < end);
             let epochs = first.into_iter().chain(later.map(|entry| (entry.epoch, entry.start))).collect();
             let last_append_ms = self.engine.corrected_ms(last.index.last_append_ms());
-            let producers = self.snapshot_at(&state, end);
+            let producers = self.snapshot_at(&state, end, RECENT_PRODUCERS_MAX);
             return Ok(UploadRange { runs, end, epochs, aborted, producers, last_append_ms });
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     DamagedRange, LogOptions, OpenError, StoreOptions,
     engine::reserve::Reserve,
     journal::frame::{Frame, FrameBody},
-    log::{rebuild_producers, truncate_index, truncation_point},
+    log::{RECENT_PRODUCERS_MAX, rebuild_producers, truncate_index, truncation_point},
     segment::{
         Segment,
         files::SegmentFiles,
@@ -319,8 +319,13 @@ impl Replay<'_> {
             segment.allocated = 0;
         }
         if snapshot.is_some() || state.producers.reaches_beyond(end) {
+            let is_partial = snapshot.as_ref().is_some_and(|snapshot| snapshot.len() >= RECENT_PRODUCERS_MAX);
             let rebuild = || rebuild_at_startup(self.files, log, state, end, self.now_ms);
-            let producers = snapshot.map_or_else(rebuild, Ok)?;
+            let mut producers = snapshot.map_or_else(rebuild, Ok)?;
+            if is_partial {
+                // The frame has only the most recent producers.
+                producers.merge(state.producers.as_of(end, usize::MAX));
+            }
             state.replace_producers(producers);
         }
         Ok(())

@@ -187,9 +187,12 @@ impl Producers {
     pub(crate) fn as_of(&self, end: Offset, producers_max: usize) -> Self {
         let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.as_of(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
-        let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
-        newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
-        newest.truncate(producers_max);
+        let mut forgotten_max = self.forgotten_max;
+        if newest.len() > producers_max {
+            forgotten_max = Some(ANY_ID);
+            newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
+            newest.truncate(producers_max);
+        }
         let mut known = Self { by_id: newest.into_iter().collect(), forgotten_max, ..Self::default() };
         known.transactions.merge_marked(&self.transactions, end, producers_max);
         known
