@@ -120,6 +120,9 @@ impl Store {
         let sequence = engine.enqueue(id, &mut state, FrameBody::Delete { cause })?;
         state.closed = true;
         engine.erase_from_journal(&state.segments);
+        if cause == DeletionCause::TopicDelete {
+            engine.torn_writes.expire_all();
+        }
         for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
             engine.files.evict(&open);
         }

@@ -11,6 +11,7 @@ mod full_disk_warnings;
 mod log_core;
 mod published_transactions;
 pub(crate) mod reserve;
+pub(crate) mod torn_writes;
 pub(crate) mod work;
 
 pub(crate) use log_core::LogCore;
@@ -46,6 +47,7 @@ use std::{
     },
     time::Duration,
 };
+use torn_writes::TornWrites;
 use work::PendingWork;
 
 /// Poll interval while waiting for a sync.
@@ -67,6 +69,7 @@ pub(crate) struct Engine {
     pub(crate) commits: Arc<Commits>,
     pub(crate) reserve: Reserve,
     pub(crate) work: PendingWork,
+    pub(crate) torn_writes: TornWrites,
     pub(crate) logs: RwLock<BTreeMap<LogId, Arc<LogCore>>>,
     /// Locked while a checkpoint reads, writes or removes files.
     pub(crate) checkpoint: Mutex<Checkpointer>,
@@ -117,6 +120,7 @@ impl Engine {
             commits,
             reserve,
             work: PendingWork::default(),
+            torn_writes: TornWrites::default(),
             logs: RwLock::default(),
             deleted: Mutex::new(checkpoint.deleted.clone()),
             checkpoint: Mutex::new(Checkpointer::new(checkpoint)),

@@ -35,6 +35,7 @@ mod scan;
 mod shared;
 #[cfg(test)]
 mod tests;
+pub(crate) mod torn;
 mod walk;
 mod write_back;
 

@@ -15,6 +15,7 @@ use super::{
     frame_codec::FRAME_VERSION,
     header::GenerationEnd,
     live_file::LiveFile,
+    torn::TornWrite,
     walk::{LaterGroups, Limits, Span, Stop, WalkResult, search, walk},
 };
 use crate::OpenError;
@@ -46,6 +47,8 @@ pub(crate) struct Scan {
     pub(crate) damage: Vec<JournalDamage>,
     /// The position and description of a torn final write, if there was one.
     pub(crate) torn_tail: Option<String>,
+    /// What follows the last complete frame.
+    pub(crate) torn_write: TornWrite,
     /// Set if a completed, unsynced write is missing: a frame's batch, or a frame before an intact one. A process crash cannot
     /// cause that, because it tears only the last write. The text identifies the journal's end.
     pub(crate) lost_writes: Option<String>,
@@ -124,6 +127,7 @@ impl Scan {
             written: files.with_header.iter().map(|entry| data_range(&entry.file)).collect(),
             damage: Vec::new(),
             torn_tail: None,
+            torn_write: TornWrite::default(),
             lost_writes: None,
             minor_damage: files.minor_damage,
             bytes_read: 0,
@@ -189,11 +193,12 @@ impl Scan {
             );
             self.synced = self.synced.max(walked.synced);
             replays = self.record_walk(&entry, &mut walked)?;
-            if matches!(walked.stop, Stop::Clean | Stop::Torn(_))
-                && (torn.is_some() || !walked.later.spans.is_empty())
-            {
-                let GenerationEnd { generation, sequence, chain, .. } = self.end;
-                self.lost_writes = Some(format!("{generation} {sequence} {chain:08x}\n"));
+            if matches!(walked.stop, Stop::Clean | Stop::Torn(_)) {
+                self.torn_write = TornWrite::after(&mut bytes, &entry.header, &walked);
+                if torn.is_some() || !walked.later.spans.is_empty() {
+                    let GenerationEnd { generation, sequence, chain, .. } = self.end;
+                    self.lost_writes = Some(format!("{generation} {sequence} {chain:08x}\n"));
+                }
             }
             later_end = later_end.max(walked.later.sequence_end);
             if let Some(next) = successor.filter(|next| replays && next.first_sequence > walked.sequence) {

@@ -97,7 +97,11 @@ impl Maintenance {
         let compaction = self.compactor.step(engine)?;
         let scrub = self.scrubber.step(engine);
         let erasure = self.erase_journal(engine)?;
-        Ok([has_deletions.then_some(BUSY_INTERVAL), compaction, scrub, erasure].into_iter().flatten().min())
+        let torn_writes = engine.torn_writes.remove_expired(&engine.files, &*engine.clock);
+        Ok([has_deletions.then_some(BUSY_INTERVAL), compaction, scrub, erasure, torn_writes]
+            .into_iter()
+            .flatten()
+            .min())
     }
 
     fn erase_journal(&self, engine: &Engine) -> Result<Option<Duration>, StoreFailure> {

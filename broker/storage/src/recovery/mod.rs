@@ -15,7 +15,7 @@ pub(crate) use sweep::quarantine;
 
 use crate::{
     CommitDriver, OpenError, RecoveryReport, StoreFailure, StoreSetup,
-    engine::{Engine, EngineParts, LogCore, copy_on_write, reserve::Reserve},
+    engine::{Engine, EngineParts, LogCore, copy_on_write, reserve::Reserve, torn_writes},
     journal::{Journal, JournalSetup, Scan, commits::Commits, frame::FrameBody},
     options::LogOptions,
     segment::{
@@ -71,6 +71,7 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     if disk.exists(&path.join(CHECKPOINT_FILE))? {
         disk.sync_dir(&path)?;
     }
+    torn_writes::save(&files, &reserve, &recovered.scan.torn_write, clock.wall_ms())?;
     sweep(&files, &reserve, &mut recovered)?;
     let Recovered { checkpoint, scan, logs, deleted, mut report } = recovered;
     report.cache_ids.insert(cache_id::update(&files, &reserve, &scan)?);

@@ -92,6 +92,18 @@ pub(crate) fn log_of_directory(name: &str) -> Option<LogId> {
     (log.get().to_string() == name).then_some(log)
 }
 
+/// Returns the name in quarantine of a torn write that recovery found at this wall-clock time.
+pub(crate) fn torn_write_name(saved_ms: i64) -> String {
+    format!("torn-write-{saved_ms}")
+}
+
+/// Returns the time in the name of a torn write, or of its temporary file.
+pub(crate) fn torn_write_time(name: &str) -> Option<i64> {
+    let name = name.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(name);
+    let saved_ms = name.strip_prefix("torn-write-")?.parse().ok()?;
+    (torn_write_name(saved_ms) == name).then_some(saved_ms)
+}
+
 /// Returns the name of a file in the journal's ring. The file's header, not its number, determines its order in the
 /// ring.
 pub(crate) fn journal_file_name(number: u32) -> String {

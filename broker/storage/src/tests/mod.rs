@@ -23,6 +23,7 @@ mod reset;
 mod scrubbing;
 mod several_stores;
 mod stalling;
+mod torn_writes;
 mod truncating;
 mod uploading;
 mod verifying;
