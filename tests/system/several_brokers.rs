@@ -19,6 +19,7 @@ mod repair;
 mod slow_quorum;
 mod snapshot;
 mod stalled_partition;
+mod stopped_replicas;
 mod survivors;
 mod throttles;
 mod tombstones;

@@ -308,7 +308,7 @@ pub enum FetchError {
         /// The end offset of that epoch in this log.
         end: Offset,
     },
-    /// These offsets are corrupt on this replica.
+    /// These offsets are corrupt on this replica. For a consumer, this also means that no other replica has them.
     #[error("offsets {from} to {to} (exclusive) are corrupt: {detail}")]
     Damaged {
         /// The first corrupt offset.
@@ -318,16 +318,17 @@ pub enum FetchError {
         /// The file and position of the corruption.
         detail: String,
     },
-    /// These offsets are corrupt on this replica, and another in-sync replica or the remote store has them.
+    /// These offsets are corrupt on this replica, and another assigned replica or the remote store may have them.
     #[error(
-        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica or the remote store has them: retry"
+        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica or the remote store may have them: \
+         retry, and run `cairn doctor` if this continues"
     )]
     Repairing {
         /// The first corrupt offset.
         from: Offset,
         /// The first readable offset after the corrupt range.
         to: Offset,
-        /// Whether only the remote store has them.
+        /// Whether only the remote store may have them.
         is_from_store: bool,
     },
     /// The records are not in memory, or the log is blocked on disk I/O. Repeat the read with

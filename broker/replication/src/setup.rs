@@ -58,6 +58,8 @@ pub enum ReplicationPlant {
     DownLinkAwaited,
     /// The cleaning floor waits for the ISR only, not for all assigned replicas.
     FloorOverIsr,
+    /// A leader reports corruption as final although a replica outside the ISR has the records.
+    CorruptionFinalWithoutIsr,
     /// A broker deletes every log that the metadata does not assign to it.
     DeletionUnchecked,
     /// A log with deleted records accepts any sequence from an unknown producer.

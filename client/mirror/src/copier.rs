@@ -194,14 +194,14 @@ impl Copier<'_> {
                     return Err(Interruption::Reconfigure);
                 }
                 () = next => {
-                    let changes = self.refresh_if_due(&pipeline.routes, steady_at).await?;
+                    let changes = self.refresh_if_due(&pipeline.routes, &pipeline.reader, steady_at).await?;
                     Box::pin(self.transfer(&mut pipeline, changes)).await?;
                 }
                 () = async {
                     sleep_until(ready_at).await;
                     drop(timeout_at(refresh_at, context.translated.notified()).await);
                 } => {
-                    let changes = self.refresh_if_due(&pipeline.routes, steady_at).await?;
+                    let changes = self.refresh_if_due(&pipeline.routes, &pipeline.reader, steady_at).await?;
                     self.commit(changes).await?;
                 }
             }
@@ -295,15 +295,28 @@ impl Copier<'_> {
     }
 
     /// Checks the target's topics once per refresh interval. Returns the changes for the next transaction.
-    async fn refresh_if_due(&mut self, routes: &Routes, steady_at: Instant) -> Result<Changes, Interruption> {
+    async fn refresh_if_due(
+        &mut self,
+        routes: &Routes,
+        reader: &Reader,
+        steady_at: Instant,
+    ) -> Result<Changes, Interruption> {
         if self.refreshed_at.elapsed() < self.context.options.refresh_interval {
             return Ok(Changes::default());
         }
         self.refreshed_at = Instant::now();
         self.check_targets(routes).await?;
+        let stalled = reader.stalled();
+        for (topic, partition) in &stalled {
+            let reason = format!(
+                "source: the next record of {topic}/{partition} is unavailable; run `cairn doctor` there"
+            );
+            self.context.on_problem(CopyTopic, topic, reason);
+        }
         if self.refreshed_at >= steady_at {
             self.suspensions.on_steady_copy();
-            self.context.resolve_problems(CopyTopic, |topic| self.suspensions.contains(topic));
+            let still_fails = |topic: &str| self.suspensions.contains(topic) || stalled.contains_key(topic);
+            self.context.resolve_problems(CopyTopic, still_fails);
         }
         Ok(self.sampled_changes(routes))
     }

@@ -10,7 +10,7 @@ use crate::{
     target::Routes,
 };
 use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A run of records, or the error of one partition.
 pub(crate) type Item = Result<RecordRun, ConsumeError>;
@@ -48,6 +48,11 @@ impl Reader {
             }
         }
         Ok(Self { consumer: Some(consumer) })
+    }
+
+    /// Returns one partition of each topic whose next record the source cannot serve now.
+    pub(crate) fn stalled(&self) -> BTreeMap<Arc<str>, u32> {
+        self.consumer.iter().flat_map(Consumer::stalled_partitions).collect()
     }
 
     /// Waits for the next item. Cancel-safe.

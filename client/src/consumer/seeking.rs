@@ -115,6 +115,15 @@ impl Consumer {
         state.partitions.get(index).map(|entry| entry.end.readable(state.isolation))
     }
 
+    /// Returns the partitions whose leader has reported the next record as unavailable for at least 5 s, for example because it
+    /// waits for a repair or for the remote store. The consumer keeps retrying them.
+    #[must_use]
+    pub fn stalled_partitions(&self) -> Vec<(Arc<str>, u32)> {
+        let state = self.shared.state.lock();
+        let stalled = state.partitions.iter().filter(|entry| entry.is_stalled());
+        stalled.map(|entry| (Arc::clone(&entry.topic), entry.partition)).collect()
+    }
+
     /// Returns all assigned partitions, by topic and partition number.
     #[must_use]
     pub fn assignment(&self) -> Vec<(Arc<str>, u32)> {

@@ -111,7 +111,14 @@ async fn last_complete_replica_leads_again_after_restarting_with_corruption() ->
     let segments = full_segments(&cluster.data(first)?)?;
     let segment = segments.get(segments.len() / 2).context("a full segment")?;
     tree::flip_bit(segment, fs::metadata(segment)?.len() / 2, 3)?;
-    ensure!(read_all(&client).await.is_err(), "the only running replica is corrupt");
+    let is_corrupt = async || {
+        let events = client.admin().cluster_status().await?.degraded;
+        Ok(events.iter().any(|found| found.reason.contains("is damaged")).then_some(()))
+    };
+    tokio::select! {
+        read = read_all(&client) => anyhow::bail!("the consumer must wait for the stopped replica: {read:?}"),
+        found = eventually("the corruption is reported", is_corrupt) => found?,
+    }
     cluster.stop(first)?;
     cluster.start_some(&[first, second])?;
     eventually("a healed segment", async || Ok((!segment.exists()).then_some(()))).await?;

@@ -32,11 +32,13 @@ pub(super) struct Load<M> {
     offset: Offset,
     /// The log end when the load began.
     end: Option<Offset>,
+    /// Whether the load has logged that it waits for a repair.
+    has_logged_wait: bool,
 }
 
 impl<M: Machine> Load<M> {
     pub(super) fn new(shard: Arc<Shard<M>>) -> Self {
-        Self { shard, offset: Offset::ZERO, end: None }
+        Self { shard, offset: Offset::ZERO, end: None, has_logged_wait: false }
     }
 
     /// Reads and replays the next batches. May block.
@@ -72,6 +74,12 @@ impl<M: Machine> Load<M> {
             Err(error @ (FetchError::Storage(_) | FetchError::Offline(_) | FetchError::Damaged { .. })) => {
                 tracing::warn!(topic, %partition, "cannot load the coordinator's partition, retrying: {error}");
                 return Progress::Failed;
+            }
+            Err(error @ FetchError::Repairing { .. }) => {
+                if !std::mem::replace(&mut self.has_logged_wait, true) {
+                    tracing::warn!(topic, %partition, "cannot load the coordinator's partition, retrying: {error}");
+                }
+                return Progress::RetryLater;
             }
             // The replica is not the leader yet, or no longer is. The next image resolves which.
             Err(error) => {

@@ -12,7 +12,7 @@ use crate::{
     BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
     model::{eligibility::Eligibility, plant::is_planted},
 };
-use cairn_base::ids::BrokerId;
+use cairn_base::{ids::BrokerId, levels::Feature};
 
 /// Returns the record after the change. `changed` is `before` with the command's other fields set, and with the same
 /// epochs and sets. If nothing changes, the epochs stay the same.
@@ -28,7 +28,8 @@ pub(crate) fn reconcile(
     }
     after.isr = change.isr.filter(|broker| {
         let left = change.is_unclean(broker) || change.resigned == Some(broker);
-        after.replicas.contains(broker) && !left && can_serve(&after, context, broker)
+        let may_stay = can_serve(&after, context, broker) || becomes_sole_replica(&after, context, broker);
+        after.replicas.contains(broker) && !left && may_stay
     });
     complete_reassignment(&mut after, context);
     after.prune_fsync_unconfirmed();
@@ -62,6 +63,15 @@ pub(crate) fn reconcile(
     raise_epochs(before, &mut after, change);
     assert_invariants(before, &after, context);
     after
+}
+
+/// Whether a reassignment keeps only `broker`, the leader. It then completes even if the leader is corrupt, which is how an
+/// operator stops readers from waiting for the other replicas.
+fn becomes_sole_replica(record: &PartitionRecord, context: &PartitionContext<'_>, broker: BrokerId) -> bool {
+    context.level.allows(Feature::MetadataFormat7)
+        && record.leader == Some(broker)
+        && record.target.as_slice() == [broker]
+        && (context.eligibility)(broker) >= Eligibility::LastResort
 }
 
 /// Completes a reassignment once all new replicas, and enough target replicas overall, are in sync. Drops the removed

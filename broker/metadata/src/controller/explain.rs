@@ -15,7 +15,7 @@ use std::fmt;
 pub enum IntactReplica {
     /// On a running broker.
     Running,
-    /// Only on these brokers, none of which is running. Empty if no intact copy exists.
+    /// Possibly on these brokers, none of which is running. Empty if all other replicas run.
     Offline(BrokerSet),
 }
 
@@ -190,7 +190,10 @@ impl Reason {
                 "Wait: it is repaired from another replica, unless its data directory is offline. Check the disk.".into()
             }
             Self::Damaged { intact: IntactReplica::Offline(others), .. } if !others.is_empty() => {
-                format!("Start {}: the missing records are repaired from there.", format_one_of(others))
+                format!(
+                    "Start {}: the missing records are repaired from there. Readers wait until then. To give up on a broker that cannot return, see `cairn doctor explain disk-corrupt`.",
+                    list(others)
+                )
             }
             Self::Damaged { .. } => {
                 "No other replica is known to have these records: check the disk, and restore from a backup if there is one. A topic in the remote store is repaired from there: see `cairn tier status`. \
@@ -347,11 +350,13 @@ fn explain_replica(
     broker: BrokerId,
 ) -> Option<Reason> {
     if record.unfit.contains(broker) {
-        let mut others = record.isr.union(&record.elr).without(broker);
-        others = others.filter(|other| !record.unfit.contains(other));
         let is_live = |other| state.broker(other).is_some_and(BrokerRecord::is_live);
-        let intact =
-            if others.iter().any(is_live) { IntactReplica::Running } else { IntactReplica::Offline(others) };
+        let intact = record.isr.union(&record.elr).filter(|other| !record.unfit.contains(other));
+        let intact = if intact.iter().any(is_live) {
+            IntactReplica::Running
+        } else {
+            IntactReplica::Offline(record.replicas.without(broker).filter(|other| !is_live(other)))
+        };
         return Some(Reason::Damaged { broker, intact });
     }
     match state.broker(broker) {

@@ -1,6 +1,7 @@
 //! Repairs corrupt replicas from other replicas, and failing that from the remote store.
 //!
-//! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. Every
+//! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. A leader also
+//! asks the followers whose logs match its own, because they cannot join the ISR across a range that they lack. Every
 //! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks. Only a leader repairs a
 //! compacted log from its backup, because a follower's image may predate the backup that let it drop a tombstone.
 
@@ -132,7 +133,8 @@ struct RepairJob<'a> {
 impl RepairJob<'_> {
     /// Returns `None` if the store must supply the records.
     fn repair_from_replicas(&self, may_use_store: bool) -> Option<Result<(), RepairJobError>> {
-        if may_use_store && self.sources().is_empty() {
+        let first_corrupt = self.log.first_damaged().unwrap_or_default();
+        if may_use_store && self.sources(first_corrupt).is_empty() {
             return None;
         }
         match self.repair(false) {
@@ -224,7 +226,7 @@ impl RepairJob<'_> {
         let request =
             RangeRequest { partition: self.partition, leader_epoch, from, to, bytes_max: RANGE_BYTES };
         let mut failures = Vec::new();
-        for broker in self.sources() {
+        for broker in self.sources(to) {
             let failure = match self.source.range(broker, request) {
                 Ok(range) => match accept(range) {
                     Ok(()) => return Ok(()),
@@ -236,7 +238,7 @@ impl RepairJob<'_> {
             failures.push(format!("broker {broker}: {failure}"));
         }
         if failures.is_empty() {
-            failures.push("there is no other replica in sync".into());
+            failures.push("no other replica is in sync, or has reported that it has them".into());
         }
         failures.extend(store_failure.map(|failure| format!("the remote store: {failure}")));
         let is_store_unreadable = matches!(store_failure, Some(RemoteCopyError::Unreadable(_)));
@@ -247,10 +249,15 @@ impl RepairJob<'_> {
         self.replicas.inner.shared.broker
     }
 
-    /// Includes a corrupt leader, because all replicas may be corrupt in different places.
-    fn sources(&self) -> Vec<BrokerId> {
-        let others = self.record.isr.iter().filter(|member| Some(*member) != self.record.leader);
-        let intact = others.filter(|member| !self.record.unfit.contains(*member));
-        self.record.leader.into_iter().chain(intact).filter(|member| *member != self.broker()).collect()
+    /// Returns the replicas to ask for offsets that end at `end`. Includes a corrupt leader, because all replicas may be corrupt
+    /// in different places.
+    fn sources(&self, end: Offset) -> Vec<BrokerId> {
+        let PartitionRecord { leader, replicas, isr, unfit, .. } = self.record;
+        let in_sync = isr.iter().filter(|member| Some(*member) != *leader && !unfit.contains(*member));
+        let partition = self.replicas.inner.table.get(self.partition);
+        let has_offsets = |broker| partition.as_ref().is_some_and(|own| own.follower_has(broker, end));
+        let lagging = replicas.iter().filter(|broker| !isr.contains(*broker) && has_offsets(*broker));
+        let all = leader.iter().copied().chain(in_sync).chain(lagging);
+        all.filter(|broker| *broker != self.broker()).collect()
     }
 }

@@ -354,18 +354,6 @@ impl Partition {
         self.log.as_ref().is_none_or(|log| log.first_damaged().is_some())
     }
 
-    /// Whether another replica can be expected to supply the records that are corrupt here.
-    pub(crate) fn has_intact_peer(&self) -> bool {
-        let last_range = self.log.as_ref().and_then(|log| log.damaged_ranges().pop());
-        let corrupt_end = last_range.map_or(Offset::ZERO, |range| range.to);
-        let may_join = |broker| self.shared.joinable(broker).is_some();
-        match &self.state.lock().role {
-            Role::Leader(leading) => leading.state.has_intact_follower(corrupt_end, may_join),
-            Role::Follower(_) => true,
-            Role::Idle | Role::Resetting(_) | Role::Offline(_) | Role::Deleted => false,
-        }
-    }
-
     /// Whether a consumer can continue at this offset on a follower. Only the leader knows.
     pub(crate) fn follower_has(&self, follower: BrokerId, offset: Offset) -> bool {
         match &self.state.lock().role {

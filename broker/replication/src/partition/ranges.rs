@@ -1,10 +1,10 @@
 //! Serves the ranges that other replicas request for their repairs.
 
-use super::{Partition, read::fetch_error};
+use super::{Partition, Role, read::fetch_error};
 use crate::FetchError;
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
-use cairn_storage::Residency;
+use cairn_storage::{Log, Residency};
 
 /// Everything that a replica has from the first requested offset up to `next_offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +27,7 @@ impl Partition {
         to: Offset,
         bytes_max: usize,
     ) -> Result<Range, FetchError> {
-        let (log, view) = self.read_view(Some(leader_epoch), true)?;
-        let bound = if view.is_leader { log.end() } else { view.high_watermark };
+        let (log, bound) = self.range_view(leader_epoch)?;
         if to > bound {
             return Err(FetchError::NotAvailable);
         }
@@ -38,5 +37,17 @@ impl Partition {
             return Err(FetchError::NotAvailable);
         }
         Ok(Range { batches: run.bytes, next_offset: run.next_offset, compacted_to })
+    }
+
+    /// Returns the log and the end of what it may serve. A follower need not be in sync: outside the ISR, it gets requests only
+    /// from a leader that has compared their logs in this epoch.
+    fn range_view(&self, leader_epoch: LeaderEpoch) -> Result<(&Log, Offset), FetchError> {
+        if let (Some(log), Role::Follower(followed)) = (&self.log, &self.state.lock().role)
+            && followed.state.leader_epoch == leader_epoch
+        {
+            return Ok((log, followed.state.high_watermark));
+        }
+        let (log, _) = self.read_view(Some(leader_epoch), false)?;
+        Ok((log, log.end()))
     }
 }

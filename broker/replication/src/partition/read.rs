@@ -8,7 +8,7 @@
 mod records;
 
 use super::{Partition, Role};
-use crate::{FetchError, Isolation};
+use crate::{FetchError, Isolation, setup::is_planted};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_storage::{AbortedTransaction, Log, ReadError, Residency};
@@ -229,17 +229,37 @@ impl Partition {
         }
     }
 
-    /// Reports corruption to the consumer only if neither another replica nor the remote store can supply the records.
-    /// Otherwise the error is retriable, because that replica takes over or this one is repaired.
+    /// Reports corruption as final only if every other assigned replica and the remote store lack the records (I48), because
+    /// mirrors, tables and the group coordinator then skip them. Otherwise the error is retriable.
     fn client_read_error(&self, error: ReadError) -> FetchError {
         match fetch_error(error) {
-            FetchError::Damaged { from, to, .. } if self.has_intact_peer() => {
+            FetchError::Damaged { from, to, .. } if self.may_peer_have(from, to) => {
                 FetchError::Repairing { from, to, is_from_store: false }
             }
             FetchError::Damaged { from, to, .. } if self.awaits_store_repair(from..to) => {
                 FetchError::Repairing { from, to, is_from_store: true }
             }
             error => error,
+        }
+    }
+
+    /// Whether another assigned replica, running or not, may have the batches that make `from..to` unreadable here.
+    fn may_peer_have(&self, from: Offset, to: Offset) -> bool {
+        // An error about transactions with an unknown outcome names more offsets than are corrupt.
+        let ranges = self.log.as_ref().map(Log::damaged_ranges).unwrap_or_default();
+        let overlapping = ranges.iter().filter(|range| range.from < to && from < range.to);
+        let mut starts: Vec<Offset> = overlapping.map(|range| range.from).collect();
+        if starts.is_empty() {
+            starts.push(from);
+        }
+        let live = |broker| self.shared.live(broker);
+        match &self.state.lock().role {
+            Role::Leader(leading) if is_planted!(self.shared, CorruptionFinalWithoutIsr) => {
+                leading.state.metadata.isr.len() > 1
+            }
+            Role::Leader(leading) => starts.iter().any(|start| leading.state.may_follower_have(*start, live)),
+            // Only the leader knows the other replicas' logs.
+            _ => true,
         }
     }
 

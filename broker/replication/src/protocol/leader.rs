@@ -264,18 +264,21 @@ impl LeaderState {
         report.is_some_and(|report| (report.log_start..=report.replicated).contains(&offset))
     }
 
-    /// Whether a follower that has not reported corruption is in sync, or may be about to be. It cannot catch up if its log
-    /// ends below `corrupt_end`, the end of the leader's last corrupt range.
-    pub(crate) fn has_intact_follower(
+    /// Whether any other assigned replica may have the batch at `offset`, which is corrupt on this leader (I48). Only a report
+    /// from a follower's current process shows that it does not. `live` returns the broker epoch of a running broker.
+    pub(crate) fn may_follower_have(
         &self,
-        corrupt_end: Offset,
-        may_join: impl Fn(BrokerId) -> bool,
+        offset: Offset,
+        live: impl Fn(BrokerId) -> Option<BrokerEpoch>,
     ) -> bool {
-        let mut intact =
-            self.followers.iter().filter(|follower| !self.metadata.unfit.contains(follower.broker));
-        intact.any(|follower| {
-            let may_catch_up = follower.report.is_none_or(|report| report.replicated >= corrupt_end);
-            self.metadata.isr.contains(follower.broker) || (may_catch_up && may_join(follower.broker))
+        self.followers.iter().any(|follower| {
+            let report = follower.report.filter(|report| live(follower.broker) == Some(report.broker_epoch));
+            report.is_none_or(|report| {
+                // A corrupt follower reports its first corrupt offset as its replicated offset.
+                let is_corrupt_there =
+                    self.metadata.unfit.contains(follower.broker) && report.replicated == offset;
+                offset < report.log_end && !is_corrupt_there
+            })
         })
     }
 

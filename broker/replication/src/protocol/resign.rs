@@ -134,6 +134,7 @@ mod tests {
                 broker,
                 broker_epoch,
                 replicated: Offset(1),
+                log_end: Offset(1),
                 log_start: Offset(0),
                 compacted_to: Offset(0),
             };

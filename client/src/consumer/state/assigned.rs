@@ -127,6 +127,11 @@ impl AssignedPartition {
         }
     }
 
+    /// Whether the leader has rejected the next offset as unavailable for a while.
+    pub(in crate::consumer) fn is_stalled(&self) -> bool {
+        !self.removed && self.stall.is_lasting_at(self.fetch_offset)
+    }
+
     pub(super) fn error(&self, code: ErrorCode, response: &FetchResponse) -> ConsumeError {
         let topic = self.topic.to_string();
         let partition = self.partition;

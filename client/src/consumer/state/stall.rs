@@ -29,6 +29,11 @@ impl Stall {
         }
         false
     }
+
+    /// Whether `offset` has been unavailable for longer than an election explains.
+    pub(super) fn is_lasting_at(self, offset: i64) -> bool {
+        matches!(self, Self::Logged(stalled) if stalled == offset)
+    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Rules for disks: failed, full, corrupt, slow, or running out of space.
 
-use super::partitions::impact_of;
+use super::partitions::{impact_of, shortages};
 use crate::{
-    finding::{Finding, FindingId, Severity},
+    finding::{EVIDENCE_MAX, Finding, FindingId, Severity},
+    remedy::joined,
     series::{self, whole},
     snapshot::{Observation, Snapshot},
 };
 use cairn_proto::v1::{BrokerReport, DiskReport};
 use cairn_values::format;
-use cairn_values::text::shell_word;
+use cairn_values::text::{operand_with, shell_word};
 
 /// The threshold of `cluster health`.
 const FREE_BYTES_LOW: u64 = 1 << 30;
@@ -102,7 +103,7 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
                     .remedy(space_advice(snapshot), show_space(&disk)),
             );
         }
-        findings.extend(corruption(id, &disk));
+        findings.extend(corruption(snapshot, id, &disk));
     }
     findings
 }
@@ -133,22 +134,38 @@ fn failure_impact(snapshot: &Snapshot, id: u32) -> String {
     format!("it writes nothing until it restarts; {}", impact_of(snapshot, &[id]))
 }
 
-fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
+/// Returns the commands that drop the other replicas of the partitions that broker `id` leads despite corruption. Such a leader
+/// is the only replica in sync, and its readers wait while another one may have the records.
+fn give_up_commands(snapshot: &Snapshot, id: u32) -> Option<String> {
+    let waiting = shortages(snapshot).iter().filter(|shortage| {
+        shortage.leader == Some(id) && shortage.missing.contains(&id) && shortage.missing.len() > 1
+    });
+    let partitions = waiting.flat_map(|shortage| &shortage.examples).filter_map(|name| name.rsplit_once('/'));
+    let commands = partitions.take(EVIDENCE_MAX).map(|(topic, partition)| {
+        let options = format!("--partition {partition} --replicas {id}");
+        format!("cairn topic reassign {}", operand_with(topic, &options))
+    });
+    Some(joined(commands)).filter(|line| !line.is_empty())
+}
+
+fn corruption(snapshot: &Snapshot, id: u32, disk: &DiskReport) -> Option<Finding> {
     let finding = |state| {
         Finding::new(FindingId::DiskCorrupt, format!("the disk of broker {id} {state}")).brokers([id])
     };
     let command = "cairn cluster events --since 1h";
     if disk.corrupt_ranges > 0 {
         let count = format!("{} cannot be read", format::counted(disk.corrupt_ranges, "range"));
-        return Some(
-            finding("has corrupt records")
-                .evidence([count].into_iter().chain(disk.corrupt_examples.iter().cloned()))
+        let found = finding("has corrupt records")
+            .evidence([count].into_iter().chain(disk.corrupt_examples.iter().cloned()));
+        let repair = "The broker repairs them from an intact replica or the remote store, so start any stopped brokers.";
+        return Some(match give_up_commands(snapshot, id) {
+            Some(give_up) => found
+                .impact("consumers, mirrors, tables and coordinators wait at these records while another replica may have them")
+                .remedy(format!("{repair} If they cannot return, give up their replicas and the corrupt records: `{give_up}`."), command),
+            None => found
                 .impact("these records are unavailable unless another replica or the remote store has them")
-                .remedy(
-                    "The broker repairs them from an intact replica or the remote store, so start any stopped brokers. If neither has them, restore a backup.",
-                    command,
-                ),
-        );
+                .remedy(format!("{repair} If neither has them, restore a backup."), command),
+        });
     }
     (disk.corruptions_found > 0 && disk.last_corruption_age_ms < REPAIRED_AGE_MS_MAX).then(|| {
         let count = format::counted(disk.corruptions_found, "corrupt range");

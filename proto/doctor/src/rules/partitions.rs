@@ -25,7 +25,7 @@ pub fn disrupts_replication(cause: &Finding) -> bool {
     }
 }
 
-fn shortages(snapshot: &Snapshot) -> &[ReplicaShortage] {
+pub(super) fn shortages(snapshot: &Snapshot) -> &[ReplicaShortage] {
     snapshot.newest_report().map_or(&[], |report| &report.shortages)
 }
 

@@ -362,6 +362,19 @@ fn worst_disk_condition_hides_the_others() {
 }
 
 #[test]
+fn giving_up_is_advised_only_for_a_corrupt_leader_with_other_replicas() {
+    for (leader, missing, is_advised) in [(2, &[1, 2, 3][..], true), (2, &[2], false), (1, &[2, 3], false)] {
+        let mut cluster = healthy();
+        cluster.report(2).disk.as_mut().unwrap().corrupt_ranges = 1;
+        cluster.lack(Some(leader), missing, 1);
+        cluster.each_report(|report| report.shortages[0].examples = vec!["orders/1".into()]);
+        let advice = diagnose(&cluster).remove(0).advice;
+        let command = "`cairn topic reassign orders --partition 1 --replicas 2`";
+        assert_eq!(advice.contains(command), is_advised, "{advice}");
+    }
+}
+
+#[test]
 fn one_slow_disk_explains_latency_but_equally_slow_disks_do_not() {
     let slow_down = |ids: &'static [u32]| {
         move |cluster: &mut Snapshot| {

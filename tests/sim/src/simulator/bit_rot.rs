@@ -1,6 +1,6 @@
 //! Bit rot. Bits flip on only one machine at a time, so another replica is always intact. Reads must detect the
 //! corruption, and the broker must never serve it (I36). It must not affect other replicas, and must be repaired from
-//! them (I37).
+//! them (I37). Until then readers must wait (I48).
 
 use super::{
     env::Env,
@@ -10,9 +10,10 @@ use super::{
     view::View,
     world::World,
 };
-use anyhow::{Context, Result};
-use cairn_base::ids::{BrokerId, LogId, Offset};
-use cairn_replication::{Range, RangeRequest, RangeSource};
+use anyhow::{Context, Result, ensure};
+use cairn_base::ids::{BrokerId, LogId, Offset, TopicPartition};
+use cairn_replication::{FetchError, Isolation, Range, RangeRequest, RangeSource, ReadRequest};
+use cairn_storage::{Log, Residency};
 use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};
 use std::{
@@ -141,6 +142,53 @@ impl World {
             machine.process.as_ref().is_some_and(|process| has_scrubbed(process) && !process.is_damaged());
         self.nemesis.bit_rot.take_if(|_| is_over);
         is_over
+    }
+
+    /// I48: reads each corrupt range that the broker knows after its last event. It must not report one as final while another
+    /// assigned replica has the records.
+    pub(super) fn check_final_corruption(&self, broker: Option<BrokerId>) -> Result<()> {
+        let broker = broker.filter(|broker| self.nemesis.bit_rot.is_some_and(|rot| rot.is_at(*broker)));
+        let Some(process) = broker.and_then(|broker| self.machines.get(&broker)?.process.as_ref()) else {
+            return Ok(());
+        };
+        for partition in self.partitions() {
+            for range in process.replicas.log(partition).iter().flat_map(Log::damaged_ranges) {
+                let request = ReadRequest {
+                    partition,
+                    offset: range.from,
+                    leader_epoch: None,
+                    last_epoch: None,
+                    bytes_max: 1,
+                    from_follower: true,
+                    isolation: Isolation::ReadUncommitted,
+                };
+                if let Err(FetchError::Damaged { from, to, .. }) =
+                    process.replicas.read(&request, Residency::MayBlock)
+                {
+                    let intact = self.replicas_with(partition, from, process.id);
+                    ensure!(
+                        intact.is_empty(),
+                        "I48: b{} reports offsets {from} to {to} of {partition} as lost, but {intact:?} have them",
+                        process.id
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the assigned replicas other than `corrupt` that have `offset`. A stopped one counts if it was complete.
+    fn replicas_with(&self, id: TopicPartition, offset: Offset, corrupt: BrokerId) -> Vec<BrokerId> {
+        let latest = self.env.quorum.latest();
+        let Some(record) = latest.partition(id) else { return Vec::new() };
+        let has_offset = |broker: &BrokerId| {
+            let process = self.machines.get(broker).and_then(|machine| machine.process.as_ref());
+            match process.and_then(|process| process.replicas.log(id)) {
+                Some(log) => (log.start()..log.end()).contains(&offset),
+                None => record.isr.union(&record.elr).contains(*broker),
+            }
+        };
+        record.replicas.without(corrupt).iter().filter(has_offset).collect()
     }
 
     /// I37: at the end of a run, every replica is fully readable and has all committed records.

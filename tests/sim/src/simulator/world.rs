@@ -149,6 +149,7 @@ impl World {
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
             self.check(affected)?;
             self.check_log_deletions(affected)?;
+            self.check_final_corruption(affected)?;
             self.check_uploads(affected)?;
             self.snapshot_disk(affected);
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(false));

@@ -74,6 +74,32 @@ fn reassignment_can_be_cancelled_or_replaced() {
 }
 
 #[test]
+fn corrupt_leader_can_become_the_sole_replica_from_level_6() {
+    for (level, target, remaining) in
+        [(5, &[1][..], &[1, 2, 3][..]), (6, &[1], &[1]), (6, &[1, 2], &[1, 2, 3])]
+    {
+        let mut cluster = Cluster::with_brokers(3);
+        let brokers = cluster.state.registrations().collect();
+        let level = cairn_base::levels::FeatureLevel(level);
+        cluster.apply(Command::RaiseLevel { level, brokers }).expect("raised");
+        cluster.create_on(1, &[], &[1, 2, 3]);
+        cluster.fence(2);
+        cluster.fence(3);
+        let report = Command::ReportFitness {
+            partition: partition(1, 0),
+            broker: BrokerId(1),
+            broker_epoch: cluster.epoch(1),
+            partition_epoch: current_epoch(&cluster),
+            fitness: crate::ReplicaHealth::Damaged,
+        };
+        cluster.apply(report).expect("current");
+        reassign(&mut cluster, target).expect("valid");
+        let record = cluster.record(1, 0);
+        assert_eq!((&record.replicas, record.leader), (&set(remaining), Some(BrokerId(1))));
+    }
+}
+
+#[test]
 fn only_complete_replica_cannot_be_dropped() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1]);

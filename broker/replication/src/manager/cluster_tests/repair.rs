@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{Range, RangeRequest, RangeSource};
+use cairn_metadata::BrokerSet;
 
 /// Calls the other brokers directly.
 struct DirectSource<'a>(&'a Cluster);
@@ -128,4 +129,64 @@ fn follower_repaired_before_the_metadata_knows_counts_again() {
     cluster.apply_images();
     cluster.run_until_idle();
     assert_eq!(base_offset(&response), 1);
+}
+
+/// Three replicas with a segment for each batch. The followers stop before offset `stop_at` of six, and the leader then finds
+/// that the given segments are corrupt.
+fn corrupt_leader_with_stopped_followers(
+    stop_at: i64,
+    segments: &[&str],
+) -> (Cluster, TopicPartition, Vec<u32>) {
+    let mut cluster = Cluster::start(3);
+    let brokers = cluster.state.registrations().collect();
+    cluster.propose(Command::RaiseLevel { level: FeatureLevel::LATEST, brokers }).expect("raised");
+    let partition = cluster.create(9, 3, &[("min.insync.replicas", "1"), ("segment.ms", "1")]);
+    let leader = cluster.leader(partition);
+    let followers = cluster.followers(partition);
+    for offset in 0..6 {
+        for follower in followers.iter().filter(|_| offset == stop_at) {
+            cluster.member(*follower).replicas.close().expect("closed");
+            cluster.kill(*follower);
+            cluster.fence(*follower);
+        }
+        let response = cluster.produce(partition, Acks::All, batch(&["a"]));
+        cluster.advance_time(Duration::from_millis(200));
+        assert_eq!(base_offset(&response), offset);
+    }
+    segments.iter().for_each(|segment| cluster.damage_files(leader, partition, segment));
+    for offset in 0..6 {
+        drop(cluster.read(leader, partition, offset));
+    }
+    cluster.apply_images();
+    assert_eq!(cluster.record(partition).unfit, BrokerSet::one(BrokerId(leader)));
+    (cluster, partition, followers)
+}
+
+#[test]
+fn corruption_is_final_only_once_every_replica_has_shown_that_it_lacks_the_records() {
+    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(3, &["01.log", "04.log"]);
+    let leader = cluster.leader(partition);
+    for follower in followers {
+        assert!(matches!(cluster.read(leader, partition, 4), Err(FetchError::Repairing { .. })));
+        cluster.boot(follower);
+        cluster.advance_time(Duration::from_secs(1));
+    }
+    assert!(matches!(cluster.read(leader, partition, 4), Err(FetchError::Damaged { .. })));
+
+    // The followers have offset 1, although they can never join the ISR.
+    assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Repairing { .. })));
+    assert!(cluster.member(leader).replicas.repair(&cluster.state, &DirectSource(&cluster)));
+    assert_eq!(cluster.record(partition).isr.len(), 1);
+    assert!(cluster.read(leader, partition, 1).is_ok());
+}
+
+#[test]
+fn reassignment_to_the_corrupt_leader_alone_ends_the_wait() {
+    let (mut cluster, partition, _) = corrupt_leader_with_stopped_followers(3, &["01.log"]);
+    let leader = cluster.leader(partition);
+    assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Repairing { .. })));
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    let replicas = BrokerSet::one(BrokerId(leader));
+    cluster.commit(Command::ReassignPartition { partition, partition_epoch, replicas });
+    assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Damaged { .. })));
 }

@@ -145,6 +145,7 @@ impl Partition {
             broker: sender.follower,
             broker_epoch: sender.epoch,
             replicated: position.replicated.min(position.next_offset).min(log_end),
+            log_end: position.next_offset,
             log_start: position.log_start,
             compacted_to: position.compacted_to.min(position.next_offset),
         };

@@ -47,8 +47,14 @@ fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_en
     let broker_epoch = BrokerEpoch(7);
     let broker = BrokerId(follower);
     let replicated = Offset(replicated);
-    let report =
-        FollowerReport { broker, broker_epoch, replicated, log_start: Offset(0), compacted_to: Offset(0) };
+    let report = FollowerReport {
+        broker,
+        broker_epoch,
+        replicated,
+        log_end: replicated,
+        log_start: Offset(0),
+        compacted_to: Offset(0),
+    };
     state.on_follower(report, Offset(log_end), context_at(seconds));
 }
 
@@ -118,6 +124,7 @@ fn corrupt_fenced_or_reregistered_follower_does_not_join() {
             broker: BrokerId(3),
             broker_epoch: BrokerEpoch(7),
             replicated: Offset(10),
+            log_end: Offset(10),
             log_start: Offset(0),
             compacted_to: Offset(0),
         };

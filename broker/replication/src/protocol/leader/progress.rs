@@ -15,6 +15,8 @@ pub(crate) struct FollowerReport {
     pub(crate) broker_epoch: BrokerEpoch,
     /// The follower's replicated offset.
     pub(crate) replicated: Offset,
+    /// The end of the follower's log, including records that are corrupt or not synced yet.
+    pub(crate) log_end: Offset,
     /// The follower's durable log start.
     pub(crate) log_start: Offset,
     /// How far its log is durably compacted.

@@ -35,6 +35,7 @@ fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_en
         broker: BrokerId(follower),
         broker_epoch: BrokerEpoch(1),
         replicated: Offset(replicated),
+        log_end: Offset(replicated),
         log_start: Offset(0),
         compacted_to: Offset(0),
     };
@@ -49,14 +50,26 @@ fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_en
 }
 
 #[test]
-fn corrupt_leader_counts_on_a_running_follower_until_its_log_proves_too_short() {
+fn follower_may_have_a_corrupt_batch_until_its_current_process_reports_a_shorter_log() {
     let mut state = leader(metadata(1, 1, 1, 1), 10, 10, 4);
-    let is_running = |broker| broker == BrokerId(2);
-    assert!(!state.has_intact_follower(Offset(6), |_| false));
-    assert!(state.has_intact_follower(Offset(6), is_running));
+    let running = |_| Some(BrokerEpoch(1));
     report_offset(&mut state, 2, 5, 10);
-    assert!(!state.has_intact_follower(Offset(6), is_running));
-    assert!(state.has_intact_follower(Offset(5), is_running));
+    assert!(state.may_follower_have(Offset(5), running), "broker 3 has not reported");
+    report_offset(&mut state, 3, 0, 10);
+    assert!(!state.may_follower_have(Offset(5), running));
+    assert!(state.may_follower_have(Offset(4), running));
+    assert!(state.may_follower_have(Offset(5), |_| None), "a stopped follower may have appended more");
+    assert!(state.may_follower_have(Offset(5), |_| Some(BrokerEpoch(2))), "so may a restarted one");
+}
+
+#[test]
+fn corrupt_follower_may_have_every_batch_but_its_first_corrupt_one() {
+    let both_corrupt = PartitionMetadata { replicas: set(1..=2), unfit: set(1..=2), ..metadata(1, 1, 1, 1) };
+    let mut state = leader(both_corrupt, 10, 10, 4);
+    report_offset(&mut state, 2, 5, 10);
+    state.followers[0].report.as_mut().unwrap().log_end = Offset(10);
+    let found = [2, 5, 8].map(|offset| state.may_follower_have(Offset(offset), |_| Some(BrokerEpoch(1))));
+    assert_eq!(found, [true, false, true]);
 }
 
 #[test]

@@ -116,6 +116,14 @@ fn finds_damage_that_nobody_looks_for() {
 }
 
 #[test]
+fn finds_corruption_that_is_final_while_a_replica_has_the_records() {
+    let plant =
+        |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::CorruptionFinalWithoutIsr);
+    let plants = Plants { replicas: Some(plant), ..Plants::default() };
+    assert_found_as(Scenario { plants, ..Scenario::default() }, "I48");
+}
+
+#[test]
 fn finds_a_compaction_that_drops_the_last_of_a_key() {
     assert_replica_bug_found(|options| options.store.planted_bug = Some(StoreBug::LastOfKeyDropped));
 }
