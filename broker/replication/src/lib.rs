@@ -79,7 +79,7 @@ pub use request::{
 pub use setup::ReplicationPlant;
 pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
 pub use status::{Backlog, FollowerLag, PartitionStatus, ReplicasStatus};
-pub use stream::tier_schedule::{LocalDeletion, ProofPurpose, ProofRequest};
+pub use stream::tier_schedule::{ProofPurpose, ProofRequest};
 pub use traffic::{DiskTraffic, Traffic};
 pub use transactions::{
     CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,

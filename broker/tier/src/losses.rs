@@ -8,7 +8,6 @@ use cairn_base::{
     levels::Feature,
 };
 use cairn_metadata::{ClusterState, LossReport, LostOffsets, OffsetSet, TierLoss};
-use cairn_replication::LocalDeletion;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,18 +52,6 @@ impl Losses {
         let state = self.0.lock();
         let recorded = image.tiering.lost.keys().chain(state.in_memory.keys()).copied();
         recorded.chain(state.queued.iter().map(|report| report.partition)).collect()
-    }
-
-    /// Restricts deletions without a proof, because replicas avoid only the losses that the metadata has.
-    pub(crate) fn restrict(&self, deletion: LocalDeletion) -> LocalDeletion {
-        let state = self.0.lock();
-        let has_queued = state.queued.iter().any(|report| !report.offsets.is_empty());
-        match deletion {
-            LocalDeletion::OnFullDisk | LocalDeletion::OnlyToCatchUp if has_queued => LocalDeletion::Never,
-            // This broker leads those partitions, so its followers may continue.
-            LocalDeletion::OnFullDisk if !state.in_memory.is_empty() => LocalDeletion::OnlyToCatchUp,
-            deletion => deletion,
-        }
     }
 
     /// Reports offsets that a broker could not read, unless they are known to be lost.
@@ -143,25 +130,5 @@ impl Losses {
     /// How often [`Self::on_store_returned`] was called.
     pub(crate) fn store_returns(&self) -> u64 {
         self.0.lock().store_returns
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use cairn_base::ids::{PartitionIndex, TopicId};
-    use uuid::Uuid;
-
-    #[test]
-    fn unrecorded_loss_stops_deletions_without_a_proof() {
-        use LocalDeletion::*;
-        let losses = Losses::default();
-        let rules = [WithProof, OnFullDisk, OnlyToCatchUp];
-        let offsets = LostOffsets::unreadable(Offset(0)..Offset(1));
-        let partition = TopicPartition { topic: TopicId(Uuid::from_u128(4)), partition: PartitionIndex(0) };
-        losses.report(LossReport { partition, offsets, check: None });
-        assert_eq!(rules.map(|rule| losses.restrict(rule)), [WithProof, Never, Never]);
-        losses.on_recorded(1);
-        assert_eq!(rules.map(|rule| losses.restrict(rule)), rules);
     }
 }

@@ -10,20 +10,24 @@ use crate::{
 };
 use cairn_base::{ids::StoreId, levels::Feature};
 use cairn_metadata::{Command, TieringChange};
-use cairn_replication::LocalDeletion;
+use cairn_objects::ErrorKind;
 use std::sync::Arc;
 
 pub(crate) async fn run(context: Arc<Context>) {
     create(&context).await;
     let mut failures = 0;
-    let mut deletion = LocalDeletion::default();
+    let mut was_missing = false;
     loop {
         // The owner may delete any object, so another cluster keeps its local copies.
         let result = context.check_marker().await.and_then(|()| match context.gate.ownership() {
             ownership @ Ownership::NotOwner(_) => Err(ownership.into()),
             _ => Ok(()),
         });
-        deletion = allow_deletion(&context, deletion, &result);
+        was_missing |= result.as_ref().is_err_and(is_missing);
+        if result.is_ok() && std::mem::take(&mut was_missing) {
+            context.losses.on_store_returned();
+        }
+        context.replicas.accept_proofs(result.is_ok());
         failures = if result.is_ok() { 0 } else { failures + 1 };
         record(&context, result);
         let options = &context.options;
@@ -106,12 +110,10 @@ fn record(context: &Context, result: Result<(), TierError>) {
     status.marker_error = result.err().map(|error| error.to_string());
 }
 
-/// Passes the result of a read of the marker to the replicas, and returns the rule that the store alone allows.
-fn allow_deletion(context: &Context, before: LocalDeletion, result: &Result<(), TierError>) -> LocalDeletion {
-    let deletion = crate::audit::local_deletion(before, result);
-    if before == LocalDeletion::StoreMissing && deletion != before {
-        context.losses.on_store_returned();
+/// Whether the error shows that the bucket, the folder or the marker is gone.
+fn is_missing(error: &TierError) -> bool {
+    match error {
+        TierError::Store(error) => matches!(error.kind(), ErrorKind::NoBucket | ErrorKind::Rejected),
+        error => matches!(error, TierError::MarkerMissing(_)),
     }
-    context.replicas.set_local_deletion(context.losses.restrict(deletion));
-    deletion
 }

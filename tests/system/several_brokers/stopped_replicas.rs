@@ -35,16 +35,23 @@ async fn start(fixture: &Fixture) -> Result<(Cluster, Client)> {
 }
 
 /// Moves `topic` to brokers 1 and 2, corrupts the batch with `text` on broker 1, and stops broker 2.
-async fn leave_only_a_corrupt_replica(cluster: &mut Cluster, client: &Client, topic: &str, text: &str) -> Result<()> {
+async fn leave_only_a_corrupt_replica(
+    cluster: &mut Cluster,
+    client: &Client,
+    topic: &str,
+    text: &str,
+) -> Result<()> {
     run(cluster, &format!("topic reassign {topic} --replicas 2,1")).await?;
     // A clean stop writes the segments.
     block_in_place(|| cluster.stop(1))?;
     block_in_place(|| cluster.start_one(1))?;
     wait_for_leader(client, topic).await?;
     let logs = cluster.data(1)?.join("data");
-    let segments = tree::files(&logs)?.into_iter().filter(|file| file.extension().is_some_and(|kind| kind == "log"));
+    let segments =
+        tree::files(&logs)?.into_iter().filter(|file| file.extension().is_some_and(|kind| kind == "log"));
     let found = segments.map(|file| logs.join(file)).find_map(|path| {
-        let position = fs::read(&path).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())?;
+        let position =
+            fs::read(&path).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())?;
         Some((path, position))
     });
     let (path, position) = found.context("a segment with the record")?;
@@ -105,7 +112,8 @@ async fn mirror_reports_a_loss_once_the_operator_gives_up_the_replica() -> Resul
     mirror.wait_for("loss", 1).await?;
     client.producer().build().await?.send(Record::to(TOPIC).value_copy("fourth order")).await?.await?;
     let copy = target.client().await?;
-    eventually("all other records", async || Ok((read_all(&copy, TOPIC).await?.len() == 3).then_some(()))).await
+    eventually("all other records", async || Ok((read_all(&copy, TOPIC).await?.len() == 3).then_some(())))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,7 +123,10 @@ async fn coordinator_keeps_the_offset_that_a_stopped_replica_has() -> Result<()>
     let admin = client.admin();
     admin.set_group_offsets("g", [(TOPIC.to_owned(), 0, 2)]).await?;
     leave_only_a_corrupt_replica(&mut cluster, &client, OFFSETS, TOPIC).await?;
-    assert_eq!(give_up_command(&cluster).await?, format!("cairn topic reassign {OFFSETS} --partition 0 --replicas 1"));
+    assert_eq!(
+        give_up_command(&cluster).await?,
+        format!("cairn topic reassign {OFFSETS} --partition 0 --replicas 1")
+    );
     let early = timeout(Duration::from_secs(2), admin.describe_group("g")).await;
     ensure!(early.is_err(), "the coordinator must wait: {early:?}");
 

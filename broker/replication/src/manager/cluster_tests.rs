@@ -129,7 +129,7 @@ impl Cluster {
             workers: AppendWorkers::Inline,
         })
         .expect("it opens");
-        replicas.set_local_deletion(crate::LocalDeletion::WithProof);
+        replicas.accept_proofs(true);
         self.members
             .insert(broker, Member { replicas, senders: BTreeMap::new(), receivers: BTreeMap::new() });
         let epoch = self.register(broker, is_lost);

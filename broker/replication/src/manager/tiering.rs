@@ -2,9 +2,7 @@
 
 use super::Replicas;
 use crate::{
-    Backlog, FetchError, ProduceError,
-    partition::read::fetch_error,
-    stream::tier_schedule::{LocalDeletion, ProofRequest},
+    Backlog, FetchError, ProduceError, partition::read::fetch_error, stream::tier_schedule::ProofRequest,
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -13,7 +11,7 @@ use cairn_base::{
 };
 use cairn_record::Batch;
 use cairn_storage::{CompactionPause, Log, LogOptions, UploadRange};
-use std::ops::Range;
+use std::{ops::Range, sync::atomic::Ordering};
 
 impl Replicas {
     /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
@@ -54,9 +52,10 @@ impl Replicas {
         Ok(range)
     }
 
-    /// Sets when this broker may delete uploaded segments. Until the first call it keeps them. Never blocks.
-    pub fn set_local_deletion(&self, deletion: LocalDeletion) {
-        *self.inner.shared.tiers.local_deletion.lock() = deletion;
+    /// Sets whether this broker may delete the uploaded segments that it has a proof for. Until the first call it keeps them.
+    /// Total retention and DeleteRecords apply regardless. Never blocks.
+    pub fn accept_proofs(&self, accepts: bool) {
+        self.inner.shared.tiers.accepts_proofs.store(accepts, Ordering::Relaxed);
     }
 
     /// Returns the start that a `retention.ms` would give this broker's replica, if it deletes any local segment.

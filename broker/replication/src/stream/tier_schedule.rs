@@ -13,22 +13,6 @@ use std::{collections::BTreeMap, ops::Range, sync::atomic::AtomicBool, time::Dur
 /// The time between two checks that no change of a pointer triggers.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When a broker may delete its copy of uploaded records. Total retention and DeleteRecords apply regardless.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LocalDeletion {
-    /// Never: the broker has no store, has not checked it yet, is rejected by it, or has an unrecorded loss in an outage.
-    #[default]
-    Never,
-    /// Only to join the ISR: the store does not respond, and may lack the marker.
-    OnlyToCatchUp,
-    /// Never, even if an outage follows: the bucket, folder or marker is gone.
-    StoreMissing,
-    /// Against a proof, or without one to keep accepting writes: the store had its marker, and has stopped responding.
-    OnFullDisk,
-    /// Only against a proof.
-    WithProof,
-}
-
 /// A replica's request to confirm that the store has records which the replica is about to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProofRequest {
@@ -59,7 +43,8 @@ pub(crate) struct TierSchedule<P> {
     pub(crate) has_store: AtomicBool,
     /// Whether this broker can repair its replicas from that store.
     pub(crate) repairs_from_store: AtomicBool,
-    pub(crate) local_deletion: Mutex<LocalDeletion>,
+    /// Whether proofs count: the store had the cluster's marker at the last check, and no other cluster owns it.
+    pub(crate) accepts_proofs: AtomicBool,
     /// The stores in which a rejected append can free space.
     pub(crate) stores: Mutex<Option<StoreSet>>,
     partitions: Mutex<BTreeMap<LogId, P>>,
@@ -88,7 +73,7 @@ impl<P: PartitionHandle> TierSchedule<P> {
         Self {
             has_store: AtomicBool::new(false),
             repairs_from_store: AtomicBool::new(false),
-            local_deletion: Mutex::default(),
+            accepts_proofs: AtomicBool::new(false),
             stores: Mutex::default(),
             partitions: Mutex::default(),
             proof_requests: Mutex::default(),

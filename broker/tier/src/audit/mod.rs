@@ -5,34 +5,13 @@
 mod offer;
 mod proof;
 
-use crate::{context::Context, error::TierError, format::ObjectName};
+use crate::{context::Context, format::ObjectName};
 use cairn_base::levels::Feature;
 use cairn_metadata::{Command, TieringChange};
-use cairn_objects::ErrorKind;
-use cairn_replication::LocalDeletion;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) async fn run(context: Arc<Context>) {
     futures_util::future::join(proof::run(&context), record_losses(&context)).await;
-}
-
-/// Returns when replicas may delete uploaded records, after a read of the marker. A full disk may free them during an outage
-/// only if the last response to this process had the marker, so a restart forgets no missing store.
-pub(crate) fn local_deletion(before: LocalDeletion, marker: &Result<(), TierError>) -> LocalDeletion {
-    match marker {
-        Ok(()) => LocalDeletion::WithProof,
-        Err(TierError::Store(error)) if error.kind().is_outage() => match before {
-            LocalDeletion::WithProof => LocalDeletion::OnFullDisk,
-            LocalDeletion::Never => LocalDeletion::OnlyToCatchUp,
-            unchanged => unchanged,
-        },
-        Err(TierError::Store(error)) if matches!(error.kind(), ErrorKind::NoBucket | ErrorKind::Rejected) => {
-            LocalDeletion::StoreMissing
-        }
-        Err(TierError::MarkerMissing(_)) => LocalDeletion::StoreMissing,
-        Err(_) if before == LocalDeletion::StoreMissing => before,
-        Err(_) => LocalDeletion::Never,
-    }
 }
 
 /// Proposes this broker's reports, and ends its own finding about a partition once the leader has found that intact.
@@ -71,32 +50,5 @@ async fn record_losses(context: &Context) {
                 host.sleep(options.backoff(failures)).await;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use LocalDeletion::*;
-
-    fn after(results: &[Option<ErrorKind>]) -> LocalDeletion {
-        results.iter().fold(LocalDeletion::default(), |before, kind| {
-            local_deletion(
-                before,
-                &kind.map_or(Ok(()), |kind| Err(cairn_objects::Error::new(kind, "").into())),
-            )
-        })
-    }
-
-    #[test]
-    fn only_a_silent_store_that_had_its_marker_counts_as_down() {
-        let silent = Some(ErrorKind::Timeout);
-        assert_eq!(after(&[None, silent, Some(ErrorKind::Unavailable)]), OnFullDisk);
-        assert_eq!(after(&[silent]), OnlyToCatchUp, "an earlier process may have found the store missing");
-        assert_eq!(after(&[None, Some(ErrorKind::Denied), silent]), OnlyToCatchUp);
-        assert_eq!(after(&[None, Some(ErrorKind::Denied)]), Never);
-        assert_eq!(after(&[None, Some(ErrorKind::Rejected), silent]), StoreMissing);
-        assert_eq!(after(&[None, Some(ErrorKind::NoBucket), silent]), StoreMissing);
-        assert_eq!(after(&[Some(ErrorKind::Rejected), None]), WithProof);
     }
 }

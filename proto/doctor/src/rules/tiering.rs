@@ -10,7 +10,7 @@ use cairn_values::format::{counted, duration};
 const STATUS: &str = "cairn tier status";
 const NO_UPLOADS: &str = "uploads wait, so the disks fill and a restore would lose more; producers continue";
 const NO_ACCESS: &str = "consumers of records that are only in the store wait; so do uploads, so the disks fill and a \
-    restore would lose more; producers continue, unless an unclean election chose a leader that lacks uploaded records";
+    restore would lose more; producers continue, unless a disk is full, or a partition needs a replica that lacks uploaded records";
 
 /// The text of one kind of finding. The list of brokers completes the summary.
 struct Cause {

@@ -114,11 +114,6 @@ impl FaultyDisk {
         self.0.state.lock().capacity_bytes = bytes;
     }
 
-    /// Whether [`Self::set_capacity`] has set a limit.
-    pub fn has_capacity_limit(&self) -> bool {
-        self.0.state.lock().capacity_bytes.is_some()
-    }
-
     /// Bytes allocated by all files, including unlinked files that are still open.
     pub fn used_bytes(&self) -> u64 {
         self.0.state.lock().used_bytes()

@@ -5,7 +5,7 @@ mod rebuilding;
 mod turning_off;
 
 use super::*;
-use crate::{LocalDeletion, UploadRange};
+use crate::UploadRange;
 use cairn_base::clock::{Clock as _, Monotonic};
 use cairn_base::ids::StoreId;
 use cairn_disk::{
@@ -199,55 +199,58 @@ fn small_disk() -> SharedDisk {
     })
 }
 
-#[test]
-fn full_disks_free_only_uploaded_segments_before_they_reject_a_batch() {
+/// Two brokers with full disks, whose three segments hold two uploaded records and a later one.
+fn full_disks() -> (Cluster, TopicPartition) {
     let mut cluster = Cluster::start(0);
     for broker in [1, 2] {
         cluster.disk = small_disk();
         cluster.boot(broker);
-        // This disk reports no shortage before it is full, so only an outage lets it free space at once.
-        cluster.member(broker).replicas.set_local_deletion(LocalDeletion::OnFullDisk);
     }
     let partition = cluster.create_tiered(("retention.ms", "-1"));
     cluster.write_sequences(partition, 0..2);
     cluster.upload(partition);
     cluster.apply_images();
-    cluster.write_sequences(partition, 2..5);
-    for broker in [1, 2] {
-        assert_eq!((cluster.starts(broker, partition), cluster.ends(broker, partition)[0]), ([0, 2], 5));
-        assert!(!cluster.member(broker).replicas.rejected_appends(Duration::from_secs(60)));
+    cluster.write_sequences(partition, 2..3);
+    (cluster, partition)
+}
+
+impl Cluster {
+    /// Appends a batch on the leader, and returns whether its full disk rejected that.
+    fn rejects_append(&mut self, partition: TopicPartition) -> bool {
+        let result = self.produce(partition, Acks::Leader, batch(&["a"]));
+        self.advance_time(Duration::from_secs(2));
+        matches!(result.lock().as_slice(), [Err(ProduceError::StorageFull(_))])
     }
-    let rejected = cluster.produce(partition, Acks::All, batch(&["a"]));
-    assert!(matches!(rejected.lock().as_slice(), [Err(ProduceError::StorageFull(_))]));
-    assert!(cluster.leading(partition).backlog(partition, Offset(2)).expect("a leader").is_disk_low);
-    cluster.upload(partition);
-    cluster.apply_images();
-    cluster.write_sequences(partition, 5..6);
+
+    /// Grants the proofs that the leader has requested.
+    fn grant_leader_proofs(&self, partition: TopicPartition) {
+        let replicas = self.leading(partition);
+        let expires = Monotonic(self.clock.now().0 + Duration::from_secs(60));
+        replicas.take_proof_requests().iter().for_each(|request| replicas.grant_proof(request, expires));
+    }
 }
 
 #[test]
-fn full_disk_keeps_uploaded_segments_that_may_be_the_last_copy() {
-    for (deletion, local_start) in [
-        (LocalDeletion::Never, 0),
-        (LocalDeletion::StoreMissing, 0),
-        (LocalDeletion::WithProof, 0),
-        (LocalDeletion::OnFullDisk, 1),
-    ] {
-        let mut cluster = Cluster::start(0);
-        for broker in [1, 2] {
-            cluster.disk = small_disk();
-            cluster.boot(broker);
-            cluster.member(broker).replicas.set_local_deletion(deletion);
-        }
-        let partition = cluster.create_tiered(("retention.ms", "-1"));
-        cluster.write_sequences(partition, 0..2);
-        cluster.upload(partition);
-        cluster.apply_images();
-        cluster.write_sequences(partition, 2..3);
-        let result = cluster.produce(partition, Acks::All, batch(&["a"]));
-        cluster.run_until_idle();
-        let is_rejected = matches!(result.lock().as_slice(), [Err(ProduceError::StorageFull(_))]);
-        let starts = cluster.starts(cluster.leader(partition), partition);
-        assert_eq!((is_rejected, starts), (local_start == 0, [0, local_start]));
+fn full_disk_frees_only_uploaded_segments_that_it_has_a_proof_for() {
+    let (mut cluster, partition) = full_disks();
+    let leader = cluster.leader(partition);
+    for local_start in [0, 1] {
+        assert!(cluster.rejects_append(partition));
+        assert_eq!(cluster.starts(leader, partition), [0, local_start]);
+        cluster.grant_leader_proofs(partition);
+        assert!(!cluster.rejects_append(partition));
     }
+    assert!(cluster.rejects_append(partition));
+    assert_eq!(cluster.starts(leader, partition), [0, 2]);
+    assert!(cluster.leading(partition).backlog(partition, Offset(2)).expect("a leader").is_disk_low);
+}
+
+#[test]
+fn full_disk_keeps_uploaded_segments_while_the_store_fails() {
+    let (mut cluster, partition) = full_disks();
+    assert!(cluster.rejects_append(partition));
+    cluster.grant_leader_proofs(partition);
+    cluster.leading(partition).accept_proofs(false);
+    assert!(cluster.rejects_append(partition));
+    assert_eq!(cluster.starts(cluster.leader(partition), partition), [0, 0]);
 }

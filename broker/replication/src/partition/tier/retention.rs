@@ -67,7 +67,7 @@ fn free_space(shared: &SharedState, directory: usize, store: &Store, bytes: u64)
         if requested.map_or(awaiting_proof.len() >= PROOFS_MAX, |requested| requested >= bytes) {
             continue;
         }
-        let start = partition.deletable_towards(log, segment.end, ProofPurpose::Free, true);
+        let start = partition.deletable_towards(log, segment.end, ProofPurpose::Free);
         let is_raised = start > log.start() && partition.raise_local_start(log, start);
         if start < segment.end {
             *awaiting_proof.entry(partition.log_id).or_default() += segment.bytes;
@@ -112,7 +112,7 @@ impl Partition {
         let retention_bytes = policy.local_retention_bytes;
         let limits = LogOptions { retention_ms, retention_bytes, ..LogOptions::default() };
         let expired = self.freeable().and_then(|(_, bound)| log.expired_below(&limits, bound));
-        let expired = expired.map(|expired| self.deletable_towards(log, expired, ProofPurpose::Free, false));
+        let expired = expired.map(|expired| self.deletable_towards(log, expired, ProofPurpose::Free));
         let start = leader.start.min(leader.high_watermark).max(expired.unwrap_or_default());
         if start > leader.local_start && log.failure().is_none() {
             self.raise_local_start(log, start);
@@ -134,7 +134,7 @@ impl Partition {
         let wanted = leader_start();
         let proven = self
             .uploaded_locally()
-            .map(|(_, bound)| self.deletable_towards(log, wanted.min(bound), ProofPurpose::Follow, false));
+            .map(|(_, bound)| self.deletable_towards(log, wanted.min(bound), ProofPurpose::Follow));
         let without_proof = self.state.lock().tier.deleted_below(wanted);
         let start = without_proof.max(proven.unwrap_or_default());
         start > log.start() && self.raise_local_start(log, start)

@@ -2,6 +2,7 @@
 
 use super::{
     Path,
+    lost_objects::copies_end,
     store::{Condition, StoreFault},
 };
 use crate::simulator::{
@@ -11,7 +12,7 @@ use crate::simulator::{
     world::World,
 };
 use anyhow::{Result, ensure};
-use cairn_base::ids::BrokerId;
+use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::Command;
 use cairn_objects::ErrorKind;
 use rand::{Rng, seq::IndexedRandom};
@@ -81,7 +82,7 @@ impl World {
     }
 
     /// R5: in some runs, the store responds again only after the producers have finished. Only a leader that must reset
-    /// its log after a loss may wait for it.
+    /// its log after a loss, and a follower that needs a proof, may wait for it.
     fn keeps_store_down(&mut self, cleared_at: Duration) -> Result<bool> {
         let mut processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
         let is_resetting = processes.any(|process| !process.replicas.pending_resets().is_empty());
@@ -91,8 +92,9 @@ impl World {
         });
         let is_chosen = self.env.tiering.bucket.condition == Some(OUTAGE) || self.env.random.random_bool(0.2);
         // A follower that may have the last copy of lost records does not catch up without the store.
-        let may_hold_follower =
-            self.env.tiering.losses.is_some() || !self.env.quorum.latest().tiering.lost.is_empty();
+        let may_hold_follower = self.env.tiering.losses.is_some()
+            || !self.env.quorum.latest().tiering.lost.is_empty()
+            || self.partitions().into_iter().any(|id| self.awaits_proof_to_commit(id) == Some(true));
         let stays_down = is_chosen && is_producing && !(is_resetting && has_loss) && !may_hold_follower;
         ensure!(
             !stays_down || self.env.now() < cleared_at + PRODUCED_WITHIN,
@@ -100,6 +102,21 @@ impl World {
         );
         self.env.tiering.coverage.record(Path::AppendsDuringOutage, stays_down);
         Ok(stays_down)
+    }
+
+    /// Whether the ISR is below its minimum, and a follower can join it only by deleting records that the leader has freed (R9).
+    fn awaits_proof_to_commit(&self, id: TopicPartition) -> Option<bool> {
+        let latest = self.env.quorum.latest();
+        let record = latest.partition(id).filter(|record| record.isr.len() < record.min_isr as usize)?;
+        let oracle = self.env.oracle.partitions.get(&id)?;
+        let log_of = |broker| self.machines.get(&broker)?.process.as_ref()?.replicas.log(id);
+        let freed_to = log_of(record.leader?)?.start();
+        let mut lagging =
+            record.replicas.iter().filter(|broker| !record.isr.contains(*broker)).filter_map(log_of);
+        Some(lagging.any(|log| {
+            let is_corrupt = log.first_damaged().is_some_and(|first| first < freed_to);
+            log.start() < freed_to && (is_corrupt || copies_end(&log, oracle) <= freed_to)
+        }))
     }
 
     /// Whether the scenario tolerates additional faults and changes now.

@@ -8,7 +8,7 @@ use super::{
     store::{Condition, StoreFault, Stored},
 };
 use crate::simulator::{event::Incarnation, oracle::PartitionOracle, world::World};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_base::{
     ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
@@ -28,8 +28,6 @@ const GONE: Condition =
     Condition { fault: StoreFault::Rejected(ErrorKind::NoBucket), fraction: 1.0, broker: None };
 /// A proof from before a loss has expired after this time, even on a slow clock.
 const PROOF_AGE_MAX: Duration = Duration::from_millis(1_800);
-/// A broker learns within this time that an outage has ended, even if it is paused.
-const OUTAGE_NOTICED_WITHIN: Duration = Duration::from_secs(7);
 /// How long the cluster may take to repair or report every loss, after all faults have ended.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -47,15 +45,13 @@ pub(super) struct Lost {
 pub(in crate::simulator) struct Losses {
     /// Since when the bucket has been gone.
     gone_since: Option<Duration>,
-    /// When requests last went unanswered.
-    outage_at: Duration,
-    /// The offsets of each process's replicas at its last event, without a tail that diverges from the committed records.
-    local: BTreeMap<(BrokerId, Incarnation, TopicPartition), Range<Offset>>,
+    /// The [`readable_copies`] of each process's replicas at its last event.
+    local: BTreeMap<(BrokerId, Incarnation, TopicPartition), Vec<Range<Offset>>>,
     resolving_since: Option<Duration>,
 }
 
 /// Returns the log's end, or the offset from which it has other records than the committed ones.
-fn copies_end(log: &Log, oracle: &PartitionOracle) -> Offset {
+pub(super) fn copies_end(log: &Log, oracle: &PartitionOracle) -> Offset {
     let mut end = log.end();
     for (_, batch) in oracle.committed.range(log.start().get()..end.get()).rev() {
         if log.epoch_before(Offset(batch.base_offset + 1)) == Some(LeaderEpoch(batch.leader_epoch)) {
@@ -64,6 +60,18 @@ fn copies_end(log: &Log, oracle: &PartitionOracle) -> Offset {
         end = Offset(batch.base_offset);
     }
     end
+}
+
+/// Returns the log's offsets below `end`, without those that it knows to be corrupt.
+fn readable_copies(log: &Log, end: Offset) -> Vec<Range<Offset>> {
+    let mut readable = Vec::new();
+    let mut start = log.start();
+    for corrupt in log.damaged_ranges() {
+        readable.push(start..corrupt.from.min(end));
+        start = start.max(corrupt.to);
+    }
+    readable.push(start..end);
+    readable
 }
 
 impl World {
@@ -108,46 +116,30 @@ impl World {
         let process = broker.and_then(|broker| self.machines.get(&broker)?.process.as_ref());
         let Some(process) = process.filter(|_| self.env.tiering.losses.is_some()) else { return Ok(()) };
         let latest = self.env.quorum.latest();
-        let now = self.env.now();
-        let is_outage = self.env.tiering.bucket.condition.is_some_and(|condition| {
-            matches!(condition.fault, StoreFault::Stalled | StoreFault::Rejected(ErrorKind::Unavailable))
-        });
         for (&id, pointer) in
             latest.tiering.pointers.iter().filter(|(_, pointer)| pointer.kind == TierKind::Tier)
         {
             let Some((log, losses)) = process.replicas.log(id).zip(self.env.tiering.losses.as_mut()) else {
                 continue;
             };
-            if is_outage {
-                losses.outage_at = now;
-            }
-            let may_seem_down = now < losses.outage_at + OUTAGE_NOTICED_WITHIN;
             let key = (process.id, process.incarnation, id);
             let copies_end =
                 self.env.oracle.partitions.get(&id).map_or(log.end(), |oracle| copies_end(&log, oracle));
-            let Some(before) = losses.local.insert(key, log.start()..copies_end) else { continue };
-            let deleted = before.start.max(pointer.start)..log.start().min(before.end);
-            // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof, unless the
-            // loss is reported. A follower without a pointer cannot tell freed segments from deleted records.
-            let is_discarded = log.start() == log.end() && log.start() >= before.end;
-            let has_pointer = process.image.tiering.pointer(id).is_some_and(|known| known.manifest.is_some());
-            let is_disk_full =
-                self.machines.get(&process.id).is_some_and(|machine| machine.disk.has_capacity_limit());
-            let is_reported = process.image.tiering.lost_offsets(id).first_within(deleted.clone()).is_some();
-            let is_rotten = self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.is_at(process.id));
-            if deleted.is_empty()
-                || (may_seem_down && (is_disk_full || is_discarded) && !is_reported)
-                || !has_pointer
-                || is_rotten
-            {
+            let before = losses.local.insert(key, readable_copies(&log, copies_end));
+            // A follower without a pointer cannot tell freed segments from deleted records, and relies on its leader's proof.
+            if process.image.tiering.pointer(id).is_none_or(|known| known.manifest.is_none()) {
                 continue;
             }
-            self.require_stored(id, &deleted, &latest).map_err(|error| {
-                error.context(format!(
-                    "R9: b{} deletes offsets {deleted:?} of {id}, and may have had the last copy",
-                    process.id
-                ))
-            })?;
+            let deleted = before.into_iter().flatten();
+            let deleted = deleted.map(|copies| copies.start.max(pointer.start)..log.start().min(copies.end));
+            for deleted in deleted.filter(|deleted| !deleted.is_empty()) {
+                self.require_stored(id, &deleted, &latest).with_context(|| {
+                    format!(
+                        "R9: b{} deletes offsets {deleted:?} of {id}, and may have had the last copy",
+                        process.id
+                    )
+                })?;
+            }
         }
         Ok(())
     }

@@ -158,13 +158,13 @@ fn diverged_follower_keeps_records_that_the_store_has_lost() {
 
 /// In this seed, a follower returns to a new leader with a higher local start, while the store is down.
 #[test]
-fn follower_joins_the_isr_without_a_proof() {
+fn lagging_follower_joins_the_isr_once_the_store_returns() {
     simulate(200_473, &tiering()).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// In this seed, a follower has corrupt records that its leader has freed, while the store is down.
 #[test]
-fn corrupt_follower_joins_the_isr_without_the_store() {
+fn corrupt_follower_joins_the_isr_once_the_store_returns() {
     let scenario = Scenario { tiering_switches: true, ..tiering() };
     simulate(41, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
 }

@@ -57,10 +57,7 @@ fn proof_ends_with_its_lifetime_or_a_reported_loss() {
 
 #[test]
 fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
-    use LocalDeletion::*;
-    for (deletion, is_reported) in
-        [(WithProof, false), (Never, false), (StoreMissing, false), (OnFullDisk, true)]
-    {
+    for accepts_proofs in [true, false] {
         let (mut cluster, partition) = uploaded();
         let follower = cluster.followers(partition)[0];
         cluster.kill(follower);
@@ -70,20 +67,17 @@ fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
         cluster.write_sequences(partition, 7..8);
         cluster.maintain_leader(partition);
         assert_eq!(cluster.starts(cluster.leader(partition), partition), [0, 7]);
-        if is_reported {
-            report_lost(&mut cluster, partition, 0..3);
-        }
 
         cluster.hung.insert(follower);
         cluster.boot(follower);
-        cluster.member(follower).replicas.set_local_deletion(deletion);
+        cluster.member(follower).replicas.accept_proofs(accepts_proofs);
         cluster.hung.clear();
         cluster.apply_images();
         cluster.advance_time(Duration::from_secs(3));
         assert_eq!(cluster.starts(follower, partition), [0, 0]);
 
         let replicas = &cluster.member(follower).replicas;
-        replicas.set_local_deletion(LocalDeletion::WithProof);
+        replicas.accept_proofs(true);
         for request in replicas.take_proof_requests() {
             assert_eq!(request.purpose, ProofPurpose::Discard);
             replicas.grant_proof(&request, Monotonic(cluster.clock.now().0 + Duration::from_secs(5)));
@@ -116,45 +110,28 @@ fn follower_without_a_proof_joins_a_new_leader_that_has_freed_segments() {
 }
 
 #[test]
-fn follower_drops_corruption_that_its_leader_has_freed_only_if_an_outage_stops_producers() {
-    use LocalDeletion::*;
-    for (deletion, min_isr, is_reported, rejoins) in [
-        (OnlyToCatchUp, "2", false, true),
-        (OnFullDisk, "2", false, true),
-        (OnFullDisk, "1", false, false),
-        (OnFullDisk, "2", true, false),
-        (WithProof, "2", false, false),
-        (Never, "2", false, false),
-        (StoreMissing, "2", false, false),
-    ] {
-        let (mut cluster, partition) = uploaded();
-        let follower = cluster.followers(partition)[0];
-        cluster.maintain_leader(partition);
-        if is_reported {
-            report_lost(&mut cluster, partition, 0..1);
-        }
-        cluster.commit(Command::AlterTopic {
-            topic: partition.topic,
-            partitions: None,
-            assignment: Vec::new(),
-            set: [("min.insync.replicas".into(), min_isr.into())].into(),
-            reset: Vec::new(),
-        });
-        cluster.damage_files(follower, partition, "01.log");
-        cluster.advance_time(Duration::from_millis(200));
-        assert!(cluster.read(follower, partition, 1).is_err());
+fn follower_keeps_corruption_that_its_leader_has_freed_until_it_has_a_proof() {
+    let (mut cluster, partition) = uploaded();
+    let follower = cluster.followers(partition)[0];
+    cluster.maintain_leader(partition);
+    cluster.commit(Command::AlterTopic {
+        topic: partition.topic,
+        partitions: None,
+        assignment: Vec::new(),
+        set: [("min.insync.replicas".into(), "2".into())].into(),
+        reset: Vec::new(),
+    });
+    cluster.damage_files(follower, partition, "01.log");
+    cluster.advance_time(Duration::from_millis(200));
+    assert!(cluster.read(follower, partition, 1).is_err());
+    cluster.apply_images();
+    for (accepts_proofs, local_start) in [(false, 0), (true, 3)] {
+        cluster.advance_time(Duration::from_secs(2));
+        cluster.member(follower).replicas.accept_proofs(accepts_proofs);
+        cluster.maintain_with_proofs(follower);
         cluster.apply_images();
         cluster.advance_time(Duration::from_secs(2));
-        assert!(!cluster.record(partition).isr.contains(BrokerId(follower)));
-
-        let repair_task = cluster.member(follower).replicas.damage_events();
-        cluster.member(follower).replicas.set_local_deletion(deletion);
-        cluster.member(follower).replicas.maintain();
-        assert_eq!(repair_task.has_changed().unwrap(), rejoins, "{deletion:?}");
-        cluster.apply_images();
-        cluster.advance_time(Duration::from_secs(2));
-        // The intact record at offset 2 still needs a proof.
-        assert_eq!(cluster.starts(follower, partition), [0, if rejoins { 2 } else { 0 }], "{deletion:?}");
-        assert_eq!(cluster.record(partition).isr.contains(BrokerId(follower)), rejoins, "{deletion:?}");
+        assert_eq!(cluster.starts(follower, partition), [0, local_start]);
+        assert_eq!(cluster.record(partition).isr.contains(BrokerId(follower)), accepts_proofs);
     }
 }
