@@ -105,6 +105,8 @@ async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<(
     let load = SteadyLoad::start(&client, TOPIC, 6, 500).await?;
     doctor.finds_nothing().await?;
     check_nagios(&cairn, 0, "CAIRN OK - no findings (3 of 3 brokers responded")?;
+    let report = cairn.run(["doctor"])?.expect_code(0)?;
+    ensure!(report.text()?.contains("there is no backup of 1 topic: "), "{report:?}");
     check_bundle(&client, &cairn, fixture.path()).await?;
     drop(load);
 

@@ -55,6 +55,8 @@ pub struct Snapshot {
     /// The stored ACLs that let a principal write the state of every link or every mirror.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub wide_acls: BTreeSet<Acl>,
+    /// How many of the users' topics a restore would lose entirely. `None` if no broker reported that.
+    pub topics_without_backup: Option<u64>,
     /// Replaces the age from which a transaction counts as long. Only tests set it.
     #[serde(skip)]
     pub long_transaction_ms: Option<u64>,
@@ -212,6 +214,13 @@ impl Snapshot {
     /// The report with the newest metadata, for the facts that every broker knows.
     pub(super) fn newest_report(&self) -> Option<&BrokerReport> {
         self.reports().max_by_key(|report| report.metadata_index)
+    }
+
+    /// The gRPC address of the broker whose report has the newest metadata.
+    pub fn newest_address(&self) -> Option<&String> {
+        let index = |id: &u32| Some(self.brokers.get(id)?.report.as_ref()?.metadata_index);
+        let indexed = self.responders.iter().filter_map(|(address, id)| Some((index(id)?, address)));
+        indexed.max().map(|(_, address)| address)
     }
 
     /// Whether this broker sent a report.

@@ -2,6 +2,7 @@
 //! `cairn_doctor` derives the findings from it without I/O, and `render` prints them.
 
 mod acls;
+mod backups;
 mod bundle;
 mod collect;
 mod errors;

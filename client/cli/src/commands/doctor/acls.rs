@@ -11,9 +11,7 @@ const RESPONSE_BYTES_MAX: usize = 320 << 20;
 
 /// Lists the ACLs at the broker with the newest metadata. A failure adds nothing: the other requests report that broker's faults.
 pub(super) async fn collect(snapshot: &mut Snapshot, security: &Security, limit: Duration) {
-    let age = |id: &u32| Some(snapshot.brokers.get(id)?.report.as_ref()?.metadata_index);
-    let newest = snapshot.responders.iter().filter_map(|(address, id)| Some((age(id)?, address))).max();
-    let Some((_, address)) = newest else { return };
+    let Some(address) = snapshot.newest_address() else { return };
     let Ok(channel) = security.channel(address, "cairn-cli") else { return };
     let mut client = SecurityClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     if let Ok(Ok(listed)) = timeout(limit, client.list_acls(AclFilter::default())).await {

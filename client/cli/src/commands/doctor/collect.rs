@@ -2,7 +2,7 @@
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
 use super::{
-    acls,
+    acls, backups,
     errors::root_cause,
     links, listeners, pools,
     probes::{self, RESPONSE_BYTES_MAX},
@@ -93,6 +93,7 @@ pub(super) async fn collect_with(global: &GlobalArgs, coverage: Coverage, includ
         snapshot = collect_once(global, coverage, include_metrics).await;
     }
     Box::pin(acls::collect(&mut snapshot, &global.security, request_timeout(global))).await;
+    Box::pin(backups::collect(&mut snapshot, &global.security, request_timeout(global))).await;
     Box::pin(pools::collect(&mut snapshot, &global.security, request_timeout(global))).await;
     Box::pin(links::collect(&mut snapshot, &global.security, request_timeout(global))).await;
     snapshot

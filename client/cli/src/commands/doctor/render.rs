@@ -28,6 +28,7 @@ pub(super) fn json(snapshot: &Snapshot, findings: &[Finding]) -> Value {
         "brokers_without_report": without_report(snapshot),
         "unexamined_pools": snapshot.unexamined_pools,
         "unexamined_links": snapshot.unexamined_links,
+        "topics_without_backup": snapshot.topics_without_backup,
         "effect": snapshot.effect(),
         "findings": findings,
     })
@@ -84,6 +85,13 @@ pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
         if findings.is_empty() { "no findings".into() } else { counted(total(findings) as u64, "finding") };
     if snapshot.view.is_some() {
         let _ = writeln!(text, "{count} ({})", scope(snapshot));
+    }
+    if let Some(topics) = snapshot.topics_without_backup.filter(|topics| *topics > 0) {
+        let topics = counted(topics, "topic");
+        let _ = writeln!(
+            text,
+            "there is no backup of {topics}: that needs --remote-store and remote.backup.enable=true; see `cairn tier status`"
+        );
     }
     let partial = without_report(snapshot);
     if !partial.is_empty() {
