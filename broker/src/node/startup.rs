@@ -236,14 +236,12 @@ impl Startup {
 
     /// Compares the brokers' clocks before this broker appends anything, and starts the task that repeats that.
     async fn start_clock(&mut self, stores: &Stores, directory: &DataDirectory) {
-        let replicas = stores.replicas.clone();
         let poller = ClockPoller {
             broker: directory.meta().broker,
             clock: Arc::clone(&self.cluster_clock),
             file: ClockFile::of(directory),
             metadata: stores.metadata.clone(),
             transport: self.cluster_tasks.transport(),
-            is_disk_nearly_full: Arc::new(move || replicas.is_nearly_full()),
         };
         poller.synchronize().await;
         self.tasks.spawn(poller.run(self.stop_tasks.clone()));

@@ -31,7 +31,7 @@ pub struct SavedClock {
 /// A jump of the clock that a broker accepts after a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingJump {
-    /// The distance from the confirmed time, which is negative for a backward jump.
+    /// The part of the jump that is not confirmed yet, which is negative for a backward jump.
     pub by_ms: i64,
     /// The remaining wait, in the broker's running time.
     pub wait_ms: i64,

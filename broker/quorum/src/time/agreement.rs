@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// The number of forward jumps for which timestamps are corrected.
 const CORRECTIONS_MAX: usize = 32;
+/// After its wait, each millisecond of running time confirms this many of a forward jump. A wrong clock then needs a day to
+/// expire a week of records, and a machine that runs only during working hours still catches up.
+const CATCH_UP_RATE: i64 = 6;
 
 /// The thresholds of a [`ClusterClock`](super::ClusterClock).
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +27,7 @@ pub struct ClockOptions {
     pub step_max_ms: i64,
     /// A single broker treats a longer downtime as a jump.
     pub gap_max_ms: i64,
-    /// The broker accepts a jump after this much running time. An agreement also outlasts its majority by this time.
+    /// The broker begins to accept a jump after this much running time. An agreement also outlasts its majority by this time.
     pub wait_ms: i64,
 }
 
@@ -50,8 +53,6 @@ pub struct ClockPoll {
     pub readings: Vec<ClockReading>,
     /// The number of other brokers that did not respond in time.
     pub silent: usize,
-    /// Whether this broker must free space soon.
-    pub is_disk_nearly_full: bool,
 }
 
 /// Which clocks took part in a poll.
@@ -147,19 +148,22 @@ impl Agreement {
     /// Applies a poll.
     pub(super) fn update(&mut self, poll: &ClockPoll, machine: i64, now_ms: i64) {
         let bounds = poll.bounds(machine, self.options);
-        if let Some(jump) = &mut self.jump {
-            jump.wait_ms = (jump.wait_ms - (now_ms - self.polled_ms)).max(0);
-        }
         let suspended_ms = self.suspended_ms(now_ms);
+        let running_ms = now_ms - self.polled_ms - suspended_ms;
+        let mut credit_ms = 0;
+        if let Some(jump) = &mut self.jump {
+            credit_ms = (running_ms - jump.wait_ms).max(0) * CATCH_UP_RATE;
+            jump.wait_ms = (jump.wait_ms - running_ms).max(0);
+        }
         self.polled_ms = now_ms;
         match bounds.turnout {
             Turnout::Majority => {
                 self.majority_ms = now_ms;
-                self.follow_majority(poll, &bounds);
+                self.follow_majority(poll, &bounds, credit_ms);
             }
             Turnout::Single => {
                 self.agreed = None;
-                self.confirm(machine, poll.is_disk_nearly_full);
+                self.confirm(machine, credit_ms);
             }
             // A minority confirms nothing, however long it waits.
             Turnout::Minority => {
@@ -174,7 +178,7 @@ impl Agreement {
         self.bounds = Some(bounds);
     }
 
-    fn follow_majority(&mut self, poll: &ClockPoll, bounds: &Bounds) {
+    fn follow_majority(&mut self, poll: &ClockPoll, bounds: &Bounds, credit_ms: i64) {
         let Bounds { earliest, latest, .. } = *bounds;
         let is_agreed = latest - earliest <= self.options.tolerance_ms;
         self.agreed = if is_agreed {
@@ -189,7 +193,7 @@ impl Agreement {
         if self.is_current {
             // All clocks jump together if their time server is wrong, so even a majority's jump has to wait.
             self.confirmed = Some(confirmed);
-            self.confirm(confirmed.max(earliest), poll.is_disk_nearly_full);
+            self.confirm(confirmed.max(earliest), credit_ms);
         } else {
             self.confirmed = Some(confirmed.max(earliest));
             self.is_current = is_agreed;
@@ -197,8 +201,9 @@ impl Agreement {
         }
     }
 
-    /// Moves the confirmed time to `target`: at once if that is close, and otherwise after the wait.
-    fn confirm(&mut self, target: i64, is_disk_nearly_full: bool) {
+    /// Moves the confirmed time to `target`: at once if that is close, and otherwise after the wait. A forward jump then
+    /// advances it by at most `credit_ms`.
+    fn confirm(&mut self, target: i64, credit_ms: i64) {
         let ClockOptions { step_max_ms, gap_max_ms, wait_ms, .. } = self.options;
         let mut confirmed = self.confirmed.unwrap_or(target);
         let distance_ms = target - confirmed;
@@ -209,11 +214,14 @@ impl Agreement {
         });
         // A wait confirms only the jump that began it. A later jump or downtime gets its own wait.
         if let Some(jump) = self.jump.take_if(|jump| jump.wait_ms == 0) {
-            confirmed += distance_ms.clamp(jump.by_ms.min(0), jump.by_ms.max(0));
+            let accepted_ms = distance_ms.clamp(jump.by_ms.min(0), jump.by_ms.clamp(0, credit_ms));
+            confirmed += accepted_ms;
+            let by_ms = jump.by_ms - accepted_ms;
+            self.jump = (by_ms > 0).then_some(PendingJump { by_ms, wait_ms: 0 });
         }
         let by_ms = target - confirmed;
         let forward_max_ms = if self.is_current || self.jump.is_some() { step_max_ms } else { gap_max_ms };
-        if by_ms >= -step_max_ms && (by_ms <= forward_max_ms || is_disk_nearly_full) {
+        if (-step_max_ms..=forward_max_ms).contains(&by_ms) {
             confirmed = target;
             self.is_current = true;
             self.jump = None;
@@ -285,11 +293,16 @@ impl Agreement {
                 (true, true) => "later than expected",
                 (false, _) => "earlier than expected",
             };
+            let effect = match wait_ms {
+                0 => format!(
+                    "catches up over the next {}: if the clock is wrong, correct it now",
+                    text(by_ms / CATCH_UP_RATE)
+                ),
+                _ => format!("waits for {}: if the clock is wrong, correct it before then", text(wait_ms)),
+            };
             return Some(format!(
-                "the clock shows a time {} {cause}, so deletion by age waits for {}: if the clock is wrong, \
-                 correct it before then",
-                text(by_ms),
-                text(wait_ms)
+                "the clock shows a time {} {cause}, so deletion by age {effect}",
+                text(by_ms)
             ));
         }
         if bounds.turnout == Turnout::Minority {

@@ -54,8 +54,6 @@ pub struct ClockPoller {
     pub metadata: Handle,
     /// The transport to other brokers; `None` for a single broker.
     pub transport: Option<Arc<dyn PeerTransport>>,
-    /// Whether a data directory is nearly full. May block.
-    pub is_disk_nearly_full: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl ClockPoller {
@@ -81,8 +79,8 @@ impl ClockPoller {
                     saving.spawn_blocking(move || this.save(&saved));
                 }
                 sleep(POLL_INTERVAL).await;
-                let is_disk_nearly_full = matches!(saving.try_join_next(), Some(Ok(true)));
-                self.clock.update(&ClockPoll { is_disk_nearly_full, ..self.poll(false).await });
+                saving.try_join_next();
+                self.clock.update(&self.poll(false).await);
             }
         };
         stop.run_until_cancelled(rounds).await;
@@ -90,14 +88,12 @@ impl ClockPoller {
         saving.join_next().await;
     }
 
-    /// Writes the file, which happens after every poll during a wait. Returns whether a lack of space must end that
-    /// wait. Blocks.
-    fn save(&self, saved: &SavedClock) -> bool {
+    /// Writes the file, which happens after every poll while a jump is pending. Blocks.
+    fn save(&self, saved: &SavedClock) {
         // An outdated file only delays deletion, and the storage layer reports a full or failed disk.
         if let Err(error) = self.file.write(saved) {
             tracing::debug!("cannot save the time: {error}");
         }
-        saved.jump.is_some() && (self.is_disk_nearly_full)()
     }
 
     async fn poll(&self, ends_early: bool) -> ClockPoll {

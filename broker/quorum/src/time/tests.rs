@@ -185,9 +185,9 @@ fn jump_of_all_clocks_waits_and_does_not_age_timestamps() {
             cluster.brokers.iter().for_each(|broker| broker.machine.jump_wall(DAY));
             cluster.run(59 * MINUTE);
             assert_eq!(cluster.state(0), (error_ms, error_ms - DAY, true));
-            cluster.run(MINUTE);
+            cluster.run(4 * HOUR + MINUTE);
         }
-        assert_eq!((cluster.state(0), cluster.age_ms(timestamp_ms)), (RIGHT, 2 * HOUR));
+        assert_eq!((cluster.state(0), cluster.age_ms(timestamp_ms)), (RIGHT, 10 * HOUR));
     }
 }
 
@@ -226,30 +226,48 @@ fn restart_neither_skips_nor_repeats_the_wait() {
         assert_eq!(cluster.state(0), (0, -8 * DAY, true));
         cluster.run(20 * MINUTE);
     }
-    assert_eq!(cluster.state(0), RIGHT);
+    cluster.run(HOUR);
+    cluster.restart(0, 0);
+    cluster.run(HOUR);
+    assert_eq!(cluster.state(0), (0, -8 * DAY + 12 * HOUR, true));
 }
 
 #[test]
-fn each_gap_gets_a_whole_wait_and_short_daily_runs_still_delete() {
+fn gap_is_credited_gradually_after_the_wait() {
     let mut cluster = Cluster::start(&[0]);
-    for _ in 0..30 {
-        cluster.true_ms += DAY;
-        cluster.restart(0, 0);
-        cluster.run(25 * MINUTE);
-        assert!((-6 * DAY..=-DAY).contains(&cluster.state(0).1), "{:?}", cluster.state(0));
+    cluster.restart(0, 8 * DAY);
+    for (duration_ms, credited_ms) in [(HOUR, 0), (MINUTE, 6 * MINUTE), (4 * HOUR - MINUTE, DAY)] {
+        cluster.run(duration_ms);
+        assert_eq!(cluster.state(0), (8 * DAY, credited_ms, true));
     }
+    let problem = cluster.brokers[0].clock.deletion_problem().unwrap();
+    assert!(problem.contains("catches up"), "{problem}");
+    cluster.restart(0, 0);
+    cluster.poll();
+    assert_eq!(cluster.state(0).1, 0, "a corrected clock stops the deletion at once");
 }
 
 #[test]
-fn nearly_full_disk_ends_the_wait_but_replaces_no_majority() {
-    for (silent, error_ms) in [(0, DAY), (2, 0)] {
-        let mut cluster = Cluster::start(&[0]);
-        cluster.restart(0, DAY);
-        cluster.brokers[0].clock.update(&ClockPoll {
-            silent,
-            is_disk_nearly_full: true,
-            ..ClockPoll::default()
-        });
-        assert_eq!(cluster.state(0).1, error_ms);
+fn suspension_earns_no_credit() {
+    let mut cluster = Cluster::start(&[0]);
+    cluster.true_ms += 8 * DAY;
+    cluster.restart(0, 0);
+    cluster.run(HOUR);
+    cluster.true_ms += DAY;
+    cluster.brokers[0].machine.suspend(Duration::from_secs(86_400));
+    cluster.poll();
+    assert_eq!(cluster.state(0).1, -8 * DAY + 6 * MINUTE);
+}
+
+#[test]
+fn each_gap_gets_a_whole_wait_and_a_working_day_catches_up() {
+    let mut cluster = Cluster::start(&[0]);
+    for _ in 0..3 {
+        cluster.true_ms += 16 * HOUR;
+        cluster.restart(0, 0);
+        cluster.run(HOUR);
+        assert_eq!(cluster.state(0), (0, -16 * HOUR, true));
+        cluster.run(7 * HOUR);
+        assert_eq!(cluster.state(0), RIGHT);
     }
 }

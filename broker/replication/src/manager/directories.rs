@@ -110,11 +110,6 @@ impl Replicas {
         Some(inner.retention_interval)
     }
 
-    /// Whether a data directory is nearly full. Queries the file systems.
-    pub fn is_nearly_full(&self) -> bool {
-        self.inner.stores.all().any(|store| store.space_shortfall() > 0)
-    }
-
     /// Whether all data directories have failed.
     pub fn has_failed(&self) -> bool {
         self.inner.stores.failure().is_some()
