@@ -47,7 +47,7 @@ impl Settings {
             lag_max_ms: config.compaction_lag_max_ms,
             delete_retention_ms: config.delete_retention_ms,
         });
-        // Only closed segments are compacted, so a segment must not stay open longer than the maximum compaction lag.
+        // A segment is compacted only once its last record has the minimum lag, so it takes no appends after the maximum.
         let lag_max_ms = config.compaction_lag_max_ms.filter(|_| cleanup.compact);
         let keys = config.validates_key_schema;
         let values = config.validates_value_schema;

@@ -199,6 +199,12 @@ impl Log {
             state.epochs.assign(epoch, base.max(state.start));
             state.epoch_frame_due = true;
         }
+        // The compactor watches a log with a maximum lag for as long as it has uncompacted records.
+        let has_lag_max =
+            state.options.compaction.as_ref().is_some_and(|options| options.lag_max_ms.is_some());
+        if has_lag_max && !state.has_uncompacted() {
+            self.engine.work.schedule_compaction(self.core.id);
+        }
         state.record_batch(batch.header(), Marker::parse(batch.header(), batch.body()), now_ms);
         state.update_recent_snapshots(batch.total_bytes() as u64);
         if self.engine.has_bug(StoreBug::StableAtMarkerAppend) {

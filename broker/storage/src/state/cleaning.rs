@@ -43,6 +43,11 @@ impl LogState {
         if self.compacted_to > self.start { self.compacted_to } else { Offset::ZERO }
     }
 
+    /// Returns whether the log has records that no compaction round has reached.
+    pub(crate) fn has_uncompacted(&self) -> bool {
+        self.end > self.compacted_to.max(self.round_to).max(self.start)
+    }
+
     /// Records that a checkpoint with the present `compacted_to` is being written.
     pub(crate) fn plan_cleaning(&mut self) {
         self.cleaning.planned = self.compacted_end();

@@ -2,6 +2,7 @@
 
 mod floor;
 mod full_disk;
+mod idle;
 mod lost_offsets;
 mod moved_batch;
 mod races;

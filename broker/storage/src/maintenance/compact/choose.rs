@@ -31,7 +31,7 @@ pub(super) enum Decision {
     Due(Candidate),
     /// Time or the high watermark may make it due.
     Later,
-    /// Only another segment, floor or target may make it due.
+    /// Only an append, a floor or a target may make it due.
     Idle,
 }
 
@@ -48,9 +48,13 @@ struct SegmentInfo {
 pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Decision {
     let Some(options) = &state.options.compaction else { return Decision::Idle };
     let Some((active, closed)) = state.segments.split_last() else { return Decision::Idle };
-    // Replicas roll at different offsets. On an idle partition the active segment would hold the floor back indefinitely.
-    let includes_active =
-        active.bytes > 0 && cleaning.target.max(state.compacted_to) > active.base.max(state.start);
+    let compacted_to = state.compacted_to.max(state.round_to);
+    // On an idle partition no append closes the active segment. It would hold back the floor, and exceed the maximum lag.
+    let is_targeted = cleaning.target.max(state.compacted_to) > active.base.max(state.start);
+    let lag_max_ms = options.lag_max_ms.filter(|_| state.has_uncompacted());
+    let is_overdue =
+        lag_max_ms.is_some_and(|lag_max_ms| is_older(active.first_append_ms, lag_max_ms, now_ms));
+    let includes_active = active.bytes > 0 && (is_targeted || is_overdue);
     let infos: Vec<SegmentInfo> = (if includes_active { state.segments.as_slice() } else { closed })
         .iter()
         .map(|segment| SegmentInfo {
@@ -60,7 +64,6 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
             last_append_ms: segment.index.last_append_ms(),
         })
         .collect();
-    let compacted_to = state.compacted_to.max(state.round_to);
     let bound = state.producers.transactions.decided_below(state.high_watermark);
     let by_records = decide_by_ratio_and_lag(&infos, compacted_to, bound, options, now_ms);
     if matches!(by_records, Decision::Due(_)) {
@@ -80,6 +83,7 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
             Decision::Due(Candidate::lowest_priority(state.compacted_to, true))
         }
         Some(tombstones) if tombstones.has_pending_expiry(now_ms) => Decision::Later,
+        _ if lag_max_ms.is_some() => Decision::Later,
         _ => by_records,
     }
 }

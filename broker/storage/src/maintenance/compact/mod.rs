@@ -14,7 +14,8 @@
 //! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor ([`crate::state::cleaning`]).
 //! * Aborted records are dropped, and committed ones lose their transactional attribute. A marker is dropped only below
 //!   the cleaning floor, because a replica that still has the records needs it.
-//! * Records at or above the last stable offset are not compacted. Neither is the active segment, unless the cleaning target lies in it: then the round closes it.
+//! * Records at or above the last stable offset are not compacted. Neither is the active segment, unless the cleaning target lies in
+//!   it or it has exceeded the maximum lag: then the round closes it.
 //! * Some batches are kept even if they become empty: the last five of each known producer; the first of every leader
 //!   epoch, from which a replica learns where the epoch began; and the last of every segment, so that every offset lies
 //!   in or before a batch of its segment.
