@@ -31,7 +31,10 @@ mod import;
 mod partition;
 mod topics;
 
-pub use cairn_proto::record::import::{AbortedFilter, AbortedTransaction, SourceBatches};
+pub use cairn_proto::record::{
+    Arrival,
+    import::{AbortedFilter, AbortedTransaction, SourceBatches},
+};
 pub use fetch::{Fetch, Fetched};
 pub use import::Import;
 pub use partition::{Partition, PartitionError};

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+mod arrival;
 #[doc(hidden)]
 pub mod dead_letter;
 pub mod framing;

@@ -121,6 +121,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
     let directories = Scenario { several_directories: true, ..plain };
     let recovery = Scenario { after_rebuild: Some(AfterRebuild::QuorumRecovery), ..plain };
     let links = Scenario { link: true, ..plain };
+    let retention = Scenario { wrong_clock: true, wrong_timestamps: true, ..plain };
     let scenarios = [
         ("transactions", transactions),
         ("cut-off", cut_off),
@@ -133,6 +134,8 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("queues-cut-off", queues(cut_off)),
         ("wrong-clock", Scenario { wrong_clock: true, ..Scenario::default() }),
         ("wrong-clock-tiering", Scenario { wrong_clock: true, tiering: true, ..Scenario::default() }),
+        ("retention", retention),
+        ("retention-tiering", tiered(retention)),
         ("queues-stalled", queues(Scenario { stalled_metadata: true, ..transactions })),
         ("queues-cut-link", queues(Scenario { lasting_fault: Some(LastingFault::CutLink), ..transactions })),
         ("queues-frozen", queue_fault(QueueFault::FrozenCoordinator)),

@@ -1,5 +1,6 @@
 //! `cairn link` between two brokers. The source is read through gRPC, and through its Kafka listener.
 
+mod ages;
 mod going_back;
 mod handover;
 mod quotas;

@@ -49,6 +49,7 @@ pub use options::{
     WriteBufferOptions,
     setup::{CommitDriver, StoreSetup},
 };
+pub use state::arrival::arrival_of_stored;
 pub use state::cleaning::Cleaning;
 pub use state::producers::ProducerInfo;
 pub use state::transactions::{AbortedTransaction, OpenTransaction};
@@ -83,6 +84,8 @@ pub struct ReadRun {
     pub bytes: Bytes,
     /// Offset to continue from: the end of the last batch of `bytes`, or the wanted offset if empty.
     pub next_offset: Offset,
+    /// When the batches arrived; `None` if there are none.
+    pub arrival: Option<cairn_record::Arrival>,
 }
 
 /// The result of a timestamp lookup.

@@ -77,6 +77,7 @@ impl Fetched {
         });
         let mut source = SourceBatches::new(response.batches, aborted.collect());
         source.is_from_cairn = true;
+        source.arrival = response.arrival.map(Into::into);
         Self {
             source,
             next_offset,

@@ -161,6 +161,7 @@ impl Link {
             is_from_cairn: source.is_from_cairn,
             aborted_producer_ids: source.aborted.iter().map(|aborted| aborted.producer_id).collect(),
             aborted_first_offsets: source.aborted.iter().map(|aborted| aborted.first_offset).collect(),
+            arrival: source.arrival.map(Into::into),
             batches: source.batches.clone(),
         }
     }

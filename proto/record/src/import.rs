@@ -10,8 +10,8 @@
 mod trim;
 
 use crate::{
-    Batch, BatchError, BatchHeader, DecompressLimit, HEADER_BYTES, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
-    NO_SEQUENCE, NO_TIMESTAMP_MS, StampedBatch,
+    Arrival, Batch, BatchError, BatchHeader, DecompressLimit, HEADER_BYTES, NO_PRODUCER_EPOCH,
+    NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP_MS, StampedBatch,
     header::{MAGIC, TRANSACTIONAL_BIT},
     retain::assemble,
 };
@@ -78,6 +78,8 @@ pub struct SourceBatches {
     pub is_compacted: bool,
     /// Whether the source is a Cairn cluster.
     pub is_from_cairn: bool,
+    /// When the batches arrived at the source, which only Cairn reports. Without it, the copy ages by their timestamps.
+    pub arrival: Option<Arrival>,
 }
 
 impl SourceBatches {

@@ -18,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod arrival;
 mod batch;
 mod bounded;
 mod builder;
@@ -42,6 +43,7 @@ pub mod subject;
 mod validate;
 mod varint;
 
+pub use arrival::Arrival;
 pub use batch::Batch;
 pub use builder::{BatchBuilder, BatchOptions, HeaderRef};
 pub use checksum::{Crc32c, crc32c};

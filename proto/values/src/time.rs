@@ -110,8 +110,7 @@ pub fn strict_timestamp_ms(text: &str, now_ms: i64) -> Result<i64, ValueError> {
 pub fn seconds_warning(timestamp_ms: i64) -> Option<String> {
     (1_000_000_000..10_000_000_000).contains(&timestamp_ms).then(|| {
         format!(
-            "the timestamp {timestamp_ms} looks like seconds: as milliseconds it is in 1970, so retention may delete the \
-             record at once; write {timestamp_ms}000"
+            "the timestamp {timestamp_ms} looks like seconds: as milliseconds it is in 1970; write {timestamp_ms}000"
         )
     })
 }

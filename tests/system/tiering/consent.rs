@@ -2,8 +2,12 @@
 
 use super::{Tiered, expect_records, produce, tiered_topic};
 use anyhow::{Result, ensure};
-use cairn_client::{NewTopic, Record};
+use cairn_client::{
+    NewTopic,
+    link::{Import, Partition, SourceBatches},
+};
 use cairn_proto::kafka::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
+use cairn_proto::record::{Batch, BatchBuilder, BatchOptions};
 use cairn_tests::{http::Http, kafka::KafkaConnection, waiting::eventually};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
@@ -51,18 +55,26 @@ async fn omitted_line_or_reset_does_not_turn_tiering_off() -> Result<()> {
 }
 
 /// Creates a topic without a time limit. Each of its three partitions has two records from 2001, and then a new one.
+/// Only a link's copies can be older than the cluster.
 async fn create_aged(tiered: &Tiered, name: &str) -> Result<()> {
-    let topic = NewTopic::named(name).partitions(3).config("retention.ms", "-1");
-    tiered.client.admin().create_topic(topic).await?;
-    let producer = tiered.client.producer().build().await?;
-    for partition in 0..3 {
-        let record = || Record::to(name).partition(partition).value("v");
-        for record in
-            [record().timestamp_ms(1_000_000_000_000), record().timestamp_ms(1_000_000_000_000), record()]
-        {
-            producer.send_and_wait(record).await?;
-        }
+    let link = tiered.client.link("old");
+    link.create_topic(NewTopic::named(name).partitions(3).config("retention.ms", "-1")).await?;
+    let topic_id = tiered.client.admin().describe_topic(name).await?.summary.topic_id;
+    link.ends(name, &topic_id).await?;
+    let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
+    let mut batches = Vec::new();
+    for (offset, timestamp_ms) in (0..).zip([1_000_000_000_000, 1_000_000_000_000, now_ms]) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(timestamp_ms, None, Some(b"v"), &[])?;
+        batches.push(Batch::parse(builder.finish()?)?.stamp(offset, 0, None).to_bytes());
     }
+    let source = SourceBatches::new(batches.concat().into(), Vec::new());
+    let imports = [0, 1, 2]
+        .map(|partition| Import::new(Partition::new(name, &topic_id, partition), 0, 0, source.clone()));
+    for imported in link.import(&imports).await {
+        imported?;
+    }
+    link.promote(name, &topic_id).await?;
     Ok(())
 }
 

@@ -112,6 +112,7 @@ impl Fixture {
             aborted: self.aborted.clone(),
             log_start: Offset::ZERO,
             leader_epoch: LeaderEpoch(0),
+            arrival: None,
         }
     }
 

@@ -170,6 +170,7 @@ impl FetchTask {
                     log_start_offset: read.log_start.get(),
                     leader_epoch: read.leader_epoch.get(),
                     aborted: convert::aborted(&read.aborted),
+                    arrival: read.arrival.map(Into::into),
                     batches: match (&self.progress, self.services.broker.tier()) {
                         (Some(progress), Some(tier)) if is_remote => {
                             progress.track_remote(read.batches, tier)

@@ -154,6 +154,7 @@ fn parse_request(request: v1::ImportRequest) -> Result<ImportRequest, InvalidFie
     source.gap_end = convert::offset("gap_end", request.gap_end)?.get();
     source.is_compacted = request.is_compacted;
     source.is_from_cairn = request.is_from_cairn;
+    source.arrival = request.arrival.map(Into::into);
     Ok(ImportRequest {
         partition: convert::topic_partition(&request.topic_id, request.partition)?,
         leader_epoch: convert::epoch("leader_epoch", request.leader_epoch)?,

@@ -92,6 +92,7 @@ pub(crate) fn encode_push(push: Push) -> wire::Push {
                 cleaning_target: records.cleaning.target.get(),
                 tombstones_dropped_below: records.cleaning.dropped_below.get(),
                 probe: records.probe,
+                arrival: records.arrival.map(Into::into),
             };
             (records.stream_id, What::Records(content), records.batches)
         }
@@ -136,6 +137,7 @@ pub(crate) fn decode_push(message: wire::Push) -> Result<Push, InvalidMessage> {
             from: offset("from", records.from)?,
             next_offset: offset("next_offset", records.next_offset)?,
             batches: message.batches,
+            arrival: records.arrival.map(Into::into),
             probe: records.probe,
             high_watermark: offset("high_watermark", records.high_watermark)?,
             log_start: offset("log_start", records.log_start)?,
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn cleaning_offsets_arrive_as_sent_and_are_zero_when_absent() {
+    fn optional_fields_of_a_push_arrive_as_sent_and_have_defaults() {
         let records = wire::Records::default();
         let content = Some(wire::push::What::Records(records));
         let old = wire::Push {
@@ -228,9 +230,10 @@ mod tests {
             batches: bytes::Bytes::new(),
         };
         let Ok(Push::Records(received)) = decode_push(old) else { panic!("records were sent") };
-        assert_eq!(received.cleaning, Cleaning::default());
+        assert_eq!((received.cleaning, received.arrival), (Cleaning::default(), None));
+        let arrival = Some(cairn_proto::record::Arrival::new(1, 2, 3, 4));
         let cleaning = Cleaning { floor: Offset(3), target: Offset(4), dropped_below: Offset(5) };
-        let sent = Push::Records(PushedRecords { cleaning, probe: 11, ..received });
+        let sent = Push::Records(PushedRecords { cleaning, arrival, probe: 11, ..received });
         assert_eq!(decode_push(encode_push(sent.clone())), Ok(sent));
     }
 

@@ -1,6 +1,7 @@
 //! The partitions of several brokers, with one metadata state and one clock. The test moves the connection messages
 //! itself, so it controls what each broker receives and when.
 
+mod ages;
 mod data_loss;
 mod deleting;
 mod disk_stall;

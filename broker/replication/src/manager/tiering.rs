@@ -9,7 +9,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset, TopicPartition},
 };
-use cairn_record::Batch;
+use cairn_record::{Arrival, Batch};
 use cairn_storage::{CompactionPause, Log, LogOptions, UploadRange};
 use std::{ops::Range, sync::atomic::Ordering};
 
@@ -124,7 +124,7 @@ impl Replicas {
         self.partition(partition)?.truncate_for_backup(leader_epoch, end, backup_start)
     }
 
-    /// Appends batches of a backup at their own offsets. The caller has verified them. Blocking.
+    /// Appends batches of a backup at their own offsets, with their age. The caller has verified them. Blocking.
     ///
     /// # Errors
     /// This broker was not elected in that epoch, the partition neither is being restored nor waits for its backup, or the log
@@ -134,10 +134,11 @@ impl Replicas {
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
         batches: &[Batch],
+        arrival: Option<Arrival>,
     ) -> Result<(), ProduceError> {
         let table = &self.inner.table;
         let partition = table.get(partition).ok_or(ProduceError::UnknownPartition)?;
-        let appended = partition.append_restored(leader_epoch, batches);
+        let appended = partition.append_restored(leader_epoch, batches, arrival);
         table.track_retention(&partition);
         table.request_maintenance();
         appended

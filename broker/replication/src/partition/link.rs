@@ -9,7 +9,8 @@
 
 use super::{Accepted, Effects, Partition, Role, append::produce_error};
 use crate::{
-    Acks, ImportRequest, LinkRejection, OnProduced, ProduceError, TransactionalWriter, setup::is_planted,
+    Acks, ImportRequest, LinkRejection, OnProduced, ProduceError, TransactionalWriter,
+    protocol::imported_age::estimate_arrival, setup::is_planted,
 };
 use cairn_base::ids::{LeaderEpoch, Offset, ProducerId};
 use cairn_metadata::TopicLink;
@@ -122,9 +123,15 @@ impl Partition {
         let base_offset = log.end();
         let appended_count =
             || batches.partition_point(|batch| batch.header().next_offset() <= log.end().get());
-        let mut result = log.append_imported(&batches);
+        let arrival = request.source.arrival.or_else(|| {
+            let headers = batches.iter().map(StampedBatch::header);
+            let timestamps =
+                headers.filter(|header| header.record_count > 0).map(|header| header.max_timestamp_ms);
+            estimate_arrival(timestamps, &self.settings().log, self.shared.clock.wall_ms())
+        });
+        let mut result = log.append_imported(&batches, arrival);
         if matches!(result, Err(AppendError::NoSpace(_))) && self.free_space_for_append() {
-            result = log.append_imported(batches.split_at(appended_count()).1);
+            result = log.append_imported(batches.split_at(appended_count()).1, arrival);
         }
         for batch in batches.iter().take(appended_count()) {
             let records = i64::from(batch.header().record_count);

@@ -11,6 +11,7 @@ use super::{Partition, Role};
 use crate::{FetchError, Isolation, setup::is_planted};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_record::Arrival;
 use cairn_storage::{AbortedTransaction, Log, ReadError, Residency};
 use records::read_with_aborted;
 
@@ -41,6 +42,8 @@ pub struct Read {
     /// Empty at the high watermark. Every batch has records, unless none remain below the high watermark: then this is
     /// one empty batch.
     pub batches: Bytes,
+    /// When the batches arrived, for a link to pass on.
+    pub arrival: Option<Arrival>,
     /// The offset for the next read.
     pub next_offset: Offset,
     /// The exclusive end of what is committed.
@@ -131,8 +134,8 @@ impl Partition {
         let last_stable_offset = log.stable_offset(high_watermark);
         let is_committed = request.isolation == Isolation::ReadCommitted;
         let bound = if is_committed { last_stable_offset } else { high_watermark };
-        let (batches, next_offset, aborted) = if offset >= bound || request.bytes_max == 0 {
-            (Bytes::new(), offset, Vec::new())
+        let (batches, arrival, next_offset, aborted) = if offset >= bound || request.bytes_max == 0 {
+            (Bytes::new(), None, offset, Vec::new())
         } else {
             let run = read_with_aborted(log, request, bound, residency);
             let (run, aborted) = run.map_err(|error| match self.client_read_error(error) {
@@ -141,10 +144,11 @@ impl Partition {
                 error => error,
             })?;
             assert!(run.next_offset <= high_watermark, "I28: read up to {:?}", run.next_offset);
-            (run.bytes, run.next_offset, aborted)
+            (run.bytes, run.arrival, run.next_offset, aborted)
         };
         Ok(Read {
             batches,
+            arrival,
             next_offset,
             high_watermark,
             last_stable_offset,

@@ -254,7 +254,7 @@ impl Partition {
         residency: Residency,
         run: ReadRun,
     ) -> SendOutcome {
-        let ReadRun { bytes: batches, next_offset } = run;
+        let ReadRun { bytes: batches, next_offset, arrival } = run;
         if residency == Residency::MayBlock {
             self.traffic.count_cold_read(batches.len());
         }
@@ -309,6 +309,7 @@ impl Partition {
             from,
             next_offset,
             batches,
+            arrival,
             high_watermark,
             log_start,
             start_cause,

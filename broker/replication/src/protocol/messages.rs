@@ -4,6 +4,7 @@ use super::fair_queue::Scheduled;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 use cairn_metadata::Command;
+use cairn_record::Arrival;
 use cairn_storage::{Cleaning, DeletionCause};
 
 /// Identifies the replication stream that a message belongs to.
@@ -103,6 +104,8 @@ pub struct PushedRecords {
     pub next_offset: Offset,
     /// Whole batches, with the offsets and epochs of the leader's log. May be empty.
     pub batches: Bytes,
+    /// When the batches arrived. `None` if there are none, or from a build that does not send it.
+    pub arrival: Option<Arrival>,
     /// The leader's high watermark.
     pub high_watermark: Offset,
     /// The leader's log start.

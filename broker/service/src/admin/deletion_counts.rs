@@ -11,7 +11,7 @@ use cairn_proto::internal_v1::{
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Isolation, OffsetQuery, PartitionStatus};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 /// How long a change of settings waits for the counts.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,23 +101,27 @@ impl Admin {
             let pointer = image.tiering.pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
             let mut end = offset.unwrap_or(status.high_watermark);
             if let DeletionRule::OlderThan(ms) = rule {
-                // The lookup stops at a timestamp in the future, for which retention uses the time of the append.
-                let is_expired =
-                    |time_ms: Option<i64>| time_ms.is_some_and(|time_ms| time_ms < now_ms.saturating_sub(ms));
-                let has_expired_object =
-                    pointer.is_some_and(|pointer| is_expired(pointer.oldest_timestamp_ms));
-                if has_expired_object && end <= status.log_start {
-                    end = status.local_start;
-                }
-                end = end
-                    .max(self.replicas.expired_below(partition, ms).unwrap_or_default())
-                    .min(status.high_watermark);
+                let limit_ms = now_ms.saturating_sub(ms);
+                let oldest_object_ms = pointer.and_then(|pointer| pointer.oldest_timestamp_ms);
+                let remote =
+                    oldest_object_ms.filter(|oldest_ms| *oldest_ms < limit_ms).map(|_| status.local_start);
+                let local = self.replicas.log(partition).and_then(|log| log.arrived_before(limit_ms));
+                let expired = self.replicas.expired_below(partition, ms).unwrap_or_default();
+                let possible = expired..local.max(remote).unwrap_or_default();
+                end = aged_end(possible, end, status.log_start).min(status.high_watermark);
             }
             Some(count_records(rule, &status, pointer, end))
         };
         let counts = queries.into_iter().map(|query| DeletionCount { records: query.and_then(&mut count) });
         DeletionCounts { counts: counts.collect() }
     }
+}
+
+/// Estimates the end of the records that arrived too long ago. Segments and objects show only that it lies in `possible`, so the
+/// first offset with a young timestamp narrows it down, unless that would count nothing: timestamps may lie in the future.
+fn aged_end(possible: Range<Offset>, by_timestamp: Offset, log_start: Offset) -> Offset {
+    let end = if by_timestamp > log_start { by_timestamp.min(possible.end) } else { possible.end };
+    end.max(possible.start)
 }
 
 /// `end` is the first offset that is young enough for an age limit, and otherwise the high watermark. `RemoteOnly` ignores it.
@@ -172,4 +176,19 @@ fn decode(query: &DeletionQuery) -> Option<Query> {
         None => DeletionRule::Any,
     };
     Some((TopicPartition { topic, partition: PartitionIndex(query.partition) }, rule))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_only_narrow_what_the_arrival_times_allow() {
+        let end = |from, to, by_timestamp| {
+            aged_end(Offset(from)..Offset(to), Offset(by_timestamp), Offset(5)).get()
+        };
+        assert_eq!(end(0, 0, 90), 0, "new records with old timestamps");
+        assert_eq!([end(20, 40, 90), end(20, 40, 30), end(20, 40, 10)], [40, 30, 20]);
+        assert_eq!(end(0, 40, 5), 40, "old records with timestamps in the future");
+    }
 }

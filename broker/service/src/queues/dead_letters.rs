@@ -203,6 +203,7 @@ impl DeadLetterSender {
             aborted: Vec::new(),
             log_start: next_offset,
             leader_epoch,
+            arrival: None,
         })
     }
 

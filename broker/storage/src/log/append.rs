@@ -11,7 +11,7 @@ use crate::{
     journal::{BatchLocation, frame::FrameBody},
     options::StoreBug,
     segment::{Segment, files::OpenSegment, write_buffer::BufferLease},
-    state::{LogState, producers::SequenceCheck, retention::is_in_future},
+    state::{LogState, arrival::AppendTime, producers::SequenceCheck, retention::is_in_future},
 };
 use cairn_base::{
     ids::{LeaderEpoch, LogId, Offset},
@@ -92,7 +92,7 @@ impl Log {
         let append_time_ms = state.options.stamp_append_time.then_some(now_ms);
         let stamped = batch.stamp(end.get(), epoch.get(), append_time_ms);
         let claim = claim.or_else(|| marker_claim(&state, header));
-        self.write(&mut state, stamped, claim, now_ms)?;
+        self.write(&mut state, stamped, claim, AppendTime::at(now_ms))?;
         Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
     }
 
@@ -108,7 +108,7 @@ impl Log {
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
         let end = state.end;
-        self.reserve_position(&mut state, end, bytes as u64, None, now_ms)?;
+        self.reserve_position(&mut state, end, bytes as u64, None, AppendTime::at(now_ms))?;
         Ok(())
     }
 
@@ -126,12 +126,12 @@ impl Log {
         locked: &mut MutexGuard<'_, LogState>,
         batch: StampedBatch,
         claim: Option<Claim>,
-        now_ms: i64,
+        time: AppendTime,
     ) -> Result<(), AppendError> {
         let engine = &self.engine;
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
-        let (open, position) = self.reserve_position(locked, base, bytes, claim, now_ms)?;
+        let (open, position) = self.reserve_position(locked, base, bytes, claim, time)?;
         let location = self.location_in(locked, &open);
         let may_bypass = engine.options.write_buffer.for_leaders && !location.is_deferrable();
         let lease = may_bypass.then(|| self.buffer_lease(locked, &open, bytes)).flatten();
@@ -142,7 +142,7 @@ impl Log {
         // meanwhile, and bytes after the log end are not visible.
         let written = MutexGuard::unlocked(locked, || open.append(lease, position, &parts));
         written.map_err(|error| engine.fail(error))?;
-        self.record_append(locked, batch, location, now_ms)
+        self.record_append(locked, batch, location, time)
     }
 
     /// Returns the location of a batch that is about to be written to the active segment. A deferrable batch must not go
@@ -189,7 +189,7 @@ impl Log {
         state: &mut LogState,
         batch: StampedBatch,
         location: BatchLocation,
-        now_ms: i64,
+        time: AppendTime,
     ) -> Result<(), AppendError> {
         let base = Offset(batch.header().base_offset);
         let (segment_base, position) =
@@ -205,7 +205,7 @@ impl Log {
         if has_lag_max && !state.has_uncompacted() {
             self.engine.work.schedule_compaction(self.core.id);
         }
-        state.record_batch(batch.header(), Marker::parse(batch.header(), batch.body()), now_ms);
+        state.record_batch_at(batch.header(), Marker::parse(batch.header(), batch.body()), time);
         state.update_recent_snapshots(batch.total_bytes() as u64);
         if self.engine.has_bug(StoreBug::StableAtMarkerAppend) {
             state.producers.transactions.on_high_watermark(Offset(i64::MAX));
@@ -241,10 +241,10 @@ impl Log {
         base: Offset,
         bytes: u64,
         claim: Option<Claim>,
-        now_ms: i64,
+        time: AppendTime,
     ) -> Result<(Arc<OpenSegment>, u64), AppendError> {
         let engine = &self.engine;
-        let mut allocate = |on_reserve| self.allocate_position(state, base, bytes, on_reserve, now_ms);
+        let mut allocate = |on_reserve| self.allocate_position(state, base, bytes, on_reserve, time);
         let mut allocated = match engine.options.reserve_for_appends {
             true => engine.reserve.with_space(|| allocate(false)),
             false => allocate(false),
@@ -265,7 +265,7 @@ impl Log {
         base: Offset,
         bytes: u64,
         on_reserve: bool,
-        now_ms: i64,
+        time: AppendTime,
     ) -> DiskResult<(Arc<OpenSegment>, u64)> {
         let engine = &*self.engine;
         let log = self.core.id;
@@ -274,7 +274,7 @@ impl Log {
         let rolls = state
             .segments
             .last()
-            .is_none_or(|active| must_roll(state, active, bytes, now_ms) || is_far(active));
+            .is_none_or(|active| must_roll(state, active, base, bytes, time) || is_far(active));
         let open = if rolls { None } else { active_file(engine, log, state)? };
         let needs_free_space = !on_reserve
             && (open.is_none() || state.segments.last().is_some_and(|active| active.needs_space(bytes)));
@@ -297,7 +297,7 @@ impl Log {
             allocate(active, &open)?;
             return Ok((open, active.bytes));
         }
-        let (mut segment, open) = new_segment(engine, log, state, base, now_ms)?;
+        let (mut segment, open) = new_segment(engine, log, state, base, time.first_ms)?;
         allocate(&mut segment, &open)?;
         state.snapshot_producers();
         state.segments.push(segment);
@@ -331,17 +331,20 @@ pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), Append
     Ok(())
 }
 
-/// Returns the free bytes in the segment that will receive a batch of `bytes`, before that batch is added.
-pub(super) fn segment_room_bytes(state: &LogState, bytes: u64, now_ms: i64) -> u64 {
-    let active = state.segments.last().filter(|active| !must_roll(state, active, bytes, now_ms));
+/// Returns the free bytes in the segment that will receive a batch of `bytes` at `base`, before that batch is added.
+pub(super) fn segment_room_bytes(state: &LogState, base: Offset, bytes: u64, time: AppendTime) -> u64 {
+    let active = state.segments.last().filter(|active| !must_roll(state, active, base, bytes, time));
     state.options.segment_bytes.min(SEGMENT_BYTES_LIMIT) - active.map_or(0, |active| active.bytes)
 }
 
-fn must_roll(state: &LogState, active: &Segment, bytes: u64, now_ms: i64) -> bool {
+fn must_roll(state: &LogState, active: &Segment, base: Offset, bytes: u64, time: AppendTime) -> bool {
     let options = &state.options;
     let full = active.bytes.saturating_add(bytes) > options.segment_bytes.min(SEGMENT_BYTES_LIMIT);
-    let old = options.segment_ms.is_some_and(|limit| now_ms.saturating_sub(active.first_append_ms) > limit);
-    full || old || state.roll_due || is_in_future(active.index.last_append_ms(), now_ms)
+    let old =
+        options.segment_ms.is_some_and(|limit| time.first_ms.saturating_sub(active.first_append_ms) > limit);
+    // In one segment with newer records, a copy would outlive its source.
+    let source_rolled = active.bytes > 0 && active.base < time.segment_base && time.segment_base <= base;
+    full || old || source_rolled || state.roll_due || is_in_future(active.index.last_append_ms(), time.now_ms)
 }
 
 /// Returns the active segment's file, or `None` if it is missing and a new segment must begin. After recovery, the
@@ -364,10 +367,10 @@ fn new_segment(
     log: LogId,
     state: &mut LogState,
     base: Offset,
-    now_ms: i64,
+    first_append_ms: i64,
 ) -> DiskResult<(Segment, Arc<OpenSegment>)> {
     engine.files.ensure_directory(log, &mut state.has_directory)?;
-    let mut segment = Segment::new(base, engine.options.index_interval_bytes, now_ms);
+    let mut segment = Segment::new(base, engine.options.index_interval_bytes, first_append_ms);
     let open = engine.files.create_segment(log, segment.id())?;
     state.dir_changes += 1;
     segment.open = Arc::downgrade(&open);

@@ -9,11 +9,15 @@ use super::{
     append::{check_open, marker_claim, segment_room_bytes},
 };
 use crate::{
-    AppendError, Appended, engine::reserve::Claim, journal::BatchLocation, load::Work, options::StoreBug,
-    state::LogState,
+    AppendError, Appended,
+    engine::reserve::Claim,
+    journal::BatchLocation,
+    load::Work,
+    options::StoreBug,
+    state::{LogState, arrival::AppendTime},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
-use cairn_record::{Batch, BatchHeader, StampedBatch};
+use cairn_record::{Arrival, Batch, BatchHeader, StampedBatch};
 use parking_lot::MutexGuard;
 
 /// Maximum number of batches per write. The log is locked while they are added to its state.
@@ -97,38 +101,61 @@ impl Log {
     /// # Errors
     /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
     pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
-        self.append_placed(batches, urgency)
+        self.append_copied(batches, urgency, None)
     }
 
-    /// Like [`Log::append_all_as_follower`], for a leader's imported batches. The caller has verified them.
+    /// Like [`Log::append_all_as_follower`]. With `arrival`, the batches keep the age that they have at their source.
     ///
     /// # Errors
     /// As [`Log::append_all_as_follower`].
-    pub fn append_imported(&self, batches: &[StampedBatch]) -> Result<(), AppendError> {
-        self.append_placed(batches, Urgency::Awaited)
+    pub fn append_copied(
+        &self,
+        batches: &[Batch],
+        urgency: Urgency,
+        arrival: Option<Arrival>,
+    ) -> Result<(), AppendError> {
+        self.append_placed(batches, urgency, arrival)
     }
 
-    fn append_placed<B: Placed>(&self, batches: &[B], urgency: Urgency) -> Result<(), AppendError> {
+    /// Like [`Log::append_copied`], for a leader's imported batches. The caller has verified them.
+    ///
+    /// # Errors
+    /// As [`Log::append_all_as_follower`].
+    pub fn append_imported(
+        &self,
+        batches: &[StampedBatch],
+        arrival: Option<Arrival>,
+    ) -> Result<(), AppendError> {
+        self.append_placed(batches, Urgency::Awaited, arrival)
+    }
+
+    fn append_placed<B: Placed>(
+        &self,
+        batches: &[B],
+        urgency: Urgency,
+        arrival: Option<Arrival>,
+    ) -> Result<(), AppendError> {
         let mut rest = batches;
         while let Some(first) = rest.first() {
             let first_bytes = first.header().total_bytes();
             self.engine.wait_for_room(first_bytes)?;
-            let now_ms = self.engine.clock.wall_ms();
+            let time = AppendTime::of_copy(arrival, self.engine.clock.wall_ms());
             let _write_guard = self.core.write_lock.lock();
             let mut state = self.core.state.lock();
             self.check_follows(&state, first.header())?;
             // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
             let journal_bytes = self.engine.batch_bytes_now() as u64;
-            let bytes_max = segment_room_bytes(&state, first_bytes as u64, now_ms).min(journal_bytes);
+            let base = Offset(first.header().base_offset);
+            let bytes_max = segment_room_bytes(&state, base, first_bytes as u64, time).min(journal_bytes);
             let mut length = run_length(rest, bytes_max);
-            let mut written = self.write_run(&mut state, rest.split_at(length).0, urgency, now_ms);
+            let mut written = self.write_run(&mut state, rest.split_at(length).0, urgency, time);
             // A marker may use the reserve, but only for itself.
             if matches!(written, Err(AppendError::NoSpace(_)))
                 && length > 1
                 && rest.iter().take(length).any(|batch| batch.header().is_control())
             {
                 length = 1;
-                written = self.write_run(&mut state, std::slice::from_ref(first), urgency, now_ms);
+                written = self.write_run(&mut state, std::slice::from_ref(first), urgency, time);
             }
             written?;
             rest = rest.split_at(length).1;
@@ -153,7 +180,7 @@ impl Log {
         state: &mut MutexGuard<'_, LogState>,
         run: &[B],
         urgency: Urgency,
-        now_ms: i64,
+        time: AppendTime,
     ) -> Result<(), AppendError> {
         let engine = &self.engine;
         let base = run.first().map_or(state.end, |first| Offset(first.header().base_offset));
@@ -163,7 +190,7 @@ impl Log {
             [batch] => marker_claim(state, batch.header()),
             _ => None,
         };
-        let (open, position) = self.reserve_position(state, base, bytes as u64, claim, now_ms)?;
+        let (open, position) = self.reserve_position(state, base, bytes as u64, claim, time)?;
         let is_large = bytes >= engine.options.journal.in_place_bytes_min / BACKLOG_SYNC_DIVISOR;
         let syncs = urgency == Urgency::Backlog && is_large && state.reused_by.is_none();
         let location = if syncs { BatchLocation::Synced } else { self.location_in(state, &open) };
@@ -190,7 +217,7 @@ impl Log {
         written.map_err(|error| engine.fail(error))?;
         // Queue the frames only after the sync, because those of a synced run hold no copy of their batches.
         for batch in run {
-            self.record_append(state, batch.to_stamped(), location.clone(), now_ms)?;
+            self.record_append(state, batch.to_stamped(), location.clone(), time)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::{
         layout::SegmentId,
         scan::{ByteRange, Pacing, Paging, Walk, WalkError},
     },
-    state::{LogState, load, tail_readers::TailPin},
+    state::{LogState, arrival::arrival_of_stored, load, tail_readers::TailPin},
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -31,6 +31,8 @@ pub(crate) struct ReadPlan {
     pub(crate) generation: u32,
     /// The segment's greatest timestamp, from its index.
     pub(super) max_timestamp_ms: i64,
+    first_append_ms: i64,
+    last_append_ms: i64,
     open: Option<Arc<OpenSegment>>,
     index: PlanIndex,
     byte_range: ByteRange,
@@ -105,7 +107,7 @@ impl Log {
             let bound = request.bound.min(load(&self.core.end));
             request = ReadRequest { bound, ..request };
             let Some(plan) = self.plan(request, paging)? else {
-                return Ok(ReadRun { bytes: Bytes::new(), next_offset: request.offset });
+                return Ok(ReadRun { bytes: Bytes::new(), next_offset: request.offset, arrival: None });
             };
             match self.execute(&plan, request) {
                 // The offsets below `next_offset` belong to no batch.
@@ -193,7 +195,11 @@ impl Log {
                 .filter(|base| *base >= plan.epoch_end || *base >= request.bound),
         };
         if let Some(offset) = continue_at {
-            return Ok(ReadRun { bytes: Bytes::new(), next_offset: offset.min(request.bound) });
+            return Ok(ReadRun {
+                bytes: Bytes::new(),
+                next_offset: offset.min(request.bound),
+                arrival: None,
+            });
         }
         let from = walk.position;
         let mut next_offset = request.offset;
@@ -213,7 +219,10 @@ impl Log {
             Some(pin) => pin.attach(bytes, next_offset),
             None => bytes,
         };
-        Ok(ReadRun { bytes, next_offset })
+        let arrival = (length > 0).then(|| {
+            arrival_of_stored(&*self.engine.clock, plan.base, plan.first_append_ms, plan.last_append_ms)
+        });
+        Ok(ReadRun { bytes, next_offset, arrival })
     }
 
     /// Adds one more batch to the run that began at `from`. Returns `false` if the run is complete.
@@ -315,6 +324,8 @@ impl ReadPlan {
             id: segment.id(),
             generation: segment.generation,
             max_timestamp_ms: segment.index.max_timestamp_ms(),
+            first_append_ms: segment.first_append_ms,
+            last_append_ms: segment.index.last_append_ms(),
             open: segment.opened(),
             index: if on_disk { PlanIndex::OnDisk } else { PlanIndex::Resolved },
             byte_range: ByteRange {

@@ -5,6 +5,7 @@ use super::Log;
 use crate::{
     AppendError, DeletionCause, LogOptions, TruncateError,
     journal::frame::FrameBody,
+    options::StoreBug,
     segment::layout::LogFile,
     state::{
         LogState,
@@ -169,6 +170,13 @@ impl Log {
         self.expired_locked(&self.core.state.lock(), options, bound)
     }
 
+    /// Returns the end of the oldest segments that may hold a record which arrived before `time_ms`.
+    pub fn arrived_before(&self, time_ms: i64) -> Option<Offset> {
+        let state = self.core.state.lock();
+        let older = state.segments.iter().take_while(|segment| segment.first_append_ms < time_ms);
+        older.last().map(|last| last.end)
+    }
+
     fn expired_locked(&self, state: &LogState, options: &LogOptions, bound: Offset) -> Option<Offset> {
         let mut infos: Vec<SegmentInfo> = state
             .segments
@@ -177,7 +185,10 @@ impl Log {
                 end: segment.end,
                 bytes: segment.bytes,
                 max_timestamp_ms: segment.index.max_timestamp_ms(),
-                last_append_ms: segment.index.last_append_ms(),
+                last_append_ms: match self.engine.has_bug(StoreBug::AgesByTimestamps) {
+                    true => segment.index.max_timestamp_ms(),
+                    false => segment.index.last_append_ms(),
+                },
             })
             .collect();
         let ages = options.retention_ms.and_then(|_| self.engine.clock.ages());

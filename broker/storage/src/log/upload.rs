@@ -20,7 +20,7 @@ pub struct UploadRange {
     pub aborted: Vec<AbortedTransaction>,
     /// The producer snapshot for a [`Log::reset`] to `end`.
     pub producers: Bytes,
-    /// No batch of the range was appended later than this, by the wall clock.
+    /// No batch of the range arrived later than this, by the wall clock.
     pub last_append_ms: i64,
 }
 
@@ -52,13 +52,15 @@ impl Log {
             }
             let Some(aborted) = self.aborted(from..end, version, Residency::MayBlock)? else { continue };
             let state = self.core.state.lock();
-            let last = state.segments.iter().find(|segment| segment.end >= end);
+            let holding = state.segments.iter().filter(|segment| from < segment.end && segment.base < end);
+            let last_append_ms =
+                holding.map(|segment| self.engine.corrected_ms(segment.index.last_append_ms())).max();
             // A deletion or a truncation has taken the range's epochs with it.
-            let Some(last) = last.filter(|_| state.start <= from) else { continue };
+            let is_intact = state.start <= from && state.segments.last().is_some_and(|last| end <= last.end);
+            let Some(last_append_ms) = last_append_ms.filter(|_| is_intact) else { continue };
             let first = state.epochs.epoch_at(from).map(|epoch| (epoch, from));
             let later = state.epochs.entries().iter().filter(|entry| from < entry.start && entry.start < end);
             let epochs = first.into_iter().chain(later.map(|entry| (entry.epoch, entry.start))).collect();
-            let last_append_ms = self.engine.corrected_ms(last.index.last_append_ms());
             let producers = self.snapshot_at(&state, end, RECENT_PRODUCERS_MAX);
             return Ok(UploadRange { runs, end, epochs, aborted, producers, last_append_ms });
         }

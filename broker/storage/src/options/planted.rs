@@ -50,6 +50,8 @@ pub enum StoreBug {
     AbortedSupersedes,
     /// The appends that end a transaction may not use the reserve.
     ReserveDeniedToTransactions,
+    /// Retention measures a segment's age from its records' timestamps.
+    AgesByTimestamps,
     /// A compacted file is installed although its source segments have changed.
     ChangedSourcesReplaced,
 }

@@ -148,7 +148,7 @@ impl Index {
         self.max_timestamp_ms
     }
 
-    /// Returns when the last batch was written, by the writing broker's wall clock; negative if there is none.
+    /// Returns a time by which all batches had arrived; negative if there is none.
     pub(crate) fn last_append_ms(&self) -> i64 {
         self.last_append_ms
     }
@@ -241,9 +241,9 @@ impl Index {
         found.map_or((self.base, 0), |entry| self.location_of(entry))
     }
 
-    /// Returns an empty index for the same segment.
+    /// Returns an empty index for the same segment. It keeps the append time, which the batches do not show.
     pub(crate) fn emptied(&self) -> Self {
-        Self::new(self.base, self.interval_bytes)
+        Self { last_append_ms: self.last_append_ms, ..Self::new(self.base, self.interval_bytes) }
     }
 
     /// Returns this index without its entries: the part that stays in memory for a sealed segment.

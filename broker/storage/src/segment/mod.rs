@@ -48,7 +48,7 @@ pub(crate) struct Segment {
     pub(crate) end: Offset,
     /// The published length.
     pub(crate) bytes: u64,
-    /// Wall-clock time of the first append.
+    /// When its first batch arrived, by the wall clock.
     pub(crate) first_append_ms: i64,
     /// Whether every batch begins at the offset where the previous one ends.
     pub(crate) gapless: bool,
@@ -202,12 +202,12 @@ impl Segment {
     }
 
     /// Records a batch that was written at the published end.
-    pub(crate) fn record_batch(&mut self, header: &BatchHeader, bytes: u64, now_ms: i64) {
+    pub(crate) fn record_batch(&mut self, header: &BatchHeader, bytes: u64, append_ms: i64) {
         let base = Offset(header.base_offset);
         let end = Offset(header.next_offset());
         assert!(base >= self.end && end > base, "a batch at {base} cannot follow {}", self.end);
         self.gapless &= base == self.end;
-        self.index.record(base, self.bytes, header.max_timestamp_ms, now_ms);
+        self.index.record(base, self.bytes, header.max_timestamp_ms, append_ms);
         self.recent.record(self.generation, base, self.bytes);
         self.index.record_offsets(self.bytes, base, end);
         self.bytes += bytes;

@@ -1,6 +1,7 @@
 //! A log's in-memory state, protected by its lock: segments, epochs and producers. Does no I/O. Appends, truncation,
 //! replay and checkpoints all change a log through this module, so recovery cannot drift from the live path.
 
+pub(crate) mod arrival;
 pub(crate) mod checkpoint;
 pub(crate) mod cleaning;
 pub(crate) mod codec;
@@ -17,6 +18,7 @@ use crate::{
     journal::frame::FrameBody,
     segment::{Segment, hole::Hole, layout::SegmentId, write_buffer::LogActivity},
 };
+use arrival::AppendTime;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::{BatchHeader, Marker};
 use cleaning::CleaningState;
@@ -187,12 +189,18 @@ impl LogState {
 
     /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
     pub(crate) fn record_batch(&mut self, header: &BatchHeader, marker: Option<Marker>, now_ms: i64) {
+        self.record_batch_at(header, marker, AppendTime::at(now_ms));
+    }
+
+    /// Like [`LogState::record_batch`], for a batch that may have arrived earlier. Its producer counts as active now.
+    pub(crate) fn record_batch_at(&mut self, header: &BatchHeader, marker: Option<Marker>, time: AppendTime) {
+        let now_ms = time.now_ms;
         let base = Offset(header.base_offset);
         let end = Offset(header.next_offset());
         let Some(segment) = self.segments.last_mut() else {
             panic!("a batch was written to a log without a segment");
         };
-        segment.record_batch(header, header.total_bytes() as u64, now_ms);
+        segment.record_batch(header, header.total_bytes() as u64, time.last_ms);
         let epoch = LeaderEpoch(header.leader_epoch);
         if self.epochs.latest().is_some_and(|latest| latest.epoch > epoch) {
             // The latest epoch never got a record, because this broker became a follower first. Replay reaches this

@@ -1,6 +1,6 @@
 //! Chooses the segments that retention deletes. Reads no clock and does no I/O. Only whole segments entirely below the
-//! high watermark are chosen (I39), oldest first. The active segment is chosen only if nothing was appended for the
-//! whole retention time.
+//! high watermark are chosen (I39), oldest first. A segment's age counts from the arrival of its last batch, whatever the
+//! records' timestamps are.
 
 use crate::LogOptions;
 use cairn_base::{ages::Ages, ids::Offset};
@@ -22,7 +22,7 @@ pub(crate) struct SegmentInfo {
     pub bytes: u64,
     /// The greatest timestamp of its records; negative if none has one.
     pub max_timestamp_ms: i64,
-    /// When the last batch was written into it, by this broker's wall time.
+    /// When its last batch arrived, by this broker's wall time.
     pub last_append_ms: i64,
 }
 
@@ -31,21 +31,12 @@ impl SegmentInfo {
     pub(crate) fn correct(&mut self, ages: &Ages, wall_ms: i64, steady_ms: i64) {
         self.max_timestamp_ms = ages.corrected_ms(self.max_timestamp_ms);
         self.last_append_ms = if is_in_future(self.last_append_ms, wall_ms) {
-            // The append preceded the jump, because a later one would have begun a new segment.
+            // The append preceded the jump, because a later one would have begun a new segment. The timestamps cover a jump
+            // that was undone between two polls of the clock.
             wall_ms.saturating_sub(steady_ms).max(self.max_timestamp_ms)
         } else {
             ages.corrected_ms(self.last_append_ms)
         };
-    }
-
-    /// Returns the time of the newest record. The append time caps it, so that a future client timestamp cannot keep
-    /// the segment indefinitely. A past timestamp is used as is, as the topic's owner expects for backfilled data.
-    fn newest_ms(&self) -> i64 {
-        if self.max_timestamp_ms < 0 {
-            self.last_append_ms
-        } else {
-            self.max_timestamp_ms.min(self.last_append_ms)
-        }
     }
 }
 
@@ -53,8 +44,6 @@ impl SegmentInfo {
 ///
 /// `segments` are in order, the active one last. `now_ms` is `None` while the wall clock is not trusted, which disables
 /// deletion by age. By size, the oldest segment is deleted while the log would still hold `retention_bytes` without it.
-/// The active segment's age is based on its append time, so newly appended records are kept for a while whatever their
-/// timestamps.
 pub(crate) fn start_after_retention(
     segments: &[SegmentInfo],
     options: &LogOptions,
@@ -71,11 +60,10 @@ pub(crate) fn start_after_retention(
         let is_active = index == active;
         let remaining_bytes = total_bytes.saturating_sub(segment.bytes);
         let too_large = !is_active && options.retention_bytes.is_some_and(|limit| remaining_bytes >= limit);
-        let newest_ms = if is_active { segment.last_append_ms } else { segment.newest_ms() };
         let too_old = options
             .retention_ms
             .zip(now_ms)
-            .is_some_and(|(limit, now)| now.saturating_sub(newest_ms) > limit);
+            .is_some_and(|(limit, now)| now.saturating_sub(segment.last_append_ms) > limit);
         if !too_large && !too_old {
             break;
         }

@@ -30,21 +30,12 @@ pub struct Entry {
     pub index_bytes: u64,
     /// The greatest timestamp of its batches; negative if none has one.
     pub max_timestamp_ms: i64,
-    /// No batch was appended later than this, by the uploader's wall clock. For a page, the greatest
-    /// [`Entry::newest_ms`] of its objects.
+    /// No batch arrived later than this, by the uploader's wall clock. Retention measures an object's age from it. For a page
+    /// it is the greatest of its objects, but releases up to 0.3.0 stored an earlier time if the records' timestamps were older.
     pub last_append_ms: i64,
 }
 
 impl Entry {
-    /// Returns the time from which retention measures its age. A timestamp in the future counts as the append time.
-    pub fn newest_ms(&self) -> i64 {
-        if self.max_timestamp_ms < 0 {
-            self.last_append_ms
-        } else {
-            self.max_timestamp_ms.min(self.last_append_ms)
-        }
-    }
-
     /// Stands for offsets that the leader could not read, and so has not uploaded. No object has the id, so readers treat
     /// the offsets as lost. `next` is the entry that follows.
     pub(crate) fn gap(id: ObjectId, start: Offset, next: &Self) -> Self {
@@ -141,8 +132,7 @@ impl Manifest {
 
     /// Returns the pointer that commits this manifest.
     pub fn pointer(&self) -> TierPointer {
-        let pages = self.pages.iter().map(|page| page.last_append_ms);
-        let mut times = pages.chain(self.objects.iter().map(Entry::newest_ms));
+        let times = || self.entries().map(|entry| entry.last_append_ms);
         TierPointer {
             kind: if self.is_backup { TierKind::Backup } else { TierKind::Tier },
             manifest: Some(self.id),
@@ -150,8 +140,8 @@ impl Manifest {
             end: self.end,
             last_epoch: self.last_epoch(),
             bytes: self.bytes(),
-            newest_timestamp_ms: times.clone().max(),
-            oldest_timestamp_ms: times.next(),
+            newest_timestamp_ms: times().max(),
+            oldest_timestamp_ms: times().next(),
         }
     }
 

@@ -11,6 +11,7 @@ use super::{
 use bytes::Bytes;
 use cairn_base::{clock::Monotonic, ids::Offset};
 use cairn_replication::{FetchError, FetchWaker, Isolation, Read, ReadRequest};
+use cairn_storage::arrival_of_stored;
 use futures_util::{
     StreamExt as _,
     future::{BoxFuture, join},
@@ -178,7 +179,10 @@ impl Fetcher {
             Isolation::ReadCommitted => overlapping(&located.aborted, run.offsets),
             Isolation::ReadUncommitted => Vec::new(),
         };
-        Ok(Read { batches: Bytes::from_owner(Lease(chunk)).slice(run.bytes), next_offset, aborted, ..bounds })
+        let append_ms = located.last_append_ms;
+        let arrival = Some(arrival_of_stored(&*self.loader.clock, Offset::ZERO, append_ms, append_ms));
+        let batches = Bytes::from_owner(Lease(chunk)).slice(run.bytes);
+        Ok(Read { batches, arrival, next_offset, aborted, ..bounds })
     }
 
     /// Updates a chunk's class, and on its first read starts a prefetch. The window doubles while a consumer moves quickly

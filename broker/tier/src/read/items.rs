@@ -60,6 +60,7 @@ pub(super) struct Located {
     pub(super) key: Key,
     pub(super) object: ObjectName,
     pub(super) chunk: Chunk,
+    pub(super) last_append_ms: i64,
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) epochs: Vec<EpochStart>,
 }

@@ -190,6 +190,7 @@ impl Loader {
                     key,
                     object: prefix.name(Kind::Log, entry.id),
                     chunk,
+                    last_append_ms: entry.last_append_ms,
                     aborted,
                     epochs,
                 }));

@@ -21,9 +21,9 @@ use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, ProducerId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, restored_offsets};
 use cairn_metadata::{ClusterState, Command, RestoreStep};
-use cairn_record::{Batch, BatchError, Marker};
+use cairn_record::{Arrival, Batch, BatchError, Marker};
 use cairn_replication::{AbortedTransaction, ProduceError};
-use cairn_storage::{Log, OpenTransaction};
+use cairn_storage::{Log, OpenTransaction, arrival_of_stored};
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 
@@ -191,7 +191,7 @@ impl Download {
             batches.push(stamped(&marker, offset, self.epoch)?);
         }
         let download = self.clone();
-        context.blocking(move || download.append(batches)).await
+        context.blocking(move || download.append(batches, None)).await
     }
 
     /// Appends the object's batches from `from` on. Returns its aborted transactions, unless its index is lost.
@@ -212,7 +212,9 @@ impl Download {
         while let Some((_, bytes)) = chunks.next().await {
             let Some(bytes) = self.unless_lost(bytes).await? else { continue };
             let download = self.clone();
-            context.blocking(move || download.append_chunk(bytes, from, caps_offsets)).await?;
+            let append_ms = object.last_append_ms;
+            let arrival = arrival_of_stored(&*context.clock, Offset::ZERO, append_ms, append_ms);
+            context.blocking(move || download.append_chunk(bytes, from, caps_offsets, arrival)).await?;
         }
         Ok(Some(index.aborted))
     }
@@ -230,7 +232,13 @@ impl Download {
         Ok(intact)
     }
 
-    fn append_chunk(&self, mut bytes: Bytes, from: Offset, caps_offsets: bool) -> Result<(), DownloadError> {
+    fn append_chunk(
+        &self,
+        mut bytes: Bytes,
+        from: Offset,
+        caps_offsets: bool,
+        arrival: Arrival,
+    ) -> Result<(), DownloadError> {
         let restored_end = |partition: TopicPartition| {
             let range =
                 self.image.tiering.restore.as_ref().and_then(|restore| restore.ranges.get(&partition));
@@ -249,7 +257,7 @@ impl Download {
                 None => stamped(&batch, batch.header().base_offset, self.epoch)?,
             });
         }
-        self.append(batches)
+        self.append(batches, Some(arrival))
     }
 
     /// Returns a batch without records.
@@ -259,14 +267,14 @@ impl Download {
     }
 
     /// Appends each batch at its base offset. Blocks.
-    fn append(&self, mut batches: Vec<Batch>) -> Result<(), DownloadError> {
+    fn append(&self, mut batches: Vec<Batch>, arrival: Option<Arrival>) -> Result<(), DownloadError> {
         let end = self.log.end();
         // An epoch begins with its first batch. A follower would keep its own records in a gap before that batch.
         let begins_epoch = self.kept_epoch.is_none() && self.log.latest_epoch() < Some(self.epoch);
         if begins_epoch && batches.first().is_some_and(|first| first.header().base_offset > end.get()) {
             batches.insert(0, self.filler(end.get())?);
         }
-        Ok(self.context.replicas.append_restored(self.partition, self.epoch, &batches)?)
+        Ok(self.context.replicas.append_restored(self.partition, self.epoch, &batches, arrival)?)
     }
 }
 

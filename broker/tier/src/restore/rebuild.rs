@@ -15,7 +15,7 @@ use super::{
 use crate::{
     context::Context,
     error::TierError,
-    format::{Entry, Kind, ObjectId},
+    format::{Kind, ObjectId},
 };
 use cairn_base::ids::{
     ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerId, StoreId, TopicId, TopicPartition,
@@ -265,7 +265,8 @@ async fn plan_partition(
         check_none_archived(&found.damaged)?;
     }
     // A manifest has only the newest time of each page, but records expire by object.
-    let oldest_timestamp_ms = found.as_ref().and_then(|found| found.objects.first()).map(Entry::newest_ms);
+    let oldest_timestamp_ms =
+        found.as_ref().and_then(|found| found.objects.first()).map(|first| first.last_append_ms);
     let (manifest, damaged) = found.map(|found| (found.manifest, found.damaged)).unwrap_or_default();
     // Without records, the partition still continues after the offsets that it is known to have used.
     let empty = search.known.map(|known| TierPointer {

@@ -276,3 +276,19 @@ fn backup_and_later_records_both_stay_until_an_operator_decides() {
     node.run_until(Node::has_no_report);
     assert_eq!(node.committed().1, [0, 1, 2]);
 }
+
+#[test]
+fn downloaded_records_keep_their_age() {
+    let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+    node.upload(5);
+    let arrival_ms = |node: &Node| {
+        let run = node.own_log().read(Offset(4), Offset(5), 1, Residency::MayBlock).unwrap();
+        run.arrival.unwrap().last_ms
+    };
+    let before_ms = arrival_ms(&node);
+    node.run(100);
+    node.lose_from(0);
+    node.run_until(Node::serves);
+    node.run(10);
+    assert_eq!(arrival_ms(&node), before_ms);
+}

@@ -31,7 +31,7 @@ impl Head {
     pub(super) fn pointer(&self) -> TierPointer {
         let pointer = self.manifest.pointer();
         let oldest_timestamp_ms =
-            self.first_page.first().map(Entry::newest_ms).or(pointer.oldest_timestamp_ms);
+            self.first_page.first().map(|first| first.last_append_ms).or(pointer.oldest_timestamp_ms);
         TierPointer { oldest_timestamp_ms, ..pointer }
     }
 
@@ -121,6 +121,6 @@ fn summary(id: ObjectId, page_bytes: u64, objects: &[Entry]) -> Option<Entry> {
         bytes: Entry::stored_bytes(objects).sum(),
         index_bytes: page_bytes,
         max_timestamp_ms: objects.iter().map(|object| object.max_timestamp_ms).max()?,
-        last_append_ms: objects.iter().map(Entry::newest_ms).max()?,
+        last_append_ms: objects.iter().map(|object| object.last_append_ms).max()?,
     })
 }

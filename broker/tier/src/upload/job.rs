@@ -265,7 +265,10 @@ impl Job {
     fn defer(&self, entry: &Entry, lag: Option<CopyLag>) -> Result<Option<Deferred>, TierError> {
         let Some(lag) = lag else { return Ok(None) };
         let backlog = self.context().replicas.backlog(self.partition, entry.start)?;
-        let deferred = Deferred { start: entry.start, bytes: entry.bytes, newest_ms: entry.newest_ms() };
+        // As in Kafka, the lag counts from the timestamps. An active segment's append time would delay each of its objects again.
+        let timestamp_ms = Some(entry.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
+        let newest_ms = timestamp_ms.unwrap_or(i64::MAX).min(entry.last_append_ms);
+        let deferred = Deferred { start: entry.start, bytes: entry.bytes, newest_ms };
         Ok((!deferred.has_waited(lag, &backlog, self.context().clock.wall_ms())).then_some(deferred))
     }
 

@@ -2,6 +2,9 @@
 //!
 //! Records that only the store has expire by object, oldest first. Once all of those have expired, the local records
 //! expire by segment, as in an untiered log.
+//!
+//! Only an object's own entry proves its age. Up to release 0.3.0, the times of pages and pointers followed producers' timestamps,
+//! so these expire only together with a later record.
 
 use super::head::Head;
 use crate::format::Entry;
@@ -25,7 +28,7 @@ struct Span {
 
 impl Retention<'_> {
     /// Returns the log start offset after retention. `backlog` describes the log after the end of `uploaded`. Without
-    /// `head`, such as while the store is down, the objects expire only all at once.
+    /// `head`, such as while the store is down, the objects expire only all at once, with a local segment.
     pub(super) fn start(
         &self,
         uploaded: Option<&TierPointer>,
@@ -36,8 +39,8 @@ impl Retention<'_> {
         let Some(uploaded) = uploaded else { return local };
         let local_suffices =
             backlog.expired_below.is_some() && self.bytes.is_some_and(|limit| backlog.local_bytes >= limit);
-        let whole =
-            Span { end: uploaded.end, bytes: uploaded.bytes, newest_ms: uploaded.newest_timestamp_ms };
+        let newest_ms = backlog.expired_below.and(uploaded.newest_timestamp_ms);
+        let whole = Span { end: uploaded.end, bytes: uploaded.bytes, newest_ms };
         let mut remaining =
             head.map_or(uploaded.bytes, |head| head.manifest.bytes()) + backlog.unuploaded_bytes;
         let mut start = uploaded.start;
@@ -66,13 +69,19 @@ impl Retention<'_> {
 }
 
 fn spans(head: &Head) -> impl Iterator<Item = Span> {
-    let page =
-        |entry: &Entry| Span { end: entry.end, bytes: entry.bytes, newest_ms: Some(entry.last_append_ms) };
-    let pages = head.manifest.pages.iter().skip(usize::from(!head.first_page.is_empty()));
-    object_spans(&head.first_page).chain(pages.map(page)).chain(object_spans(&head.manifest.objects))
+    let later_ms = head.manifest.objects.first().map(|later| later.last_append_ms);
+    // A page that is not due by this bound expires by object once it is the first. A corrupt first page is lost anyway.
+    let page = move |position: usize, entry: &Entry| {
+        let newest_ms = Some(entry.last_append_ms).max(later_ms.filter(|_| position > 0));
+        Span { end: entry.end, bytes: entry.bytes, newest_ms }
+    };
+    let pages = head.manifest.pages.iter().enumerate().skip(usize::from(!head.first_page.is_empty()));
+    object_spans(&head.first_page)
+        .chain(pages.map(move |(position, entry)| page(position, entry)))
+        .chain(object_spans(&head.manifest.objects))
 }
 
 fn object_spans(objects: &[Entry]) -> impl Iterator<Item = Span> {
     let sizes = objects.iter().zip(Entry::stored_bytes(objects));
-    sizes.map(|(entry, bytes)| Span { end: entry.end, bytes, newest_ms: Some(entry.newest_ms()) })
+    sizes.map(|(entry, bytes)| Span { end: entry.end, bytes, newest_ms: Some(entry.last_append_ms) })
 }

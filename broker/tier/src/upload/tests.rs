@@ -16,7 +16,7 @@ use cairn_base::{
     ids::{ClusterId, LeaderEpoch, Offset},
 };
 use cairn_metadata::{
-    CopyLag,
+    CopyLag, TierPointer,
     testing::{partition, uuid},
 };
 use cairn_replication::Backlog;
@@ -46,10 +46,10 @@ fn backlog(local_start: i64, bytes: u64) -> Backlog {
     }
 }
 
-/// Objects of 10 offsets and 100 bytes with these timestamps, in pages of two.
-fn head(timestamps: &[i64]) -> Head {
-    let mut head = Head::empty(partition(1, 0), id(timestamps.len() as u64), false, Offset::ZERO);
-    for &max_timestamp_ms in timestamps {
+/// Objects of 10 offsets and 100 bytes that arrived at these times, in pages of two. Their timestamps are 0.
+fn head(arrivals: &[i64]) -> Head {
+    let mut head = Head::empty(partition(1, 0), id(arrivals.len() as u64), false, Offset::ZERO);
+    for &last_append_ms in arrivals {
         let start = head.manifest.end;
         let end = head.manifest.end.advance(10);
         let entry = Entry {
@@ -58,8 +58,8 @@ fn head(timestamps: &[i64]) -> Head {
             end,
             bytes: 100,
             index_bytes: 1,
-            max_timestamp_ms,
-            last_append_ms: 1000,
+            max_timestamp_ms: 0,
+            last_append_ms,
         };
         head.append(entry, &[(EPOCH, start)]);
         head.split_page(2, || id(0));
@@ -144,8 +144,20 @@ fn retention_by_size_counts_a_partly_replaced_object_once() {
 #[test]
 fn expired_local_segment_does_not_delete_newer_remote_records() {
     let backlog = Backlog { expired_below: Some(Offset(70)), ..backlog(50, 50) };
-    let by_age = |before_ms| retained(&head(&[1, 500, 3, -1, 5]), backlog, None, before_ms);
+    let by_age = |before_ms| retained(&head(&[1, 500, 3, 1000, 5]), backlog, None, before_ms);
     assert_eq!([by_age(1), by_age(100), by_age(501), by_age(1001)], [[0, 0], [10, 0], [20, 0], [70, 70]]);
+}
+
+#[test]
+fn page_and_pointer_of_an_earlier_release_expire_nothing_early() {
+    let mut head = head(&[1, 2, 500, 600, 700]);
+    head.manifest.pages.iter_mut().for_each(|page| page.last_append_ms = 0);
+    let pointer = TierPointer { newest_timestamp_ms: Some(0), ..head.pointer() };
+    let start = |head, before_ms| {
+        let retention = Retention { bytes: None, is_too_old: &|newest_ms| newest_ms < before_ms };
+        retention.start(Some(&pointer), head, &backlog(50, 0)).get()
+    };
+    assert_eq!([start(None, 100), start(Some(&head), 100), start(Some(&head), 701)], [0, 20, 50]);
 }
 
 #[test]

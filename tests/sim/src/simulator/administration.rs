@@ -57,6 +57,8 @@ impl World {
             None
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)
+        } else if self.env.settings.wrong_timestamps && !self.nemesis.is_over() && self.lossy_count() == 0 {
+            self.move_to_new_replicas(&latest)
         } else {
             self.unclean_election(&latest)
         };
@@ -275,6 +277,27 @@ impl World {
             let replica = advised.unwrap_or(best.broker);
             let partition_epoch = record.partition_epoch;
             Some(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
+        })
+    }
+
+    /// Sometimes gives a partition random replicas, or lets its first replica lead and so apply retention.
+    fn move_to_new_replicas(&mut self, latest: &ClusterState) -> Option<Command> {
+        let random = &mut self.env.random;
+        let partition = *partitions_of(latest).choose(random)?;
+        let record = latest.partition(partition).filter(|_| random.random_bool(0.3))?;
+        let partition_epoch = record.partition_epoch;
+        let mut brokers: Vec<BrokerId> = latest.brokers.keys().copied().collect();
+        brokers.shuffle(random);
+        brokers.truncate(random.random_range(2..=3));
+        Some(match record.replicas.iter().next().filter(|first| record.leader != Some(*first)) {
+            Some(first) if random.random_bool(0.5) => {
+                Command::MoveLeader { partition, partition_epoch, to: Some(first) }
+            }
+            _ => Command::ReassignPartition {
+                partition,
+                partition_epoch,
+                replicas: brokers.into_iter().collect(),
+            },
         })
     }
 

@@ -27,6 +27,8 @@ pub(super) struct PartitionOracle {
     pub(super) high_watermark: Offset,
     /// The checksum of each sent batch.
     pub(super) sent: BTreeMap<BatchId, u32>,
+    /// The true time at which a producer created each batch. The batch cannot have arrived earlier.
+    pub(super) created_ms: BTreeMap<BatchId, i64>,
     /// Whether only the last record of each key must remain.
     pub(super) is_compacted: bool,
     /// Whether even an election with a recorded loss must keep every committed record.
@@ -92,6 +94,13 @@ impl PartitionOracle {
     /// The batches that begin in this range.
     pub(super) fn batches(&self, from: Offset, to: Offset) -> impl Iterator<Item = &BatchHeader> {
         self.committed.range(from.get()..to.get().max(from.get())).map(|(_, header)| header)
+    }
+
+    /// Returns the earliest time at which a batch can have arrived. Only [`make_batch`](super::producer::make_batch) sends wrong
+    /// timestamps.
+    pub(super) fn arrived_ms(&self, header: &BatchHeader) -> i64 {
+        let id = (header.producer_id, header.producer_epoch, header.base_sequence);
+        self.created_ms.get(&id).copied().unwrap_or(header.max_timestamp_ms)
     }
 
     /// Returns `offset`, or the base of the committed batch that it splits.

@@ -2,6 +2,7 @@
 //! until it gets a response. The checkers require the cluster to honour every acknowledgement.
 
 use super::{
+    clock::WALL_START_MS,
     env::Env,
     event::{Produce, Request, Response},
     oracle::batch_id,
@@ -163,7 +164,18 @@ pub(super) fn make_batch(
         ..BatchOptions::default()
     };
     let mut builder = BatchBuilder::new(options);
-    let timestamp_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
+    let created_ms = WALL_START_MS + i64::try_from(env.now().as_millis())?;
+    // Right, absent, in seconds, slightly or very old, and in the future.
+    let timestamps = [
+        created_ms,
+        -1,
+        created_ms / 1_000,
+        created_ms - 5_000,
+        created_ms - 864_000_000,
+        created_ms + 5_000,
+    ];
+    let wrong_ms = env.settings.wrong_timestamps.then(|| timestamps.choose(&mut env.random)).flatten();
+    let timestamp_ms = wrong_ms.copied().unwrap_or(created_ms);
     let is_compacted = env.oracle.partition(partition).is_compacted;
     // The range of active keys shifts every second, so that some tombstones remain the last record of their key.
     let first_key = u8::try_from(env.now().as_secs() % 200)?;
@@ -181,6 +193,7 @@ pub(super) fn make_batch(
     if let Some(id) = batch_id(&batch) {
         let oracle = env.oracle.partition(partition);
         oracle.sent.insert(id, header.crc);
+        oracle.created_ms.insert(id, created_ms);
         oracle.keys.extend(key.map(|key| (id, key)));
         oracle.tombstones.extend(is_tombstone.then_some(id));
     }

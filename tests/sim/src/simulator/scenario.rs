@@ -105,6 +105,8 @@ pub struct Scenario {
     pub unclean_election: bool,
     /// Whether one broker's clock is often wrong, while records expire within seconds. Combines only with `tiering`.
     pub wrong_clock: bool,
+    /// Whether producers also send wrong timestamps, and replicas often move to other brokers. Requires `wrong_clock`.
+    pub wrong_timestamps: bool,
     /// The planted bugs.
     pub plants: Plants,
 }

@@ -79,6 +79,8 @@ pub(super) struct Settings {
     pub(super) unclean_election: bool,
     /// The broker whose clock is wrong; see [`Scenario::wrong_clock`].
     pub(super) wrong_clock: Option<BrokerId>,
+    /// See [`Scenario::wrong_timestamps`].
+    pub(super) wrong_timestamps: bool,
     pub(super) clock_plant: Option<super::ClockPlant>,
 }
 
@@ -165,6 +167,7 @@ impl Settings {
             stale_resolvers: scenario.stale_resolvers,
             unclean_election: scenario.unclean_election,
             wrong_clock: None,
+            wrong_timestamps: scenario.wrong_timestamps,
             clock_plant: plants.clock,
         }
     }

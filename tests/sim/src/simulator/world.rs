@@ -106,6 +106,10 @@ impl World {
             nemesis.rollback =
                 Some(Rollback::new(BrokerId(env.random.random_range(1..=env.settings.brokers))));
         }
+        if scenario.wrong_timestamps {
+            // Replicas need somewhere to move.
+            env.settings.brokers = env.settings.brokers.max(env.random.random_range(1..=4));
+        }
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
         env.quorum.commit(&Command::FormCluster { cluster })?;
         let mut machines = BTreeMap::new();

@@ -122,13 +122,13 @@ impl World {
         running.filter_map(|process| Some(process.replicas.describe(id)?.log_start)).max()
     }
 
-    /// Requires that the records which retention has deleted were old, and then allows their deletion.
+    /// I39: no record is deleted by age before its retention time has passed since it arrived. Then allows the deletion.
     pub(super) fn check_expiry(&mut self, id: TopicPartition) -> Result<()> {
         let Some(start) = self.expired_below(id) else { return Ok(()) };
         let true_ms = self.true_ms()?;
         let oracle = self.env.oracle.partition(id);
         for header in oracle.batches(oracle.delete_requested_to, start) {
-            let age_ms = true_ms - header.max_timestamp_ms;
+            let age_ms = true_ms - oracle.arrived_ms(header);
             ensure!(
                 age_ms >= RETENTION_MS - EARLY_MS_MAX,
                 "retention deleted young records: offset {} of partition {id} is {age_ms} ms old",

@@ -60,6 +60,7 @@ impl Inner {
                     last_stable_offset: next_offset,
                     log_start: log.start(),
                     leader_epoch: epoch,
+                    arrival: None,
                 }),
                 Err(RemoteCopyError::Absent { end, .. }) => {
                     self.read_log(request).map_err(|error| ending_at(error, end))

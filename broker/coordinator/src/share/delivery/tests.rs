@@ -67,6 +67,7 @@ fn read(log: &[Batch], from: Offset) -> Read {
         aborted: Vec::new(),
         log_start: Offset::ZERO,
         leader_epoch: EPOCH,
+        arrival: None,
     }
 }
 

@@ -17,6 +17,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
         from: Offset(0),
         next_offset: Offset(1),
         batches: Bytes::from_static(b"a batch"),
+        arrival: None,
         high_watermark: Offset(is_backlog.into()),
         log_start: Offset(0),
         start_cause: None,

@@ -117,7 +117,7 @@ impl Setting {
 #[rustfmt::skip]
 pub const SETTINGS: &[Setting] = &[
     released(RETENTION_MS, long_from(-1), WEEK_MS,
-        "Segments are deleted once their newest record is older than this, in milliseconds; -1 for never.")
+        "A segment is deleted this long after its last record arrived, whatever the timestamps, in milliseconds; -1 for never.")
         .broker("log.retention.ms"),
     new(RETENTION_BYTES, long_from(i64::MIN), "-1",
         "The oldest segments of a partition are deleted while it is larger than this, in bytes; -1 for no limit.")

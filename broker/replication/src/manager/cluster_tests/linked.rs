@@ -4,7 +4,7 @@ use super::*;
 use crate::{ImportRequest, Imported, Isolation, LinkRejection};
 use cairn_base::ids::ProducerId;
 use cairn_record::{
-    Batch,
+    Arrival, Batch,
     import::{FOREIGN_PRODUCER_BIT, SourceBatches},
 };
 
@@ -46,13 +46,24 @@ fn import(
     log_start: i64,
     batches: &[Bytes],
 ) -> Result<Imported, ProduceError> {
+    let source = SourceBatches::new(batches.concat().into(), Vec::new());
+    import_source(cluster, partition, expected_end, log_start, source)
+}
+
+fn import_source(
+    cluster: &mut Cluster,
+    partition: TopicPartition,
+    expected_end: i64,
+    log_start: i64,
+    source: SourceBatches,
+) -> Result<Imported, ProduceError> {
     let request = ImportRequest {
         partition,
         leader_epoch: None,
         link: LINK.into(),
         expected_end: Offset(expected_end),
         log_start: Offset(log_start),
-        source: SourceBatches::new(batches.concat().into(), Vec::new()),
+        source,
     };
     let response = Arc::new(Mutex::new(None));
     let sink = Arc::clone(&response);
@@ -200,4 +211,28 @@ fn next_leader_aborts_a_foreign_transaction_whose_marker_was_lost() {
     assert!(
         ProducerId(FOREIGN_PRODUCER_BIT).is_foreign() && !ProducerId(FOREIGN_PRODUCER_BIT - 1).is_foreign()
     );
+}
+
+#[test]
+fn every_replica_of_a_copy_keeps_the_age_that_the_source_shows() {
+    const NOW_MS: i64 = 1_700_000_000_000;
+    let days_ago = |days: i64| NOW_MS - days * 86_400_000;
+    let reported = Arrival::new(0, days_ago(3), days_ago(3), NOW_MS);
+    for (timestamp_ms, arrival, expected) in
+        [(days_ago(6), Some(reported), [0, 1]), (days_ago(6), None, [1, 1]), (NOW_MS / 1000, None, [0, 0])]
+    {
+        let (mut cluster, partition) = linked(&[]);
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(timestamp_ms, None, Some(b"value"), &[]).unwrap();
+        let mut source = SourceBatches::new(stored(0, builder.finish().unwrap()), Vec::new());
+        source.arrival = arrival;
+        import_source(&mut cluster, partition, 0, 0, source).unwrap();
+        for broker in 1..=3 {
+            assert_eq!(
+                ages::older_than(&cluster, broker, partition, [5, 2]),
+                expected,
+                "{timestamp_ms} {arrival:?}"
+            );
+        }
+    }
 }

@@ -40,10 +40,10 @@ impl Partition {
             .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
         let end_before = log.end();
         let urgency = self.urgency(follower, pushed);
-        let mut appended = log.append_all_as_follower(&batches, urgency);
+        let mut appended = log.append_copied(&batches, urgency, pushed.arrival);
         if matches!(appended, Err(AppendError::NoSpace(_))) && self.free_space_for_append() {
             batches.retain(|batch| batch.header().next_offset() > log.end().get());
-            appended = log.append_all_as_follower(&batches, urgency);
+            appended = log.append_copied(&batches, urgency, pushed.arrival);
         }
         if log.end() > end_before {
             *last_epoch = log.latest_epoch();

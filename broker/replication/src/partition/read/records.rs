@@ -85,7 +85,7 @@ fn trim_empty_batches(run: &ReadRun) -> ReadRun {
         to += header.total_bytes();
         next_offset = Offset(header.next_offset());
     }
-    ReadRun { bytes: run.bytes.slice(from..to.min(run.bytes.len())), next_offset }
+    ReadRun { bytes: run.bytes.slice(from..to.min(run.bytes.len())), next_offset, arrival: run.arrival }
 }
 
 /// Whether `part` has a record at or after `offset`. Decodes only a compacted batch that starts before `offset`.

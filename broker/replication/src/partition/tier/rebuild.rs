@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, ProducerId};
 use cairn_metadata::{PartitionRecord, TierKind};
-use cairn_record::Batch;
+use cairn_record::{Arrival, Batch};
 use cairn_storage::{AppendError, Cleaning, DeletionCause, Log, TruncateError, Urgency};
 use std::sync::Arc;
 
@@ -131,6 +131,7 @@ impl Partition {
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
         batches: &[Batch],
+        arrival: Option<Arrival>,
     ) -> Result<(), ProduceError> {
         let _appending = self.appending.lock();
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
@@ -150,7 +151,7 @@ impl Partition {
             _ => return Err(ProduceError::NotLeader),
         }
         drop(state);
-        let appended = log.append_all_as_follower(batches, Urgency::Backlog);
+        let appended = log.append_copied(batches, Urgency::Backlog, arrival);
         let mut effects = Effects::default();
         if let Role::Leader(leading) = &mut self.state.lock().role {
             leading.push_records(self, &mut effects);

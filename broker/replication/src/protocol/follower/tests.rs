@@ -102,6 +102,7 @@ fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
         from: Offset(10),
         next_offset: Offset(10),
         batches: bytes::Bytes::new(),
+        arrival: None,
         cleaning: cairn_storage::Cleaning::default(),
         high_watermark: Offset(10),
         log_start: Offset(log_start),

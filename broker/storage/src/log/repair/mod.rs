@@ -118,8 +118,11 @@ impl Log {
             }
             None => {
                 let first = SegmentId::original(range.from);
-                let now_ms = self.engine.clock.wall_ms();
-                let replaced = Replaced { first, appended_ms: (now_ms, now_ms), segment_bytes_max };
+                // The lost records arrived before those that follow them.
+                let next_ms =
+                    segment_at.map(|next| next.index.last_append_ms()).filter(|next_ms| *next_ms >= 0);
+                let append_ms = next_ms.unwrap_or_else(|| self.engine.clock.wall_ms());
+                let replaced = Replaced { first, appended_ms: (append_ms, append_ms), segment_bytes_max };
                 (RepairTarget::Gap(MissingRange { from: range.from, to: gap_to }), replaced)
             }
         };

@@ -43,21 +43,16 @@ fn age_limit_stops_at_the_first_unexpired_segment() {
     let at = |segments: &[SegmentInfo], now| {
         start_after_retention(segments, &rules(None, Some(500)), ALL_COMMITTED, now).map(Offset::get)
     };
-    assert_eq!(at(&segments, Some(1_500)), None, "exactly as old as allowed");
-    assert_eq!(at(&segments, Some(1_501)), Some(10));
-    assert_eq!(at(&segments, Some(2_500)), Some(30), "the active segment is kept while it is appended to");
-    assert_eq!(at(&segments, Some(2_504)), Some(40), "an idle active segment is eventually deleted");
+    for timestamp_ms in [-1, 0, 2_000, i64::MAX] {
+        segments.iter_mut().for_each(|segment| segment.max_timestamp_ms = timestamp_ms);
+        assert_eq!(at(&segments, Some(2_500)), None, "exactly as old as allowed");
+        assert_eq!(at(&segments, Some(2_501)), Some(10));
+        assert_eq!(at(&segments, Some(2_504)), Some(40), "an idle active segment is eventually deleted");
+    }
     assert_eq!(at(&segments, None), None, "no trusted clock, no deletion");
     assert_eq!(at(&segments, Some(i64::MIN)), None);
-    segments[0].max_timestamp_ms = i64::MAX;
-    assert_eq!(at(&segments, Some(2_500)), None, "a timestamp from the future counts as the append time");
-    assert_eq!(
-        at(&segments, Some(2_501)),
-        Some(30),
-        "later segments with older timestamps are deleted with it"
-    );
-    segments[0].max_timestamp_ms = -1;
-    assert_eq!(at(&segments, Some(2_500)), None, "records without a timestamp use the append time");
+    segments[1].last_append_ms = 3_000;
+    assert_eq!(at(&segments, Some(2_504)), Some(10), "a younger segment protects those after it");
 }
 
 #[test]
@@ -99,9 +94,8 @@ proptest! {
         let kept_bytes: u64 = segments[gone..].iter().map(|segment| segment.bytes).sum();
         let newest = segments[gone - 1];
         let is_active = gone == segments.len();
-        let newest_ms = if is_active { newest.last_append_ms } else { newest.newest_ms() };
         let by_size = !is_active && limits.0.is_some_and(|limit| kept_bytes >= limit);
-        let by_age = limits.1.zip(now).is_some_and(|(limit, now)| now - newest_ms > limit);
+        let by_age = limits.1.zip(now).is_some_and(|(limit, now)| now - newest.last_append_ms > limit);
         prop_assert!(by_size || by_age, "each deletion has a reason");
     }
 }

@@ -251,6 +251,7 @@ impl Fixture {
             aborted: Vec::new(),
             log_start: prefix.start,
             leader_epoch: prefix.source.1,
+            arrival: None,
         };
         let woken = Arc::new(Woken::default());
         let waker: Arc<dyn FetchWaker> = woken.clone();

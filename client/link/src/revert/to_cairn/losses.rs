@@ -16,9 +16,16 @@ use crate::{
     },
     status::now_ms,
 };
-use cairn_client::{OffsetAt, SettingsChange, TopicDescription};
+use cairn_client::{
+    OffsetAt, SettingsChange, TopicDescription,
+    link::{Fetch, Partition},
+};
 use cairn_mirror::Side::Target;
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
+use std::time::Duration;
+
+/// Long enough for a read from the remote store.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Reversal<'_> {
     /// Returns notes for the report. Fails if records would be deleted without consent.
@@ -145,11 +152,37 @@ async fn unexpired(
     let retention_ms =
         settings::number(&topic.settings, "retention.ms").filter(|_| all > 0 && has_retention(topic));
     let Some(retention_ms) = retention_ms else { return Ok(all) };
-    let at = OffsetAt::Timestamp(i64::try_from(now_ms().saturating_sub(retention_ms)).unwrap_or(0));
+    let limit_ms = i64::try_from(now_ms().saturating_sub(retention_ms)).unwrap_or(0);
+    let at = OffsetAt::Timestamp(limit_ms);
     let partitions: Vec<u32> = (0..topic.partitions()).collect();
     let found =
         Box::pin(cluster.client.admin().list_offsets(&topic.name, &partitions, at)).await.on(cluster.side)?;
-    let firsts =
-        found.iter().map(|first| first.offset.unwrap_or(i64::MAX).max(offset_of(starts, first.partition)));
-    Ok(total_distance(&firsts.collect::<Vec<_>>(), ends))
+    let mut firsts = Vec::new();
+    for found in found {
+        let start = offset_of(starts, found.partition);
+        let first = found.offset.unwrap_or(i64::MAX).min(offset_of(ends, found.partition));
+        // Old timestamps alone prove nothing, because retention counts from the arrival.
+        let is_old =
+            first > start && arrived_before(cluster, topic, found.partition, first - 1, limit_ms).await;
+        firsts.push(if is_old { first } else { start });
+    }
+    Ok(total_distance(&firsts, ends))
+}
+
+/// Whether the segment that holds `offset` is known to have begun before `limit_ms`. A release that reports no arrival expires
+/// records by their timestamps.
+async fn arrived_before(
+    cluster: &CairnSource,
+    topic: &Topic,
+    partition: u32,
+    offset: i64,
+    limit_ms: i64,
+) -> bool {
+    let fetches = [Fetch::new(Partition::new(&topic.name, &topic.id, partition), offset)];
+    match Box::pin(cluster.client.fetch_batches(&fetches, 1, FETCH_TIMEOUT)).await.pop().flatten() {
+        Some(Ok(fetched)) if !fetched.source.batches.is_empty() => {
+            fetched.source.arrival.is_none_or(|arrival| arrival.first_ms < limit_ms)
+        }
+        _ => false,
+    }
 }

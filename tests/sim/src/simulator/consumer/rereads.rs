@@ -31,6 +31,7 @@ impl Consumer {
                 return None;
             }
             _ if oracle.is_compacted || oracle.has_transactions => return None,
+            3 if batch.max_timestamp_ms < 0 => return None,
             3 => OffsetQuery::Timestamp(batch.max_timestamp_ms),
             _ => OffsetQuery::EpochEnd(epoch),
         };

@@ -187,7 +187,7 @@ fn check_start(id: TopicPartition, start: Offset, image: &ClusterState, env: &mu
     let is_too_large =
         policy.retention_bytes.is_some_and(|limit| (later_bytes + unknown_bytes) as u64 >= limit);
     let newest_ms =
-        oracle.batches(oracle.delete_requested_to, start).map(|header| header.max_timestamp_ms).max();
+        oracle.batches(oracle.delete_requested_to, start).map(|header| oracle.arrived_ms(header)).max();
     let age_ms = wall_ms - newest_ms.unwrap_or(0);
     let is_too_old = policy.retention_ms.is_some_and(|limit| age_ms >= limit || env.tiering.has_clock_fault);
     ensure!(

@@ -120,7 +120,7 @@ fn restored_batches_keep_their_offsets_on_every_replica_and_stay_hidden_until_co
         let parts: [&[u8]; 2] = [stamped.header_bytes(), stamped.body()];
         Batch::parse(parts.concat().into()).expect("a batch")
     };
-    cluster.leading(partition).append_restored(partition, epoch, &[at(12), at(20)]).expect("appended");
+    cluster.leading(partition).append_restored(partition, epoch, &[at(12), at(20)], None).expect("appended");
     cluster.advance_time(Duration::from_millis(100));
     for broker in [1, 2] {
         assert_eq!((cluster.starts(broker, partition), cluster.ends(broker, partition)), ([10; 2], [21; 3]));
@@ -130,5 +130,5 @@ fn restored_batches_keep_their_offsets_on_every_replica_and_stay_hidden_until_co
     for broker in [1, 2] {
         assert_eq!(cluster.read(broker, partition, 10).expect("readable").next_offset, Offset(21));
     }
-    assert!(cluster.leading(partition).append_restored(partition, epoch, &[at(30)]).is_err());
+    assert!(cluster.leading(partition).append_restored(partition, epoch, &[at(30)], None).is_err());
 }

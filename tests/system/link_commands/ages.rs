@@ -1,0 +1,41 @@
+//! A copy of a Cairn topic is as old as its source, whatever the producer's timestamps say.
+
+use super::{Pair, TOPIC};
+use anyhow::{Context as _, Result, ensure};
+use cairn_client::{
+    Client, NewTopic, Record,
+    link::{Fetch, Partition},
+};
+use std::time::{Duration, UNIX_EPOCH};
+
+const DAY_MS: i64 = 86_400_000;
+
+async fn arrival_ms(client: &Client) -> Result<i64> {
+    let topic_id = client.admin().describe_topic(TOPIC).await?.summary.topic_id;
+    let fetches = [Fetch::new(Partition::new(TOPIC, &topic_id, 0), 0)];
+    let fetched = client.fetch_batches(&fetches, 1, Duration::from_secs(60)).await.remove(0);
+    Ok(fetched.context("no response")??.source.arrival.context("no arrival")?.last_ms)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_timestamps_age_neither_the_copy_nor_what_a_revert_would_delete() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    let Pair { source, target, .. } = &pair;
+    source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+    let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+    let producer = source.producer().build().await?;
+    for _ in 0..3 {
+        producer.send_and_wait(Record::to(TOPIC).value("v").timestamp_ms(now_ms - 10 * DAY_MS)).await?;
+    }
+    let link = pair.run_link(TOPIC)?;
+    pair.wait_for_equal_records().await?;
+    let arrivals = [now_ms, arrival_ms(source).await?, arrival_ms(target).await?];
+    ensure!(arrivals.is_sorted(), "{arrivals:?}");
+
+    link.kill()?;
+    pair.command("promote old orders --force", 0)?;
+    source.admin().delete_records(TOPIC, 0, Some(2)).await?;
+    let errors = pair.command("revert old orders --dry-run", 1)?.errors;
+    ensure!(errors.contains("deletes 2 offsets"), "{errors}");
+    Ok(())
+}
