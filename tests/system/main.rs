@@ -32,6 +32,7 @@ mod metrics;
 mod mirror;
 mod native_groups;
 mod observed_health;
+mod offset_expiry;
 mod pause;
 mod plain_records;
 mod profiles;

@@ -32,6 +32,10 @@ class Churn:
         self._cluster = cluster
         self._rounds = 0
         cluster.admin("topic create events --partitions=1 --replicas=3")
+        # A group is deleted only once the log starts after its offset.
+        cluster.admin("topic create purged --partitions=1 --replicas=3")
+        call_http("topics/purged/records", {"records": [{}]})
+        cluster.admin("topic purge purged --yes")
         cluster.admin("topic create ledger --partitions=1 --replicas=3 --config=retention.ms=-1 --config=segment.ms=100000000000")
         wire.complete(wire.find_coordinator(of_transactions=kind) for kind in (False, True))
 
@@ -45,7 +49,7 @@ class Churn:
         wire.complete(wire.produce("events", batch) for batch in batches)
         # The ledger must recognize the second batch as a retry.
         wire.complete(wire.produce(topic, batches[0]) for topic in ("ledger", "ledger", name))
-        wire.complete(wire.commit_offset(f"{name}-group-{number}", "events") for number in range(GROUPS))
+        wire.complete(wire.commit_offset(f"{name}-group-{number}", "purged") for number in range(GROUPS))
         wire.complete(wire.join_group(f"{name}-member-{number}") for number in range(MEMBERS))
         wire.complete(wire.init_producer(f"day-{self._cluster.days:03}-{number}") for number in range(TRANSACTIONAL_IDS))
         for number in range(QUEUES):

@@ -3,6 +3,7 @@
 
 mod classic_groups;
 mod consumer_groups;
+mod expiry;
 mod listing;
 mod native_groups;
 mod offsets;

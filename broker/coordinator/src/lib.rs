@@ -8,6 +8,7 @@
 mod batch;
 pub mod blocking;
 mod error;
+mod expired_offsets;
 pub mod group;
 pub mod groups;
 mod handle;

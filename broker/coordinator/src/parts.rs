@@ -22,7 +22,7 @@ pub struct CoordinatorParts {
     pub on_written: Arc<dyn Fn() + Send + Sync>,
     /// Limits that apply to every group.
     pub groups: GroupOptions,
-    /// How long the offsets of an empty group are kept.
+    /// How long the offsets of an empty group are kept at least.
     pub retention: Duration,
     /// The memory for the state that clients create.
     pub budgets: Budgets,

@@ -59,7 +59,7 @@ pub(crate) enum AfterWrite {
 /// The settings that all shards share.
 pub(crate) struct ShardOptions {
     pub(crate) groups: GroupOptions,
-    /// How long the offsets of an empty group are kept.
+    /// How long the offsets of an empty group are kept at least.
     pub(crate) retention: Duration,
     pub(crate) budgets: Budgets,
     /// Counts the tokens that this process has issued for share groups.

@@ -142,7 +142,7 @@ settings! {
     restore_ignore_clusters: String = "restore-ignore-clusters", Kind::Text, "", "Comma-separated ids of other clusters in remote-store, such as rehearsals, whose backups the broker neither reports nor prefers to that of restore-from";
 
     offsets_topic_partitions: u32 = "offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic for consumer groups; fixed once the topic exists";
-    offsets_retention_ms: u64 = "offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group with no members and no commits for this long is deleted, with its offsets";
+    offsets_retention_ms: u64 = "offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group with no members and no commits for this long is deleted once the logs no longer have its offsets, or groups need its memory";
     group_initial_rebalance_delay_ms: u64 = "group-initial-rebalance-delay-ms", Kind::Number(0, 600_000), "3000", "How long a group's first rebalance waits for more members";
     group_session_timeout_min_ms: u64 = "group-session-timeout-min-ms", Kind::Number(1, 86_400_000), "6000", "Shortest session timeout that a group member may request";
     group_session_timeout_max_ms: u64 = "group-session-timeout-max-ms", Kind::Number(1, 86_400_000), "1800000", "Longest session timeout that a group member may request";

@@ -63,6 +63,7 @@ impl CoordinatorTasks {
         stop: &CancellationToken,
     ) {
         tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
+        tasks.spawn(broker.reports().clone().expire_offsets(resign.clone()));
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
         tasks.spawn(broker.partitions().clone().sweep_producers(self.producer_expiry_ms, stop.clone()));
         tasks.spawn(self.schemas.run(stop.clone()));

@@ -1,7 +1,9 @@
-//! Decides which groups and offsets have expired.
+//! Finds the groups and offsets that are past the retention. `expired_offsets` decides which of them are deleted.
 
-use super::{Entry, Groups, PartitionKey};
-use crate::retention::Retention;
+use super::{Entry, Groups, PartitionKey, offsets::Offsets};
+use crate::{expired_offsets::ExpiredOffsets, retention::Retention};
+use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
+use cairn_metadata::ClusterState;
 use std::{collections::BTreeSet, ops::Bound};
 
 impl Groups {
@@ -52,6 +54,52 @@ impl Groups {
         }
         expired.retain(|partition| !self.pending.contains(group, partition));
         expired
+    }
+
+    /// Returns the partition and the value of a committed offset. Returns `None` if it refers to no log: it is negative, or its
+    /// topic was deleted, even if another topic has that name now.
+    pub(crate) fn position(
+        &self,
+        group: &str,
+        key: &PartitionKey,
+        image: &ClusterState,
+    ) -> Option<(TopicPartition, Offset)> {
+        let committed = self.offset(group, key).filter(|committed| committed.offset >= 0)?;
+        let topic = image.topic(committed.topic)?.id;
+        let partition = PartitionIndex(u32::try_from(key.1).ok()?);
+        Some((TopicPartition { topic, partition }, Offset(committed.offset)))
+    }
+
+    /// Returns all offsets of each expired group, and the expired offsets of each running group.
+    pub(crate) fn expired_offsets(
+        &mut self,
+        retention: &Retention<'_>,
+        image: &ClusterState,
+    ) -> Vec<ExpiredOffsets> {
+        let is_old = |entry: &Entry| {
+            entry.offsets.iter().any(|(.., offset)| retention.has_passed(offset.committed_ms))
+        };
+        let groups = self.groups.iter().filter(|(_, entry)| is_old(entry));
+        let groups: Vec<_> = groups.map(|(group, _)| group.clone()).collect();
+        groups.into_iter().filter_map(|group| self.expired_offsets_of(group, retention, image)).collect()
+    }
+
+    fn expired_offsets_of(
+        &mut self,
+        group: String,
+        retention: &Retention<'_>,
+        image: &ClusterState,
+    ) -> Option<ExpiredOffsets> {
+        let mut keys = self.check_dropped_topics(&group, retention);
+        let (used_ms, bytes) = if self.has_expired(&group, retention) && !self.pending.has_group(&group) {
+            keys = self.offsets(&group).map(|(key, _)| key).collect();
+            (self.groups.get(&group)?.last_use_ms(), self.memory_bytes(&group))
+        } else {
+            let dropped = || keys.iter().filter_map(|key| self.offset(&group, key));
+            (dropped().map(|offset| offset.committed_ms).max()?, dropped().map(Offsets::bytes_of).sum())
+        };
+        let positions = keys.iter().filter_map(|key| self.position(&group, key, image)).collect();
+        Some(ExpiredOffsets { group, used_ms, bytes, positions })
     }
 }
 

@@ -1,5 +1,5 @@
 //! Counts the groups of a shard against the broker's memory budgets. A request that adds state reserves an estimate first. After
-//! the change, the charge becomes the group's size, even beyond the limit. Nothing is evicted.
+//! the change, the charge becomes the group's size, even beyond the limit. Only expired offsets are evicted, by a sweep.
 
 use super::ShardState;
 use crate::{CommittedOffsets, CoordinatorError};

@@ -2,6 +2,7 @@
 //! an attempted write by its rejection.
 
 mod many_groups;
+mod retained_offsets;
 
 use super::*;
 use crate::{
@@ -78,7 +79,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
     worker
 }
 
-/// Returns an empty group with one committed offset.
+/// Returns an empty group with one committed offset, in a deleted topic whose name is in use again.
 fn unused_group(now_ms: i64) -> Groups {
     let key: PartitionKey = ("topic".into(), 0);
     let committed = CommittedOffset {

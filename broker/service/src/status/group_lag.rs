@@ -161,7 +161,12 @@ impl Status {
         })
     }
 
-    fn query_leader(&self, image: &ClusterState, leader: BrokerId, queries: &[UnreadQuery]) -> UnreadResults {
+    pub(super) fn query_leader(
+        &self,
+        image: &ClusterState,
+        leader: BrokerId,
+        queries: &[UnreadQuery],
+    ) -> UnreadResults {
         if leader == self.base.id {
             return self.unread(queries.to_vec());
         }

@@ -6,6 +6,7 @@ mod backup_age;
 mod catch_up;
 mod cluster_metrics;
 pub(super) mod group_lag;
+mod offset_expiry;
 pub(super) mod queue_metrics;
 pub(super) mod quorum;
 pub(super) mod readiness;
