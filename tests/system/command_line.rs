@@ -2,6 +2,7 @@
 //! JSON.
 
 mod apply;
+mod consent;
 mod daily_use;
 mod demo;
 mod help;

@@ -126,7 +126,7 @@ async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<(
     doctor.names_first("retention-exceeds-disk", &[1, 2, 3]).await?;
     doctor
         .resolve("retention-exceeds-disk", async {
-            run(&cairn, "cairn topic alter large --config retention.bytes=1000000")
+            run(&cairn, "cairn topic alter large --config retention.bytes=1000000 --allow-data-loss")
         })
         .await?;
 

@@ -55,7 +55,7 @@ impl SettingsChange {
         self
     }
 
-    /// Also allows the deletion of records as a side effect of a reset.
+    /// Allows the change to delete records. Otherwise the broker rejects a change that would.
     pub fn allow_data_loss(mut self, is_allowed: bool) -> Self {
         self.allow_data_loss = is_allowed;
         self
@@ -83,7 +83,7 @@ impl Admin {
     /// call makes the change without counting or asking for consent, and the result is then empty.
     ///
     /// # Errors
-    /// A reset would delete records without consent, the broker predates dry runs, or see [`AdminError`].
+    /// The change would delete records without consent, the broker predates dry runs, or see [`AdminError`].
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<RecordDeletion>, AdminError> {
         let SettingsChange { target, dry_run, allow_data_loss } = change;
         let (topic, change) = match &target {

@@ -52,7 +52,7 @@ apply:
   file: ""
   # Deletes what the file's sections do not list.
   prune: false
-  # The topics that prune may delete, or whose retention it may reset.
+  # The topics that may lose records, by a changed setting or by prune.
   allowDataLoss: []
   # A Secret with passwords. The file refers to a key as /etc/cairn/user/KEY.
   secret: ""

@@ -51,7 +51,7 @@ impl Scenario {
 
     async fn resolve_retention_risk(&self) -> Result<()> {
         run(&self.cairn, "cairn table pause t --pool team")?;
-        run(&self.cairn, "cairn topic config in --set retention.ms=1000")?;
+        run(&self.cairn, "cairn topic config in --set retention.ms=1000 --allow-data-loss")?;
         let raise = async { run(&self.cairn, "cairn topic config in --set retention.ms=86400000") };
         self.doctor.resolve("table-retention-risk", raise).await
     }

@@ -6,7 +6,7 @@ use super::{
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
     AccessChange, Acl, AclFilter, AclMode, Change, Client, GroupConsumer, NewTopic, OffsetAt, Operation,
-    Pattern, Record, TopicAlteration,
+    Pattern, Record, SettingsChange, TopicAlteration,
 };
 use cairn_tests::{mirror::write, waiting::eventually};
 
@@ -17,7 +17,13 @@ async fn member(client: &Client, topic: &str) -> Result<GroupConsumer> {
 }
 
 async fn set(client: &Client, key: &str, value: &str) -> Result<()> {
-    Ok(client.admin().alter_topic(TopicAlteration::of(TOPIC).config(key, value)).await?)
+    Ok(client
+        .admin()
+        .change_settings(
+            SettingsChange::topic(TopicAlteration::of(TOPIC).config(key, value)).allow_data_loss(true),
+        )
+        .await
+        .map(drop)?)
 }
 
 async fn retention(client: &Client) -> Result<String> {

@@ -2,7 +2,7 @@
 
 use super::Site;
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{LossyElection, NewTopic, OffsetAt, Record, TopicAlteration};
+use cairn_client::{LossyElection, NewTopic, OffsetAt, Record, SettingsChange, TopicAlteration};
 use cairn_tests::{
     mirror::{MirrorProcess, numbered, numbers, write},
     reading::read_all,
@@ -45,7 +45,12 @@ async fn delete_uncopied_records(by_retention: bool) -> Result<()> {
     source.copy_to(&target, arguments, 0).await?;
     write(&source.client, "t", 10..300, 1000).await?;
     if by_retention {
-        admin.alter_topic(TopicAlteration::of("t").config("retention.bytes", "100000")).await?;
+        admin
+            .change_settings(
+                SettingsChange::topic(TopicAlteration::of("t").config("retention.bytes", "100000"))
+                    .allow_data_loss(true),
+            )
+            .await?;
     } else {
         admin.delete_records("t", 0, Some(200)).await?;
     }
@@ -235,7 +240,14 @@ async fn compaction_during_an_absence_is_reported_only_if_tombstones_can_have_ex
 async fn records_without_a_key_are_reported_and_the_rest_is_copied() -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     source.client.producer().build().await?.send_and_wait(Record::to("t").value("no key")).await?;
-    source.client.admin().alter_topic(TopicAlteration::of("t").config("cleanup.policy", "compact")).await?;
+    source
+        .client
+        .admin()
+        .change_settings(
+            SettingsChange::topic(TopicAlteration::of("t").config("cleanup.policy", "compact"))
+                .allow_data_loss(true),
+        )
+        .await?;
     write(&source.client, "t", 0..5, 10).await?;
     source.copy_to(&target, "t --stop-on-loss", 1).await?;
     assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["missing_key", 0, 1]]));

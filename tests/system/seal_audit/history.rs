@@ -2,7 +2,7 @@
 
 use super::{MISMATCH, findings, record, start, write};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{Client, LossyElection, NewTopic, TopicAlteration};
+use cairn_client::{Client, LossyElection, NewTopic, SettingsChange, TopicAlteration};
 use cairn_tests::{reading::read_all, waiting::eventually};
 use serde_json::json;
 
@@ -24,7 +24,11 @@ async fn removed_records_are_listed_and_pass_only_with_their_flag() -> Result<()
     auditor.run("prove t/0@3 --dir evidence", 4)?;
 
     let compact = TopicAlteration::of("t").config("cleanup.policy", "compact");
-    admin.alter_topic(compact.config("min.cleanable.dirty.ratio", "0.01")).await?;
+    admin
+        .change_settings(
+            SettingsChange::topic(compact.config("min.cleanable.dirty.ratio", "0.01")).allow_data_loss(true),
+        )
+        .await?;
     eventually("compaction", async || Ok((read_all(&client, "t").await?.len() < 150).then_some(()))).await?;
     assert_eq!(findings(&auditor.verify("", MISMATCH)?, 0)[1][0], "missing");
     let report = auditor.verify("--compacted", 0)?;

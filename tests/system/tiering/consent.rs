@@ -1,4 +1,4 @@
-//! Every route counts the records that a change of settings deletes, and a side effect needs consent.
+//! Every route counts the records that a change of settings deletes, and such a change needs consent.
 
 use super::{Tiered, expect_records, produce, tiered_topic};
 use anyhow::{Result, ensure};
@@ -87,9 +87,9 @@ async fn leaders_count_what_a_shorter_retention_or_a_deletion_removes() -> Resul
 
     assert_eq!(deletions("topic alter t -c retention.ms= --dry-run")?, expired(true));
     run(&tiered, "topic alter t -c retention.ms=", "", 1)?;
-    let compacted = deletion("t", 9, &["cleanup.policy"], false);
+    let compacted = deletion("t", 9, &["cleanup.policy"], true);
     assert_eq!(deletions("topic alter t -c cleanup.policy=compact --dry-run")?, compacted);
-    let limited = deletion("t", 9, &["retention.bytes"], false);
+    let limited = deletion("t", 9, &["retention.bytes"], true);
     assert_eq!(deletions("topic alter t -c retention.bytes=1 --dry-run")?, limited);
     assert_eq!(deletions("topic purge t --dry-run")?, deletion("t", 9, &[], false));
     assert_eq!(deletions("topic delete t --dry-run")?, deletion("t", 9, &[], false));
@@ -104,9 +104,9 @@ async fn leaders_count_what_a_shorter_retention_or_a_deletion_removes() -> Resul
     assert_eq!(deletions("topic alter t -c retention.ms=")?, json!([]));
     run(&tiered, "cluster config reset retention.ms", "", 1)?;
     assert_eq!(deletions("cluster config reset retention.ms --dry-run")?[0]["topic"], "t");
-    assert_eq!(deletions("cluster config set retention.ms=2d")?, expired(false));
+    assert_eq!(deletions("cluster config set retention.ms=2d --allow-data-loss")?, expired(true));
     // Each partition's only segment has a new record, so retention has deleted nothing yet.
-    assert_eq!(deletions("topic alter t -c retention.ms=1d")?, expired(false));
+    assert_eq!(deletions("topic alter t -c retention.ms=1d --allow-data-loss")?, expired(true));
     assert_eq!(deletions("topic delete t")?, deletion("t", 9, &[], false));
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::{EARLIEST, EARLIEST_LOCAL, Tiered, expect_records, produce, tiered_topic};
 use anyhow::Result;
-use cairn_client::TopicAlteration;
+use cairn_client::{SettingsChange, TopicAlteration};
 use cairn_tests::waiting::eventually;
 use tokio::task::block_in_place;
 
@@ -41,7 +41,13 @@ async fn total_retention_deletes_remote_and_local_records_while_the_store_is_dow
     tiered.set_store_up(false)?;
     produce(&tiered.client, "t", 0, 100..150).await?;
     assert!(tiered.offset("t", 0, EARLIEST_LOCAL).await? <= 100, "these records were never uploaded");
-    tiered.client.admin().alter_topic(TopicAlteration::of("t").config("retention.ms", "1")).await?;
+    tiered
+        .client
+        .admin()
+        .change_settings(
+            SettingsChange::topic(TopicAlteration::of("t").config("retention.ms", "1")).allow_data_loss(true),
+        )
+        .await?;
     eventually("all records are deleted", async || {
         let partition = tiered.client.admin().describe_topic("t").await?.partitions.remove(0);
         Ok((partition.log_start_offset == Some(150) && partition.size_bytes == 0).then_some(()))
@@ -53,7 +59,14 @@ async fn total_retention_deletes_remote_and_local_records_while_the_store_is_dow
 async fn turning_tiering_off_and_on_keeps_the_local_records() -> Result<()> {
     let tiered = start().await?;
     let switch = |value| TopicAlteration::of("t").config("remote.storage.enable", value);
-    tiered.client.admin().alter_topic(switch("false").config("remote.log.delete.on.disable", "true")).await?;
+    tiered
+        .client
+        .admin()
+        .change_settings(
+            SettingsChange::topic(switch("false").config("remote.log.delete.on.disable", "true"))
+                .allow_data_loss(true),
+        )
+        .await?;
     produce(&tiered.client, "t", 0, 100..150).await?;
     let start = tiered.offset("t", 0, EARLIEST).await?;
     assert!((68..=100).contains(&start), "the log starts at {start}");

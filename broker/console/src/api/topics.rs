@@ -117,7 +117,7 @@ pub(super) struct TopicChange {
     /// Settings that return to their defaults.
     #[serde(default)]
     reset: Vec<String>,
-    /// Also allows the deletion of records as a side effect of a reset.
+    /// Allows the change to delete records.
     #[serde(default)]
     allow_data_loss: bool,
     /// Checks the change and counts the records that it would delete, but changes nothing.

@@ -297,8 +297,8 @@ pub(super) fn topic_change(request: v1::AlterTopicRequest) -> Result<TopicChange
     };
     let set = request.set.into_iter().collect();
     let v1::AlterTopicRequest { name, reset, .. } = request;
-    // This released request has no field for consent.
-    let consent = cairn_service::Consent::SideEffects;
+    // Only `ChangeSettings` has a field for consent.
+    let consent = cairn_service::Consent::Withheld;
     Ok(TopicChange { name, partitions, assignment: Vec::new(), set, reset, consent, validate_only: false })
 }
 

@@ -39,7 +39,7 @@ impl Services {
         context: &Context,
         request: v1::ChangeSettingsRequest,
     ) -> Result<Vec<RecordDeletion>, CodeAndMessage> {
-        let consent = if request.allow_data_loss { Consent::SideEffects } else { Consent::Explicit };
+        let consent = if request.allow_data_loss { Consent::Given } else { Consent::Withheld };
         let validate_only = request.dry_run;
         let result = match request.change {
             Some(Change::Topic(topic)) => {
@@ -59,7 +59,7 @@ impl Services {
 }
 
 fn record_deletion(deletion: RecordDeletion) -> v1::RecordDeletion {
-    let RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent } = deletion;
+    let RecordDeletion { topic, records, uncounted_partitions, settings } = deletion;
     let settings = settings.into_iter().map(str::to_owned).collect();
-    v1::RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent }
+    v1::RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent: true }
 }

@@ -40,7 +40,7 @@ impl Services {
         let context = self.call_context(&request);
         let changes = default_changes(request.into_inner());
         let altered =
-            self.broker.admin().alter_topic_defaults(&context, changes, Consent::SideEffects, false).await;
+            self.broker.admin().alter_topic_defaults(&context, changes, Consent::Withheld, false).await;
         let (error, message) = altered.map_or_else(|error| error.code_and_message(), |_| success());
         Ok(Response::new(v1::AlterTopicDefaultsResponse { error, message }))
     }

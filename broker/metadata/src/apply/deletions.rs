@@ -1,11 +1,11 @@
-//! Decides which records a change of settings can delete, and whether the request itself asks for that. Every protocol's
-//! changes pass through here. Does no I/O: the partitions' leaders count the records.
+//! Decides which records a change of settings can delete. Every protocol's changes pass through here. Does no I/O: the
+//! partitions' leaders count the records.
 
 use crate::{
     ClusterState, Command, Rejection, TierKind, Topic, TopicConfig,
     topic_config::{
-        CLEANUP_POLICY, DELETE_RETENTION_MS, MIN_COMPACTION_LAG_MS, REMOTE_DELETE_ON_DISABLE,
-        REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
+        CLEANUP_POLICY, DELETE_RETENTION_MS, MIN_COMPACTION_LAG_MS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
+        RETENTION_MS,
     },
 };
 use cairn_base::ids::TopicId;
@@ -32,8 +32,6 @@ pub struct DeletionRisk {
     pub setting: &'static str,
     /// The affected records.
     pub rule: DeletionRule,
-    /// Whether the request states that value. Otherwise the deletion is a side effect of a reset.
-    pub is_explicit: bool,
 }
 
 impl ClusterState {
@@ -44,9 +42,9 @@ impl ClusterState {
     pub fn deletion_risks(&self, command: &Command) -> Result<Vec<DeletionRisk>, Rejection> {
         let mut changed = self.clone();
         changed.apply(self.index.next(), command)?;
-        let (topics, set) = match command {
-            Command::AlterTopic { topic, set, .. } => (Vec::from_iter(self.topic(*topic)), set),
-            Command::AlterTopicDefaults { set, .. } => (self.topics.values().collect(), set),
+        let topics = match command {
+            Command::AlterTopic { topic, .. } => Vec::from_iter(self.topic(*topic)),
+            Command::AlterTopicDefaults { .. } => self.topics.values().collect(),
             _ => return Ok(Vec::new()),
         };
         let mut risks = Vec::new();
@@ -56,16 +54,10 @@ impl ClusterState {
             if self.stops_tiering(before, after) {
                 causes.push((REMOTE_STORAGE_ENABLE, DeletionRule::RemoteOnly));
             }
-            risks.extend(causes.into_iter().map(|(setting, rule)| {
-                // Kafka's consent counts if this request gives it. One that the topic has stored may be long forgotten.
-                let is_confirmed =
-                    rule == DeletionRule::RemoteOnly && set.contains_key(REMOTE_DELETE_ON_DISABLE);
-                DeletionRisk {
-                    topic: before.id,
-                    setting,
-                    rule,
-                    is_explicit: set.contains_key(setting) || is_confirmed,
-                }
+            risks.extend(causes.into_iter().map(|(setting, rule)| DeletionRisk {
+                topic: before.id,
+                setting,
+                rule,
             }));
         }
         Ok(risks)
@@ -117,11 +109,11 @@ mod tests {
     const WEEK_MS: i64 = 7 * 24 * 3_600_000;
     const FOREVER: (&str, &str) = (RETENTION_MS, "-1");
 
-    fn risks(configs: &[(&str, &str)], command: &Command) -> Vec<(&'static str, DeletionRule, bool)> {
+    fn risks(configs: &[(&str, &str)], command: &Command) -> Vec<(&'static str, DeletionRule)> {
         let mut cluster = with_store(1);
         cluster.create_on(1, configs, &[1]);
         let risks = cluster.state.deletion_risks(command).unwrap();
-        risks.into_iter().map(|risk| (risk.setting, risk.rule, risk.is_explicit)).collect()
+        risks.into_iter().map(|risk| (risk.setting, risk.rule)).collect()
     }
 
     fn alter(set: &[(&str, &str)], reset: &[&str]) -> Command {
@@ -136,35 +128,29 @@ mod tests {
     }
 
     #[test]
-    fn only_a_value_in_the_request_is_explicit() {
-        assert_eq!(risks(&[], &alter(&[(RETENTION_MS, "5")], &[])), [(RETENTION_MS, OlderThan(5), true)]);
-        assert_eq!(risks(&[], &alter(&[(RETENTION_BYTES, "5")], &[])), [(RETENTION_BYTES, Beyond(5), true)]);
-        assert_eq!(risks(&[], &alter(&[COMPACT], &[])), [(CLEANUP_POLICY, Any, true)]);
-        assert_eq!(
-            risks(&[FOREVER], &alter(&[], &[RETENTION_MS])),
-            [(RETENTION_MS, OlderThan(WEEK_MS), false)]
-        );
+    fn set_or_reset_names_the_setting_that_deletes() {
+        assert_eq!(risks(&[], &alter(&[(RETENTION_MS, "5")], &[])), [(RETENTION_MS, OlderThan(5))]);
+        assert_eq!(risks(&[], &alter(&[(RETENTION_BYTES, "5")], &[])), [(RETENTION_BYTES, Beyond(5))]);
+        assert_eq!(risks(&[], &alter(&[COMPACT], &[])), [(CLEANUP_POLICY, Any)]);
+        assert_eq!(risks(&[FOREVER], &alter(&[], &[RETENTION_MS])), [(RETENTION_MS, OlderThan(WEEK_MS))]);
         let reset_policy = alter(&[(RETENTION_MS, "5")], &[CLEANUP_POLICY]);
-        assert_eq!(risks(&[COMPACT], &reset_policy), [(CLEANUP_POLICY, OlderThan(5), false)]);
+        assert_eq!(risks(&[COMPACT], &reset_policy), [(CLEANUP_POLICY, OlderThan(5))]);
         let lag = [COMPACT, (MIN_COMPACTION_LAG_MS, "9")];
         let reset_lag = alter(&[], &[MIN_COMPACTION_LAG_MS]);
-        assert_eq!(risks(&lag, &reset_lag), [(MIN_COMPACTION_LAG_MS, OlderThan(0), false)]);
+        assert_eq!(risks(&lag, &reset_lag), [(MIN_COMPACTION_LAG_MS, OlderThan(0))]);
     }
 
     #[test]
-    fn stored_consent_does_not_cover_a_reset_of_tiering() {
-        let tiered = [ON, OFF[1]];
-        for (command, is_explicit) in
-            [(alter(&OFF[..1], &[]), true), (alter(&OFF[1..], &[ON.0]), true), (alter(&[], &[ON.0]), false)]
-        {
-            assert_eq!(risks(&tiered, &command), [(REMOTE_STORAGE_ENABLE, RemoteOnly, is_explicit)]);
+    fn turning_tiering_off_deletes_the_records_that_only_the_store_has() {
+        for command in [alter(&OFF[..1], &[]), alter(&OFF[1..], &[ON.0]), alter(&[], &[ON.0])] {
+            assert_eq!(risks(&[ON, OFF[1]], &command), [(REMOTE_STORAGE_ENABLE, RemoteOnly)]);
         }
     }
 
     #[test]
     fn default_affects_only_topics_without_their_own_value() {
         let default = Command::AlterTopicDefaults { set: map(&[(RETENTION_MS, "5")]), reset: Vec::new() };
-        assert_eq!(risks(&[], &default), [(RETENTION_MS, OlderThan(5), true)]);
+        assert_eq!(risks(&[], &default), [(RETENTION_MS, OlderThan(5))]);
         assert_eq!(risks(&[FOREVER], &default), []);
     }
 

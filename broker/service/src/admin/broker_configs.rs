@@ -230,7 +230,7 @@ impl Admin {
         let changes = changes.without_unknown_resets(|name| is_cluster && is_topic_default(name));
         self.check_only_defaults(&image, &changes)?;
         if is_cluster {
-            self.alter_topic_defaults(context, changes, crate::Consent::SideEffects, validate_only).await?;
+            self.alter_topic_defaults(context, changes, crate::Consent::Given, validate_only).await?;
         } else if let Some(name) = changes.names().first() {
             return Err(BrokerConfigError::ClusterWide { name: (*name).to_owned() });
         }

@@ -163,7 +163,7 @@ impl Admin {
                 assignment: Vec::new(),
                 set,
                 reset,
-                consent: Consent::SideEffects,
+                consent: Consent::Given,
                 validate_only,
             };
             self.alter(change).await.map(drop)

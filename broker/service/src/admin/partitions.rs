@@ -55,7 +55,7 @@ impl Admin {
         };
         let set = BTreeMap::new();
         let reset = Vec::new();
-        let consent = crate::Consent::Explicit;
+        let consent = crate::Consent::Withheld;
         let change =
             TopicChange { name, partitions: Some(total), assignment, set, reset, consent, validate_only };
         self.alter_topic(context, change).await.map(drop)

@@ -36,7 +36,7 @@ fn change(name: &str, partitions: Option<u32>, retention_ms: Option<&str>) -> To
         assignment: Vec::new(),
         set: BTreeMap::from_iter(retention_ms.map(|value| ("retention.ms".into(), value.into()))),
         reset: Vec::new(),
-        consent: Consent::Explicit,
+        consent: Consent::Withheld,
         validate_only: false,
     }
 }
@@ -105,7 +105,7 @@ async fn calls_on_settings_need_their_permissions() {
         call(&alter, async |user| admin.alter_broker_configs(user, retention("3600000"), false).await),
         call(&alter, async |user| admin.alter_cluster_configs(user, retention("7200000"), false).await),
         call(&alter, async |user| {
-            admin.alter_topic_defaults(user, retention("-1"), Consent::Explicit, false).await
+            admin.alter_topic_defaults(user, retention("-1"), Consent::Withheld, false).await
         }),
     ];
     broker.check_permissions(calls).await;
@@ -226,7 +226,7 @@ async fn reports_name_only_visible_topics_and_queues() {
     let user = broker.user(&[cluster(AlterConfigs), topic(Describe, OPEN), group(Describe, "jobs")]).await;
 
     let deletions =
-        admin.alter_topic_defaults(&user, set("retention.bytes", "1"), Consent::Explicit, true).await;
+        admin.alter_topic_defaults(&user, set("retention.bytes", "1"), Consent::Withheld, true).await;
     let mut named = Vec::from_iter(deletions.unwrap().into_iter().map(|deletion| deletion.topic));
     named.sort_by_key(|name| name != OPEN);
     assert_eq!(named, [OPEN, Rejection::HIDDEN_TOPIC]);

@@ -108,9 +108,9 @@ pub enum ConfigChangeError {
         /// The setting's name.
         name: &'static str,
     },
-    /// A reset would delete records, and the request does not allow that.
+    /// The change would delete records, and the request does not allow that.
     #[error(
-        "the change would delete {deletions}. Nothing was changed: set the value instead of resetting it, or confirm with --allow-data-loss (allow_data_loss in the APIs)"
+        "the change would delete {deletions}. Nothing was changed: check the value and its unit, or confirm with --allow-data-loss (allow_data_loss in ChangeSettings and the HTTP API)"
     )]
     NeedsConsent {
         /// A description of the records.

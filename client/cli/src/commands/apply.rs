@@ -64,8 +64,8 @@ pub(crate) struct ApplyArgs {
     /// Also set the passwords of users that exist
     #[arg(long)]
     update_passwords: bool,
-    /// Comma-separated topics that --prune may delete, or whose retention, tiering or backup it may reset, without a prompt; group:NAME for a queue's dead-letter topic
-    #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "prune")]
+    /// Comma-separated topics that may lose records without a prompt, by a changed setting or by --prune; group:NAME for a queue's dead-letter topic
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',')]
     allow_data_loss: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
 //! Counts the records that a command deletes, and adds them to its output.
 
-use crate::support::{failure::Failure, session::Session};
+use crate::support::{failure::Failure, prompt, session::Session};
 use cairn_client::{RecordDeletion, SettingsChange};
-use cairn_values::setting::describe_deletion;
+use cairn_values::{setting::describe_deletion, text::printable};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -12,21 +12,41 @@ pub(crate) struct ConsentArgs {
     /// Check the change and count the records that it would delete, but change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Allow a reset to delete records
+    /// Allow the change to delete records, without a prompt
     #[arg(long)]
     pub(crate) allow_data_loss: bool,
 }
 
 impl ConsentArgs {
-    /// Makes or checks the change, and returns what it deletes.
+    /// Makes or checks the change, and returns what it deletes. At a terminal, it prompts before deleting records.
     pub(crate) async fn run(
         self,
         change: SettingsChange,
         session: &Session,
     ) -> Result<Vec<Deletion>, Failure> {
-        let change = change.dry_run(self.dry_run).allow_data_loss(self.allow_data_loss);
+        let may_prompt = !self.allow_data_loss && !self.dry_run && prompt::is_interactive();
+        let is_allowed = self.allow_data_loss || (may_prompt && Box::pin(confirm(&change, session)).await?);
+        let change = change.dry_run(self.dry_run).allow_data_loss(is_allowed);
         let deletions = Box::pin(session.client.admin().change_settings(change)).await?;
         Ok(deletions.into_iter().map(Deletion::from).collect())
+    }
+}
+
+/// Prompts if the change would delete records, and fails unless the user agrees. Returns `false` if there was nothing to confirm.
+async fn confirm(change: &SettingsChange, session: &Session) -> Result<bool, Failure> {
+    // If the dry run fails, the change itself reports the error.
+    let counted = session.client.admin().change_settings(change.clone().dry_run(true)).await;
+    let deletions: Vec<_> = counted.into_iter().flatten().map(Deletion::from).collect();
+    if deletions.is_empty() {
+        return Ok(false);
+    }
+    let warning = |deletion: &Deletion| {
+        format!("warning: this permanently deletes {}\n", printable(&deletion.describe()))
+    };
+    let warnings: String = deletions.iter().map(warning).collect();
+    match prompt::confirm(format!("{warnings}Continue? [y/N] ")).await {
+        true => Ok(true),
+        false => Err(Failure::failed("the change was not confirmed; nothing was changed")),
     }
 }
 

@@ -61,9 +61,9 @@
   {{- $args := list "apply" "-f" "/etc/cairn/apply/cluster.toml" "--update-passwords" }}
   {{- if .Values.apply.prune }}
     {{- $args = append $args "--prune" }}
-    {{- with .Values.apply.allowDataLoss }}
-      {{- $args = append $args (printf "--allow-data-loss=%s" (join "," .)) }}
-    {{- end }}
+  {{- end }}
+  {{- with .Values.apply.allowDataLoss }}
+    {{- $args = append $args (printf "--allow-data-loss=%s" (join "," .)) }}
   {{- end }}
   {{- $steps = list (dict "args" (list "cluster" "health" "--wait" "30m")) (dict "args" $args "secret" .Values.apply.secret) }}
 ---

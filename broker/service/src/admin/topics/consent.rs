@@ -1,5 +1,5 @@
 //! The one path by which a client's change of settings is committed. It counts the records that the change deletes, and
-//! rejects a deletion that is a side effect unless the request consents to it (decision 078).
+//! rejects a change that deletes any unless the request consents to that (decision 078).
 
 use crate::{Admin, ConfigChangeError, TopicError};
 use cairn_base::ids::TopicPartition;
@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 /// The topics that a rejection names.
 const NAMED_TOPICS_MAX: usize = 5;
 
-/// The deletions that a request allows.
+/// Whether a request allows its change to delete records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consent {
-    /// Those that it asks for, by stating the value that causes them.
-    Explicit,
-    /// Also those that a reset causes. Kafka's requests and the older gRPC calls have no field for consent, so they have this.
-    SideEffects,
+    /// The change is rejected if it would delete a record, or if a leader does not count.
+    Withheld,
+    /// The change may delete records. Kafka's requests have no field for consent, so they have this.
+    Given,
 }
 
 /// The existing records of one topic that a change lets the brokers delete.
@@ -31,27 +31,19 @@ pub struct RecordDeletion {
     pub uncounted_partitions: u32,
     /// The settings that cause the deletion.
     pub settings: BTreeSet<&'static str>,
-    /// Whether any part of it is a side effect.
-    pub needs_consent: bool,
 }
 
 impl RecordDeletion {
     /// Sums up a topic. `counts` has, for each partition in turn, one count for each of the `risks`.
     fn of(topic: &str, risks: &[DeletionRisk], counts: &[Option<u64>]) -> Option<Self> {
-        let mut deletion = Self {
-            topic: topic.to_owned(),
-            records: 0,
-            uncounted_partitions: 0,
-            settings: BTreeSet::new(),
-            needs_consent: false,
-        };
+        let mut deletion =
+            Self { topic: topic.to_owned(), records: 0, uncounted_partitions: 0, settings: BTreeSet::new() };
         for counts in counts.chunks(risks.len()) {
             // Every rule takes the oldest records, so the largest count includes the others.
             deletion.records += counts.iter().flatten().max().unwrap_or(&0);
             deletion.uncounted_partitions += u32::from(counts.contains(&None));
             for (risk, _) in risks.iter().zip(counts).filter(|(_, count)| **count != Some(0)) {
                 deletion.settings.insert(risk.setting);
-                deletion.needs_consent |= !risk.is_explicit;
             }
         }
         (!deletion.settings.is_empty()).then_some(deletion)
@@ -122,14 +114,12 @@ impl Admin {
 }
 
 fn check_consent(deletions: &[RecordDeletion], consent: Consent) -> Result<(), ConfigChangeError> {
-    let unasked: Vec<_> = deletions.iter().filter(|deletion| deletion.needs_consent).collect();
-    if unasked.is_empty() || consent == Consent::SideEffects {
+    if deletions.is_empty() || consent == Consent::Given {
         return Ok(());
     }
-    let mut parts: Vec<_> =
-        unasked.iter().take(NAMED_TOPICS_MAX).map(|deletion| deletion.describe()).collect();
-    if unasked.len() > NAMED_TOPICS_MAX {
-        parts.push(format!("and records of {} more", unasked.len() - NAMED_TOPICS_MAX));
+    let mut parts: Vec<_> = deletions.iter().take(NAMED_TOPICS_MAX).map(RecordDeletion::describe).collect();
+    if deletions.len() > NAMED_TOPICS_MAX {
+        parts.push(format!("and records of {} more", deletions.len() - NAMED_TOPICS_MAX));
     }
     Err(ConfigChangeError::NeedsConsent { deletions: parts.join("; ") })
 }
@@ -142,23 +132,20 @@ mod tests {
 
     fn sum_up(counts: &[Option<u64>]) -> Vec<RecordDeletion> {
         let topic = TopicId::from_slice(&[1; 16]).expect("an id");
-        let risk =
-            |setting, is_explicit| DeletionRisk { topic, setting, rule: DeletionRule::Any, is_explicit };
-        Vec::from_iter(RecordDeletion::of("t", &[risk("set", true), risk("reset", false)], counts))
+        let risk = |setting| DeletionRisk { topic, setting, rule: DeletionRule::Any };
+        Vec::from_iter(RecordDeletion::of("t", &[risk("first"), risk("second")], counts))
     }
 
     #[test]
-    fn side_effect_needs_consent_only_if_it_may_delete_a_record() {
-        assert_eq!(sum_up(&[Some(0); 4]), []);
-        let explicit = sum_up(&[Some(3), Some(0), Some(4), Some(0)]);
-        assert_eq!((explicit[0].records, check_consent(&explicit, Consent::Explicit)), (7, Ok(())));
+    fn change_needs_consent_only_if_it_may_delete_a_record() {
+        assert_eq!(check_consent(&sum_up(&[Some(0); 4]), Consent::Withheld), Ok(()));
         for (counts, records) in
             [([Some(3), Some(5), Some(4), Some(1)], 9), ([Some(0), Some(0), Some(0), None], 0)]
         {
             let deletions = sum_up(&counts);
             assert_eq!(deletions[0].records, records);
-            assert!(check_consent(&deletions, Consent::Explicit).is_err());
-            assert_eq!(check_consent(&deletions, Consent::SideEffects), Ok(()));
+            assert!(check_consent(&deletions, Consent::Withheld).is_err());
+            assert_eq!(check_consent(&deletions, Consent::Given), Ok(()));
         }
     }
 }

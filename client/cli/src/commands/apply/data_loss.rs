@@ -1,4 +1,4 @@
-//! Counts the records that a plan deletes, and gets the consent that pruning needs.
+//! Counts the records that a plan deletes, and gets the consent for that.
 
 use super::{groups::DATA_LOSS_PREFIX, plan::Plan};
 use crate::support::{deletions::Deletion, failure::Failure, prompt, session::Session, table::counted};
@@ -6,7 +6,7 @@ use cairn_client::{Change, SettingsChange};
 use cairn_values::text::{printable, shell_word};
 use serde_json::json;
 
-/// Returns what the plan deletes, and adds the topics for which the broker requires consent to its `data_loss`.
+/// Returns what the plan deletes, and adds the topics that lose records to its `data_loss`.
 pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
     let mut deletions = Vec::new();
     for step in &plan.steps {
@@ -23,10 +23,10 @@ pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
         }
     }
     for deletion in &mut deletions {
-        if deletion.needs_consent && !plan.data_loss.contains(&deletion.topic) {
+        if !plan.data_loss.contains(&deletion.topic) {
             plan.data_loss.push(deletion.topic.clone());
         }
-        deletion.needs_consent = plan.data_loss.contains(&deletion.topic);
+        deletion.needs_consent = true;
     }
     deletions
 }
@@ -38,7 +38,7 @@ pub(super) fn warning(plan: &Plan) -> String {
         (topics > 0).then(|| format!("permanently delete the records of {}", counted(topics, "topic"))),
         (queues > 0).then(|| format!("make {} discard failed records", counted(queues, "queue"))),
     ];
-    format!("pruning can {}", effects.into_iter().flatten().collect::<Vec<_>>().join(", and "))
+    format!("the changes can {}", effects.into_iter().flatten().collect::<Vec<_>>().join(", and "))
 }
 
 pub(super) fn advice(plan: &Plan) -> String {
