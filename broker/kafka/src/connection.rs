@@ -147,7 +147,7 @@ impl Connection {
             self.context = context(Principal::Session(Arc::clone(&session)));
             // Created once for each login, because registering these waits costs more than a small request.
             let mut closing =
-                pin!(draining.run_until_cancelled(shared.broker.security().user_deleted(&session)));
+                pin!(draining.run_until_cancelled(shared.broker.security().login_revoked(&session)));
             loop {
                 let frame = match self.next_event(closing.as_mut()).await? {
                     Event::Completed => {

@@ -113,15 +113,29 @@ async fn session_ends_unless_the_same_user_authenticates_again() -> Result<()> {
 }
 
 #[tokio::test]
-async fn new_password_applies_at_once_and_deletion_closes_connections() -> Result<()> {
+async fn only_a_different_password_or_a_deletion_closes_connections() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let mut idle = secured.user_kafka().await?;
+    let mut scram = secured.kafka().await?;
+    assert_eq!(
+        sasl::scram(&mut scram, Mechanism::ScramSha512, USER, PASSWORD).await?.error_code,
+        ErrorCode::NONE
+    );
     let client = secured.user_client().await?;
+    secured.admin.set_password(USER, PASSWORD).await?;
+    for connection in [&mut idle, &mut scram] {
+        connection.call(12, &metadata_request(TOPIC, false)).await?;
+    }
+
     secured.admin.set_password(USER, "another").await?;
     assert_eq!(code(client.admin().list_topics().await), "UNAUTHENTICATED");
-    idle.call(12, &metadata_request(TOPIC, false)).await?;
-    secured.admin.delete_user(USER).await?;
     idle.wait_for_close(CLOSE_TIMEOUT).await?;
+    scram.wait_for_close(CLOSE_TIMEOUT).await?;
+
+    let mut renewed = secured.kafka().await?;
+    assert_eq!(sasl::plain(&mut renewed, USER, "another").await?.error_code, ErrorCode::NONE);
+    secured.admin.delete_user(USER).await?;
+    renewed.wait_for_close(CLOSE_TIMEOUT).await?;
     assert!(secured.connect(secured.files.login(USER, "another")?).await.is_err());
     Ok(())
 }

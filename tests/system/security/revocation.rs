@@ -154,6 +154,12 @@ async fn waiting_reads_return_nothing_to_a_deleted_user() -> Result<()> {
 }
 
 #[tokio::test]
+async fn waiting_reads_return_nothing_after_a_change_of_the_password() -> Result<()> {
+    let revoke = async |secured: &Secured| Ok(secured.admin.set_password(USER, "another").await?);
+    check_waiting_reads(revoke, ErrorCode::NONE, "401 NOT_AUTHENTICATED").await
+}
+
+#[tokio::test]
 async fn waiting_reads_are_denied_after_their_acl_is_removed() -> Result<()> {
     let mut filter = AclFilter::default();
     filter.operation = Some(Operation::Read);

@@ -199,7 +199,7 @@ pub(super) async fn create_user(
 
 /// Change a user's password
 #[utoipa::path(patch, path = "/users/{user}", request_body = NewPassword,
-    responses((status = 204, description = "The password was changed, and the user's console logins have ended.")))]
+    responses((status = 204, description = "The password was set. If it differs, the user's sessions have ended.")))]
 pub(super) async fn set_password(
     caller: Caller,
     Path(name): Path<String>,

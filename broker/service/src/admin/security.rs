@@ -2,9 +2,10 @@
 
 use super::{acl_review, audit::Audit};
 use crate::{Access, Admin, AdmissionError, Context, ListenerKind, TopicError, with_timeout};
-use cairn_access::{Acl, AclFilter, AclMode, Mechanism, Operation, ResourceType};
+use cairn_access::{Acl, AclFilter, AclMode, Credential, Mechanism, Operation, ResourceType};
 use cairn_base::ids::MetadataIndex;
 use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, SecurityState};
+use cairn_security::scram;
 use std::{sync::Arc, time::Duration};
 
 /// A longer password would not fit into a login request.
@@ -61,7 +62,7 @@ impl Admin {
         Ok(self.base.security().state())
     }
 
-    /// Creates a user, or replaces the password of an existing one.
+    /// Creates a user, or replaces the password of an existing one. A different password ends the user's sessions.
     #[doc(hidden)]
     pub async fn set_password(
         &self,
@@ -72,9 +73,10 @@ impl Admin {
     ) -> Result<Notes, SecurityError> {
         self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         check_login(&name, &password, is_new)?;
-        expect_user(&self.base.security().state(), &name, !is_new)?;
-        let derived =
-            tokio::task::spawn_blocking(move || cairn_security::scram::credentials(&password)).await;
+        let state = self.base.security().state();
+        expect_user(&state, &name, !is_new)?;
+        let stored = state.users.get(&name).map(|user| user.credentials.clone()).unwrap_or_default();
+        let derived = tokio::task::spawn_blocking(move || credentials_for(&password, &stored)).await;
         let set = derived.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         self.alter_security(
             context,
@@ -299,6 +301,16 @@ pub(super) fn may_revoke_administration(change: &SecurityChange) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns a verifier of `password` for each mechanism. A `stored` one that accepts it stays, because a new salt would end its
+/// sessions. Takes milliseconds.
+fn credentials_for(password: &str, stored: &[Credential]) -> Vec<Credential> {
+    let keep_stored = |new: Credential| {
+        let old = stored.iter().find(|old| old.mechanism == new.mechanism);
+        old.filter(|old| scram::verify_password(old, password)).cloned().unwrap_or(new)
+    };
+    scram::credentials(password).into_iter().map(keep_stored).collect()
 }
 
 fn audit_of(change: &SecurityChange) -> Audit {

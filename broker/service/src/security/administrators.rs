@@ -44,7 +44,7 @@ impl Security {
             self.listeners().iter().any(|listener| listener.auth.plain || listener.auth.scram);
         let name = session.principal.strip_prefix("User:").unwrap_or_default();
         let is_token_rejected = !session.groups.is_empty() && state.users.contains_key(name);
-        (!session.is_user_deleted(state) && !is_token_rejected && may_alter(caller))
+        (session.revocation(state).is_none() && !is_token_rejected && may_alter(caller))
             || (takes_passwords && state.users.keys().any(|name| may_alter(&user(name))))
     }
 }

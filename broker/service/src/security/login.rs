@@ -1,10 +1,10 @@
 //! Turns credentials into a session. Every attempt ends in [`Security::conclude`], which audits it and delays a failure.
 
-use super::{ANONYMOUS, AuditEntry, Client, ClientProblem, Security, Session};
+use super::{ANONYMOUS, AuditEntry, Client, ClientProblem, Security, Session, session::PasswordLogin};
 use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism, QuotaEntity};
-use cairn_base::{clock::Monotonic, ids::MetadataIndex};
+use cairn_base::clock::Monotonic;
 use cairn_metadata::Subject;
 use cairn_proto::phrases::LOGIN_QUORUM_TIMEOUT_KEY;
 use cairn_security::{
@@ -64,7 +64,7 @@ pub(super) struct Identity {
     pub(super) principal: Arc<str>,
     groups: Vec<String>,
     pub(super) lifetime: Option<Duration>,
-    user_created: Option<MetadataIndex>,
+    password: Option<Arc<PasswordLogin>>,
 }
 
 /// The recent failures of each address.
@@ -101,7 +101,7 @@ impl Security {
         let session = self.begin_session(
             client,
             method,
-            Identity { principal, groups, lifetime: None, user_created: None },
+            Identity { principal, groups, lifetime: None, password: None },
         );
         session.inspect_err(|error| self.record_failure(client, method, error)).map(Some)
     }
@@ -168,16 +168,17 @@ impl Security {
         proved: Option<&Credential>,
     ) -> Result<Identity, LoginError> {
         let state = self.state();
-        match state.users.get(user) {
-            Some(stored) if proved.is_some_and(|proved| stored.credentials.contains(proved)) => {
+        match (state.users.get(user), proved) {
+            (Some(stored), Some(proved)) if stored.credentials.contains(proved) => {
+                let login = PasswordLogin { user_created: stored.created, credential: proved.clone() };
                 Ok(Identity {
                     principal: format!("User:{user}").into(),
                     groups: Vec::new(),
                     lifetime: None,
-                    user_created: Some(stored.created),
+                    password: Some(Arc::new(login)),
                 })
             }
-            stored => Err(LoginError::WrongPassword { user: stored.map(|_| user.to_owned()) }),
+            (stored, _) => Err(LoginError::WrongPassword { user: stored.map(|_| user.to_owned()) }),
         }
     }
 
@@ -207,12 +208,7 @@ impl Security {
         groups.extend(token.other_names.iter().map(|name| Subject::other_name(name)));
         groups.extend(token.omits_groups.then(|| Subject::OMITTED_GROUPS.to_owned()));
         groups.sort_unstable();
-        Ok(Identity {
-            principal: principal.into(),
-            groups,
-            lifetime: Some(token.lifetime),
-            user_created: None,
-        })
+        Ok(Identity { principal: principal.into(), groups, lifetime: Some(token.lifetime), password: None })
     }
 
     /// Starts the session of valid credentials, or delays the failure.
@@ -237,20 +233,13 @@ impl Security {
         method: &'static str,
         identity: Identity,
     ) -> Result<Arc<Session>, LoginError> {
-        let Identity { principal, groups, lifetime, user_created } = identity;
+        let Identity { principal, groups, lifetime, password } = identity;
         let is_explicit = !matches!(method, "none" | "mtls");
         let lifetime = lifetime.into_iter().chain(self.0.options.session_max.filter(|_| is_explicit)).min();
         let ends_at = lifetime.map(|lifetime| Monotonic(self.0.clock.now().0.saturating_add(lifetime)));
         let origin = Some((Arc::clone(&client.listener), client.address));
-        let session = Session {
-            principal,
-            groups,
-            origin,
-            ends_at,
-            user_created,
-            is_explicit,
-            is_for_diagnosis: false,
-        };
+        let session =
+            Session { principal, groups, origin, ends_at, password, is_explicit, is_for_diagnosis: false };
         let session = self.restrict_login(session, client.session().as_deref())?;
         let mut state = client.state.lock();
         match &mut state.login {

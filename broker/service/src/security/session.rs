@@ -1,6 +1,7 @@
 //! Listeners, the connections that arrive on them, and the sessions that a login creates.
 
 use super::{Security, connections::ConnectionPermit, pending_logins::PendingLogin};
+use cairn_access::Credential;
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 use cairn_metadata::{DEFAULT_LISTENER, SecurityState};
 use parking_lot::Mutex;
@@ -137,6 +138,15 @@ impl fmt::Display for ListenerPolicy {
     }
 }
 
+/// What a login with a password has proved.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct PasswordLogin {
+    /// The command that created the user.
+    pub(super) user_created: MetadataIndex,
+    /// The verifier that accepted the password. The session ends when the user no longer has it.
+    pub(super) credential: Credential,
+}
+
 /// An established identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
@@ -150,8 +160,8 @@ pub struct Session {
     pub origin: Option<(Arc<ListenerPolicy>, SocketAddr)>,
     #[doc(hidden)]
     pub ends_at: Option<Monotonic>,
-    /// For a login with a password, the command that created the user.
-    pub(super) user_created: Option<MetadataIndex>,
+    /// `None` unless the client logged in with a password.
+    pub(super) password: Option<Arc<PasswordLogin>>,
     /// Whether the client sent credentials after the TLS handshake.
     pub(crate) is_explicit: bool,
     /// Whether the client logged in while the broker restricted logins for lack of the quorum.
@@ -167,7 +177,7 @@ impl Session {
             groups: Vec::new(),
             origin: None,
             ends_at: None,
-            user_created: None,
+            password: None,
             is_explicit: false,
             is_for_diagnosis: false,
         }
@@ -185,10 +195,15 @@ impl Session {
         Self { principal: principal.into(), groups, origin, ..Self::of_broker() }
     }
 
-    pub(super) fn is_user_deleted(&self, state: &SecurityState) -> bool {
+    /// Returns why the session's password is no longer valid in `state`.
+    pub(super) fn revocation(&self, state: &SecurityState) -> Option<SessionEnd> {
+        let login = self.password.as_deref()?;
         let name = self.principal.strip_prefix("User:").unwrap_or_default();
-        self.user_created
-            .is_some_and(|created| state.users.get(name).is_none_or(|user| user.created != created))
+        match state.users.get(name).filter(|user| user.created == login.user_created) {
+            None => Some(SessionEnd::UserDeleted),
+            Some(user) if user.credentials.contains(&login.credential) => None,
+            Some(_) => Some(SessionEnd::PasswordChanged),
+        }
     }
 
     pub(super) fn is_broker(&self) -> bool {
@@ -255,14 +270,16 @@ pub enum SessionEnd {
     Expired,
     #[error("the user was deleted")]
     UserDeleted,
+    #[error("the user's password was changed: authenticate again")]
+    PasswordChanged,
 }
 
 impl Security {
     /// Checks that a session has not ended.
     #[doc(hidden)]
     pub fn check_session(&self, session: &Session) -> Result<(), SessionEnd> {
-        if self.is_user_deleted(session) {
-            return Err(SessionEnd::UserDeleted);
+        if let Some(end) = self.revocation(session) {
+            return Err(end);
         }
         if session.ends_at.is_some_and(|end| self.0.clock.now() >= end) {
             Err(SessionEnd::Expired)
@@ -271,28 +288,33 @@ impl Security {
         }
     }
 
-    fn is_user_deleted(&self, session: &Session) -> bool {
-        session.user_created.is_some() && session.is_user_deleted(&self.0.images.borrow().security)
+    fn revocation(&self, session: &Session) -> Option<SessionEnd> {
+        // Other sessions need not lock the image.
+        session.password.as_ref()?;
+        session.revocation(&self.0.images.borrow().security)
     }
 
-    /// Completes when the session's user is deleted.
+    /// Completes when the session's user is deleted, or its password changes.
     #[doc(hidden)]
-    pub async fn user_deleted(&self, session: &Session) {
-        if session.user_created.is_none() {
+    pub async fn login_revoked(&self, session: &Session) -> SessionEnd {
+        if session.password.is_none() {
             return pending().await;
         }
-        // This cannot fail, because `self` owns the sender.
-        let _ = self.0.changes.subscribe().wait_for(|()| self.is_user_deleted(session)).await;
+        let mut changes = self.0.changes.subscribe();
+        loop {
+            if let Some(end) = self.revocation(session) {
+                return end;
+            }
+            // This cannot fail, because `self` owns the sender.
+            let _ = changes.changed().await;
+        }
     }
 
     /// Completes when the session ends.
     #[doc(hidden)]
     pub async fn session_ended(&self, session: &Session) -> SessionEnd {
-        let Some(end) = session.ends_at else {
-            self.user_deleted(session).await;
-            return SessionEnd::UserDeleted;
-        };
-        let deleted = tokio::time::timeout(end.since(self.0.clock.now()), self.user_deleted(session)).await;
-        deleted.map_or(SessionEnd::Expired, |()| SessionEnd::UserDeleted)
+        let Some(end) = session.ends_at else { return self.login_revoked(session).await };
+        let revoked = tokio::time::timeout(end.since(self.0.clock.now()), self.login_revoked(session)).await;
+        revoked.unwrap_or(SessionEnd::Expired)
     }
 }
