@@ -40,6 +40,7 @@ mod programs;
 mod queues;
 mod real_data;
 mod remedies;
+mod restored_directory;
 mod schemas;
 mod seal_audit;
 mod sealer;

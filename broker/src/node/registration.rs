@@ -6,10 +6,13 @@
 //! epoch is durable, and a log's suspect mark until its replica is in the ISR.
 
 use super::{StartError, stores::Stores};
-use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{BrokerEpoch, BrokerId, IncarnationId, LogId},
+};
 use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
 use cairn_metadata::{
-    ClusterState, Command, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
+    ClusterState, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
 };
 use cairn_proto::phrases::WAITING_FOR_QUORUM;
 use cairn_quorum::{Handle, Heartbeats, JoinError, Joined, QuorumLoss};
@@ -19,8 +22,6 @@ use uuid::Uuid;
 
 /// The interval between log lines while startup waits for the quorum.
 pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// A restart skips between one and two times this many producer ids. A generation's ids last for over a million restarts.
-const PRODUCER_ID_GAP: u32 = 500_000;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The broker is registered and may lead.
@@ -41,6 +42,7 @@ pub(super) struct RegistrationSetup {
     pub(super) rack: Option<String>,
     /// The controller detects after this long that the broker's previous process has died.
     pub(super) fencing_timeout: Duration,
+    pub(super) clock: SharedClock,
 }
 
 /// Forms the cluster if necessary, registers, makes the epoch durable, and requests unfencing.
@@ -49,8 +51,15 @@ pub(super) async fn register(
     setup: RegistrationSetup,
     readiness: &Readiness,
 ) -> Result<Registered, StartError> {
-    let RegistrationSetup { mut directory, mut extra, last_shutdown, endpoints, rack, fencing_timeout } =
-        setup;
+    let RegistrationSetup {
+        mut directory,
+        mut extra,
+        last_shutdown,
+        endpoints,
+        rack,
+        fencing_timeout,
+        clock,
+    } = setup;
     let broker = directory.meta().broker;
     let registration = Registration {
         broker,
@@ -82,8 +91,8 @@ pub(super) async fn register(
     // Only once the epoch is durable. Unfencing records it as being on disk, so after a crash a directory
     // with the old epoch would count as lost.
     opened.replicas.set_epoch(epoch);
-    if registration.disk_epoch.is_some() && opened.metadata.image().brokers.len() > 1 {
-        skip_producer_ids(&opened.metadata, readiness).await?;
+    if registration.disk_epoch.is_some() {
+        skip_producer_ids(&opened.metadata, &clock, readiness).await?;
     }
     loop {
         match cairn_quorum::unfence_if_single_broker(&opened.metadata, broker, epoch, WAIT_LOG_INTERVAL).await
@@ -97,13 +106,16 @@ pub(super) async fn register(
     Ok(Registered { directory, extra, epoch, image: opened.metadata.image() })
 }
 
-/// Skips the producer ids that the quorum may have forgotten if this broker's disk went back (decision 100). A log would take a
-/// new producer's batches for retries. The count is random, because the forgotten history may have such gaps too.
-async fn skip_producer_ids(metadata: &Handle, readiness: &Readiness) -> Result<(), ProposeError> {
+/// Skips the producer ids that the quorum may have forgotten if this broker's disk went back.
+async fn skip_producer_ids(
+    metadata: &Handle,
+    clock: &SharedClock,
+    readiness: &Readiness,
+) -> Result<(), ProposeError> {
     let (random, ..) = Uuid::new_v4().as_fields();
-    let count = PRODUCER_ID_GAP + random % PRODUCER_ID_GAP;
     loop {
-        match metadata.propose(Command::AllocateProducerIds { count }).await {
+        let skip = metadata.image().producer_id_skip(clock.machine_ms(), random);
+        match metadata.propose(skip).await {
             Err(error) if may_succeed_later(&error) => report_wait(metadata, readiness, &error).await,
             result => return result.map(drop),
         }

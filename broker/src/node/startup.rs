@@ -226,6 +226,7 @@ impl Startup {
             endpoints: Endpoints { named: Default::default(), ..self.bound.endpoints.clone() },
             rack: Some(self.config.rack.clone()).filter(|rack| !rack.is_empty()),
             fencing_timeout: stores::timeouts(&self.config).registration(),
+            clock: Arc::clone(&self.clock),
         };
         let options = self.grpc_options.clone();
         tokio::select! {

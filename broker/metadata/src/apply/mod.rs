@@ -14,6 +14,7 @@ mod ownership;
 pub(crate) mod partition;
 pub(crate) mod partition_changes;
 pub(crate) mod placement;
+mod producer_ids;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
 mod recovery_election;

@@ -196,6 +196,7 @@ impl ClusterState {
                 self.confirm_deletion(*broker, *epoch, topics)
             }
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
+            Command::RaiseProducerIds { floor } => self.raise_producer_ids(*floor),
             Command::ChangePartition { .. } => self.change_partition(command),
             Command::ConfirmDurability { .. } => self.confirm_durability(command),
             Command::AlterThrottles { broker, set, reset } => self.alter_throttles(*broker, set, reset),
@@ -263,15 +264,6 @@ impl ClusterState {
         }
         self.cluster = Some(cluster);
         Ok(Outcome::Formed { cluster })
-    }
-
-    fn allocate_producer_ids(&mut self, count: u32) -> Result<Outcome, Rejection> {
-        let first = self.next_producer;
-        match first.get().checked_add(i64::from(count)) {
-            Some(next) => self.next_producer = ProducerId(next),
-            None => return Err(Rejection::LimitReached("all producer ids are used up".into())),
-        }
-        Ok(Outcome::ProducerIds { first, count })
     }
 
     /// Returns the topic whose name equals or collides with `name`.

@@ -7,8 +7,8 @@ use crate::{
 };
 use cairn_base::{
     ids::{
-        BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, MetadataIndex, PartitionEpoch, TopicId,
-        TopicPartition,
+        BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, MetadataIndex, PartitionEpoch, ProducerId,
+        TopicId, TopicPartition,
     },
     levels::{Feature, FeatureLevel},
 };
@@ -155,6 +155,11 @@ pub enum Command {
     AllocateProducerIds {
         /// The number of ids.
         count: u32,
+    },
+    /// Skips the producer ids below a floor.
+    RaiseProducerIds {
+        /// No later allocation has a lower id. It must not be in a later generation than the next id.
+        floor: ProducerId,
     },
     /// Changes the ISR at the leader's request: compare-and-set on both epochs.
     ChangePartition {

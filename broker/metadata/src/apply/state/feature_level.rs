@@ -74,6 +74,9 @@ impl ClusterState {
             {
                 self.require(Feature::BoundedClaims, "a claim with an anchor")
             }
+            Command::RaiseProducerIds { .. } => {
+                self.require(Feature::MetadataFormat7, "a floor for producer ids")
+            }
             Command::AlterTopic { set, reset, .. } => self.check_settings(set, reset),
             Command::AlterTopicDefaults { .. } | Command::ReportTopicDefaults { .. }
                 if !self.feature_level.allows(Feature::TopicDefaults) =>
