@@ -8,6 +8,7 @@ mod demo;
 mod help;
 mod input_forms;
 mod link_check;
+mod offset_beyond_end;
 mod records;
 mod several;
 

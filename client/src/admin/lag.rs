@@ -26,18 +26,26 @@ pub struct GroupLag {
     pub partition: u32,
     /// The committed offset (the next offset to read), if there is one.
     pub committed: Option<i64>,
-    /// Set if the log was truncated below the committed offset. The records that the group consumed from this offset on
-    /// are gone, and the group resumes here.
+    /// Set if the log was truncated below the committed offset, and has newer records. The records that the group consumed
+    /// from this offset on are gone, and the group resumes here.
     pub cut_at: Option<i64>,
     /// The log start offset, or -1 if the partition has no reachable leader.
     pub start: i64,
     /// The offset after the last readable record, or -1 if the partition has no reachable leader.
     pub end: i64,
     /// The number of unconsumed offsets in the log, or 0 if they hold only transaction markers and aborted records.
-    /// `None` if nothing is committed or the end is unknown.
+    /// `None` if nothing is committed, the end is unknown, or the offset [is beyond it](Self::is_beyond_end).
     pub records: Option<u64>,
     /// The age of the oldest unconsumed record. Zero if there is no such record, `None` if the age is unknown.
     pub behind: Option<Duration>,
+}
+
+impl GroupLag {
+    /// Whether the committed offset is beyond the log's end. Once the log has grown past it, the group can skip the records in
+    /// between.
+    pub fn is_beyond_end(&self) -> bool {
+        self.end >= 0 && self.cut_at.or(self.committed).is_some_and(|next| next > self.end)
+    }
 }
 
 impl Admin {
@@ -152,8 +160,8 @@ impl Admin {
 }
 
 /// Computes one partition's lag. `bounds` holds the start offset, the end offset and the end of the committed leader
-/// epoch, or is `None` if no leader responded. An epoch that ends before the committed offset means that the log was
-/// truncated there.
+/// epoch, or is `None` if no leader responded. An epoch that ends before the committed offset, and that another one
+/// follows, means that the log was truncated there. The log's end alone proves no truncation: a client can commit any offset.
 fn lag(topic: &str, partition: u32, committed: Option<i64>, bounds: Option<(i64, i64, i64)>) -> GroupLag {
     let Some((start, end, epoch_end)) = bounds else {
         let topic = topic.to_owned();
@@ -168,8 +176,9 @@ fn lag(topic: &str, partition: u32, committed: Option<i64>, bounds: Option<(i64,
             behind: None,
         };
     };
-    let cut_at = committed.filter(|offset| *offset > epoch_end).map(|_| epoch_end.max(start));
-    let next = cut_at.or(committed);
+    let cut_at =
+        committed.filter(|offset| *offset > epoch_end && epoch_end < end).map(|_| epoch_end.max(start));
+    let next = cut_at.or(committed).filter(|offset| *offset <= end);
     let records = next.map(|offset| end.saturating_sub(offset.max(start)).max(0).unsigned_abs());
     let behind = records.filter(|records| *records == 0).map(|_| Duration::ZERO);
     GroupLag { topic: topic.to_owned(), partition, committed, cut_at, start, end, records, behind }
@@ -187,8 +196,20 @@ mod tests {
         };
         assert_eq!(lag_of(Some(200), (0, 310, 310)), (None, Some(110)));
         assert_eq!(lag_of(Some(200), (0, 310, 100)), (Some(100), Some(210)));
-        assert_eq!(lag_of(Some(200), (0, 110, 110)), (Some(110), Some(0)), "nothing has replaced them yet");
+        assert_eq!(lag_of(Some(200), (0, 110, 100)), (Some(100), Some(10)));
         assert_eq!(lag_of(Some(200), (150, 310, 100)), (Some(150), Some(160)));
         assert_eq!(lag_of(None, (0, 310, 310)), (None, None));
+    }
+
+    #[test]
+    fn offset_beyond_the_end_has_no_lag_and_proves_no_truncation() {
+        let beyond = lag("t", 0, Some(15), Some((0, 10, 10)));
+        assert_eq!(
+            (beyond.is_beyond_end(), beyond.cut_at, beyond.records, beyond.behind),
+            (true, None, None, None)
+        );
+        for (committed, bounds) in [(10, Some((0, 10, 10))), (15, Some((0, 10, 4))), (15, None)] {
+            assert!(!lag("t", 0, Some(committed), bounds).is_beyond_end(), "{committed} {bounds:?}");
+        }
     }
 }

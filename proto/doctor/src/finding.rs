@@ -109,6 +109,7 @@ finding_ids! {
     DeadLettersBlocked "dead-letters-blocked" Warning,
     HotPartition "hot-partition" Warning,
     LatencyRise "latency-rise" Warning,
+    OffsetBeyondEnd "offset-beyond-end" Warning,
     ConsumerGone "consumer-gone" Warning,
     ConsumerSlow "consumer-slow" Warning,
     QueueWithoutWorkers "queue-without-workers" Warning,

@@ -77,6 +77,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     tables::retention_risks,
     groups::rebalance_storms,
     groups::stalled,
+    groups::offsets_beyond_end,
     groups::gone,
     groups::slow,
     groups::retention_risks,

@@ -44,7 +44,7 @@ pub(crate) struct GroupSummary {
     /// Whether one of Cairn's tools keeps its position in the group, which is then in use even without members.
     pub(crate) internal: bool,
     pub(crate) coordinator: u32,
-    /// The unread offsets in all partitions that the caller may describe. Null if a leader did not respond.
+    /// The unread offsets in all partitions that the caller may describe. Null if a leader did not respond, or an offset is beyond its log's end.
     pub(crate) lag: Option<u64>,
     /// The age of the oldest unread record, if it is known.
     pub(crate) lag_ms: Option<u64>,
@@ -86,6 +86,11 @@ impl From<v1::GroupMember> for Member {
             assignment: by_topic(member.assigned),
         }
     }
+}
+
+/// An offset beyond the log's end has no lag. Zero would say that the group has caught up.
+pub(super) fn has_lag(measured: &internal::MeasuredLag) -> bool {
+    measured.committed <= measured.high_watermark
 }
 
 /// Joins the lists of several coordinators.
@@ -135,7 +140,7 @@ impl Caller {
         let mut lags: BTreeMap<String, Vec<Option<internal::MeasuredLag>>> = BTreeMap::new();
         let all = measured.responses.into_iter().flat_map(|(_, response)| response.lags);
         for lag in all.filter(|lag| topic.is_none_or(|topic| topic == lag.topic)) {
-            lags.entry(lag.group).or_default().push(lag.measured);
+            lags.entry(lag.group).or_default().push(lag.measured.filter(has_lag));
         }
         for group in groups {
             if measured.missing.iter().all(|missing| missing.broker != group.coordinator) {

@@ -1,5 +1,6 @@
 //! A group's committed offsets: their lag, commits, resets and deletion.
 
+use super::groups::has_lag;
 use crate::{
     body::JsonBody,
     caller::Caller,
@@ -30,10 +31,16 @@ pub(crate) struct CommittedOffset {
     pub(crate) committed: i64,
     pub(crate) log_start_offset: Option<i64>,
     pub(crate) high_watermark: Option<i64>,
-    /// The number of unread offsets.
+    /// The number of unread offsets. Null if `committed` is beyond `high_watermark`.
     pub(crate) lag: Option<u64>,
     /// The age of the oldest unread record.
     pub(crate) lag_ms: Option<u64>,
+}
+
+impl CommittedOffset {
+    pub(crate) fn is_beyond_end(&self) -> bool {
+        self.high_watermark.is_some_and(|end| self.committed > end)
+    }
 }
 
 /// Has either `offsets` or `reset`.
@@ -216,8 +223,8 @@ pub(crate) async fn list_offsets(
             committed: lag.map_or(entry.offset, |lag| lag.committed),
             log_start_offset: lag.map(|lag| lag.log_start),
             high_watermark: lag.map(|lag| lag.high_watermark),
-            lag: lag.map(|lag| lag.records),
-            lag_ms: lag.and_then(|lag| lag.age_ms),
+            lag: lag.filter(|lag| has_lag(lag)).map(|lag| lag.records),
+            lag_ms: lag.filter(|lag| has_lag(lag)).and_then(|lag| lag.age_ms),
         }
     };
     Ok(Json(described.offsets.into_iter().map(offset).collect()))

@@ -35,6 +35,7 @@ const TOPICS: &[Id] = &[
 const GROUPS: &[Id] = &[
     Id::RebalanceStorm,
     Id::ConsumerStalled,
+    Id::OffsetBeyondEnd,
     Id::ConsumerGone,
     Id::ConsumerSlow,
     Id::RetentionRisk,

@@ -163,13 +163,14 @@ fn lag_by_topic(rows: &[Row<'_>]) -> Markup {
     table("Lag by topic", &[Text("Topic"), Number("Lag in records"), Number("Lag in time")], rows)
 }
 
-/// Links to the record that the group reads next, and says so if the group is stuck there.
+/// Links to the record that the group reads next, and says so if the group is stuck there or beyond the log's end.
 fn next_record(caller: &Caller, group: &str, offset: &CommittedOffset, stalls: &Stalls) -> Markup {
     let CommittedOffset { topic, partition, committed, .. } = offset;
     let next = (*committed).max(offset.log_start_offset.unwrap_or(0));
     let link = record_ref(caller, topic, *partition, next, &format!("offset {}", number(next)));
     html! {
-        @if stalls.has_offset(group, topic, *partition, *committed) { p { (badge(Tone::Warning, "stuck")) " at " (link) } }
+        @if offset.is_beyond_end() { p { (badge(Tone::Warning, "beyond the end")) " at offset " (number(*committed)) } }
+        @else if stalls.has_offset(group, topic, *partition, *committed) { p { (badge(Tone::Warning, "stuck")) " at " (link) } }
         @else if offset.lag.is_some_and(|lag| lag > 0) { p.muted { "next: " (link) } }
     }
 }

@@ -283,21 +283,22 @@ fn shortage(entry: (Shortage, (u64, Vec<String>))) -> v1::ReplicaShortage {
 }
 
 fn group(stats: &GroupStats, activity: &GroupActivity, report: &SelfReport) -> v1::GroupReport {
-    let lagging = stats.partitions.iter().filter(|lag| lag.records() > 0).filter_map(|lag| {
-        let committed = lag.committed.get();
-        let progress = activity.offsets.get(&lag.partition);
-        Some(v1::GroupPartitionReport {
-            topic: report.image.topic(lag.partition.topic)?.name.clone(),
-            partition: lag.partition.partition.get(),
-            committed,
-            log_start: lag.log_start.get(),
-            high_watermark: lag.high_watermark.get(),
-            oldest_unread_age_ms: lag.age(report.wall_ms).map(milliseconds),
-            stalled_ms: progress
-                .map_or(0, |progress| milliseconds(progress.stalled_for(committed, report.now))),
-            consumed: progress.and_then(|progress| progress.consumed(committed)),
-        })
-    });
+    let lagging =
+        stats.partitions.iter().filter(|lag| lag.records() > 0 || lag.is_beyond_end()).filter_map(|lag| {
+            let committed = lag.committed.get();
+            let progress = activity.offsets.get(&lag.partition);
+            Some(v1::GroupPartitionReport {
+                topic: report.image.topic(lag.partition.topic)?.name.clone(),
+                partition: lag.partition.partition.get(),
+                committed,
+                log_start: lag.log_start.get(),
+                high_watermark: lag.high_watermark.get(),
+                oldest_unread_age_ms: lag.age(report.wall_ms).map(milliseconds),
+                stalled_ms: progress
+                    .map_or(0, |progress| milliseconds(progress.stalled_for(committed, report.now))),
+                consumed: progress.and_then(|progress| progress.consumed(committed)),
+            })
+        });
     v1::GroupReport {
         name: stats.group.clone(),
         members: saturating_u32(stats.members),

@@ -36,7 +36,7 @@ impl LagHistory {
                 stats.unknown.iter().map(|partition| (partition.topic, UNKNOWN)).collect();
             for lag in &stats.partitions {
                 let sum = lags.entry(lag.partition.topic).or_default();
-                *sum = sum.saturating_add(lag.records());
+                *sum = if lag.is_beyond_end() { UNKNOWN } else { sum.saturating_add(lag.records()) };
             }
             let Some(left) = room.checked_sub(lags.len()) else { continue };
             room = left;

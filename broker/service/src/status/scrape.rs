@@ -226,6 +226,10 @@ fn lag_by_topic(group: &GroupStats, image: &ClusterState, now_ms: i64) -> Vec<La
     let mut topics = BTreeMap::<TopicId, LagValues>::new();
     for lag in &group.partitions {
         let values = topics.entry(lag.partition.topic).or_default();
+        if lag.is_beyond_end() {
+            values.offsets_beyond_end += 1;
+            continue;
+        }
         values.records = Some(values.records.unwrap_or(0) + lag.records());
         values.age = values.age.max(lag.age(now_ms));
     }

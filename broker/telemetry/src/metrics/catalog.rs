@@ -226,6 +226,8 @@ fn groups(out: &mut Writer<'_>, groups: &[GroupValues], lags: &[LagValues]) -> f
     out.family("cairn_group_lag_seconds", "Age of the oldest record after the committed offsets, or 0 if there is none. Aggregate with max", ["group", "topic"], seconds)?;
     let unknown = lags.iter().map(|lag| ([Text(&lag.group), Text(&lag.topic)], Gauge(lag.unknown_partitions)));
     out.family("cairn_group_lag_unknown_partitions", "Partitions that the lag leaves out, because no leader has reported their offsets", ["group", "topic"], unknown)?;
+    let beyond = lags.iter().map(|lag| ([Text(&lag.group), Text(&lag.topic)], Gauge(lag.offsets_beyond_end)));
+    out.family("cairn_group_offsets_beyond_end", "Partitions that the lag leaves out, because the committed offset is beyond their end", ["group", "topic"], beyond)?;
     let members = groups.iter().map(|group| ([Text(&group.group)], Gauge(group.members)));
     out.family("cairn_group_members", "Members of the group", ["group"], members)?;
     let rebalances = groups.iter().map(|group| ([Text(&group.group)], Counter(group.rebalances)));

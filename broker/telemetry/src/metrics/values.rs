@@ -211,6 +211,7 @@ pub struct LagValues {
     pub records: Option<u64>,
     pub age: Option<Duration>,
     pub unknown_partitions: usize,
+    pub offsets_beyond_end: usize,
 }
 
 /// One queue's records in one topic. A value is `None` if it is known for no partition.

@@ -94,7 +94,7 @@ async fn lag_of(name: &str, session: &Session) -> Result<Option<u64>, Failure> {
     }
 }
 
-/// The lag in all partitions with a committed offset. `None` if there is no such partition, or one has no reachable leader.
+/// The lag in all partitions with a committed offset. `None` if there is no such partition, or the lag of one is unknown.
 fn total_lag(lags: &[GroupLag]) -> Option<u64> {
     let mut committed = lags.iter().filter(|lag| lag.committed.is_some()).peekable();
     committed.peek()?;

@@ -1,4 +1,4 @@
-//! Rules for consumer groups: rebalance storms, consumers that are stalled, slow or gone, and unread records that retention is about to delete.
+//! Rules for consumer groups: rebalance storms, consumers that are stalled, slow or gone, offsets beyond a log's end, and unread records that retention is about to delete.
 
 use super::{
     queues,
@@ -147,8 +147,9 @@ pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
     // Consumers that assign partitions to themselves are never members, so their groups have no age.
     let ages: BTreeMap<&String, u64> =
         presences(snapshot).filter_map(|group| Some((&group.name, group.last_member_age_ms?))).collect();
-    let is_growing =
-        |lag: &&GroupPartitionReport| lag.consumed == Some(0) && produced_recently(&traffic, lag) > 0;
+    let is_growing = |lag: &&GroupPartitionReport| {
+        lag.consumed == Some(0) && unread(lag) > 0 && produced_recently(&traffic, lag) > 0
+    };
     let finding = |group: &GroupReport| {
         let age = ages.get(&group.name).copied().filter(|age| group.members == 0 && GONE_MS.contains(age))?;
         let growing: Vec<_> = group.lagging.iter().filter(is_growing).collect();
@@ -247,6 +248,31 @@ pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
                 .impact(format!("{} waiting", counted(stalled.iter().map(|lag| unread(lag)).sum(), "record")))
                 .remedy(
                     "Its members send heartbeats but do not commit. Check whether the application is blocked or fails on the record at that offset.",
+                    describe_command(group),
+                )
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+pub(super) fn offsets_beyond_end(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |group: &GroupReport| {
+        let beyond: Vec<_> = group.lagging.iter().filter(|lag| lag.committed > lag.high_watermark).collect();
+        let describe = |lag: &&GroupPartitionReport| {
+            format!(
+                "{}/{} ends at {}, and the committed offset is {}",
+                lag.topic, lag.partition, lag.high_watermark, lag.committed
+            )
+        };
+        (!beyond.is_empty()).then(|| {
+            let partitions = counted(beyond.len() as u64, "partition");
+            let summary = format!("group {:?} has committed beyond the end of {partitions}", group.name);
+            Finding::new(FindingId::OffsetBeyondEnd, summary)
+                .group(&group.name)
+                .evidence(beyond.iter().map(describe))
+                .impact("the group can skip the records that arrive below these offsets")
+                .remedy(
+                    "Stop its consumers, and set the right offsets with `cairn group reset-offsets`.",
                     describe_command(group),
                 )
         })

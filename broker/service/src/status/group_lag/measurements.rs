@@ -66,6 +66,12 @@ impl PartitionLag {
             .map_or(0, |offsets| offsets.saturating_sub(self.finished))
     }
 
+    /// Whether the committed offset is beyond the log's end. The group has no unread records then, but it has not caught up:
+    /// it can skip those that arrive.
+    pub fn is_beyond_end(&self) -> bool {
+        self.committed > self.high_watermark
+    }
+
     /// Returns the lag of a share group that has this state.
     fn without_finished(self, snapshot: &Snapshot) -> Self {
         let unfinished = snapshot.lag(self.log_start..self.high_watermark);

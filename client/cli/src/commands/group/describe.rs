@@ -94,17 +94,23 @@ fn partitions(group: &GroupDescription, lags: &[GroupLag]) -> String {
             owner(group, lag).map_or_else(none, |member| member.member_id.clone()),
         ]);
     }
-    format!("{}\n{}\n{}", table.render(), lag_summary(lags), truncations(lags))
+    format!("{}\n{}\n{}{}", table.render(), lag_summary(lags), truncations(lags), offsets_beyond_end(lags))
 }
 
-/// Summarizes the lag of all partitions in one line. Partitions whose end is unknown never count as caught up.
+/// Summarizes the lag of all partitions in one line. Partitions whose end is unknown, or before the committed offset, never count as caught up.
 fn lag_summary(lags: &[GroupLag]) -> String {
     let records: u64 = lags.iter().filter_map(|lag| lag.records).sum();
     let longest = lags.iter().filter_map(|lag| lag.behind).max().unwrap_or_default();
     let uncommitted = uncommitted(lags);
     let leaderless = lags.iter().filter(|lag| end(lag).is_none()).count();
     let mut parts = Vec::new();
-    if leaderless == 0 || lags.iter().any(|lag| lag.records.is_some()) {
+    let beyond = lags.iter().filter(|lag| lag.is_beyond_end()).count();
+    if beyond > 0 {
+        let partitions = table::counted(u64::try_from(beyond).unwrap_or(u64::MAX), "partition");
+        parts.push(format!("the committed offset is beyond the end in {partitions}"));
+    }
+    let has_figure = leaderless == 0 || lags.iter().any(|lag| lag.records.is_some());
+    if records > 0 || (beyond == 0 && has_figure) {
         parts.push(match (records, uncommitted) {
             (0, 0) => "caught up".to_owned(),
             (0, _) => "caught up in partitions with a committed offset".to_owned(),
@@ -138,6 +144,20 @@ fn truncations(lags: &[GroupLag]) -> String {
         )
     };
     truncations.map(line).collect()
+}
+
+/// Prints a line for each partition whose committed offset is beyond its end.
+fn offsets_beyond_end(lags: &[GroupLag]) -> String {
+    let line = |lag: &GroupLag| {
+        Some(format!(
+            "{}/{} ends at {}: the group can skip new records below offset {}, unless you reset its offsets\n",
+            table::printable(&lag.topic),
+            lag.partition,
+            lag.end,
+            lag.committed?
+        ))
+    };
+    lags.iter().filter(|lag| lag.is_beyond_end()).filter_map(line).collect()
 }
 
 /// Counts the records in partitions without a committed offset. The consumers' reset policy decides whether the group
@@ -178,6 +198,7 @@ fn json(group: &GroupDescription, lags: &[GroupLag]) -> Value {
             "partition": lag.partition,
             "committed": lag.committed,
             "cut_at": lag.cut_at,
+            "beyond_end": lag.is_beyond_end(),
             "start": Some(lag.start).filter(|offset| *offset >= 0),
             "end": end(lag),
             "lag_records": lag.records,
