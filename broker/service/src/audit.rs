@@ -46,9 +46,9 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Attributes the administrative changes that `call` makes to this client.
+    /// Attributes the administrative changes that `call` makes to this client, and waits until the audit log has synced them.
     pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
-        CALLER.scope(self, call)
+        CALLER.scope(self, AuditLog::with_synced_changes(call))
     }
 }
 

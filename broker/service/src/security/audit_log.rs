@@ -1,14 +1,19 @@
 //! The audit log: one JSON line for each login, denial and administrative change. Callers only queue a line, and one task
 //! writes. Repeated logins, denials and advances of offsets are summed. A full queue drops lines and reports how many.
+//!
+//! A write that has a change is synced, and the change's call waits for that before it responds.
 
 use super::Client;
 use crate::Principal;
 use cairn_telemetry::tracing::timestamp;
 use cairn_values::text::printable_json;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
+    cell::Cell,
     collections::{BTreeMap, HashMap},
+    fs::File,
     io::{self, Write as _},
     net::IpAddr,
     os::unix::fs::OpenOptionsExt as _,
@@ -16,7 +21,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{sync::Notify, time::sleep};
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 /// The first of several equal entries is written at once, and the number of the others after this long.
@@ -25,6 +33,13 @@ const SUM_INTERVAL: Duration = Duration::from_secs(60);
 const SUMMED_MAX: usize = 10_000;
 /// Twice as many, so that a flood of denials leaves room for administrative changes.
 const QUEUED_MAX: usize = 2 * SUMMED_MAX;
+/// How long a response waits for the sync. The change is already made, so a stalled file must not hide its result.
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// The number of the current call's last change, and the number of changes that the log has written.
+    static LAST_CHANGE: Cell<Option<(u64, watch::Receiver<u64>)>>;
+}
 
 /// Who did what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
@@ -96,6 +111,8 @@ struct Queue {
     /// The entries of this interval, each with the number of its repeats.
     repeats: HashMap<AuditEntry, u64>,
     dropped: u64,
+    /// The number of administrative changes since startup.
+    changes: u64,
 }
 
 impl Queue {
@@ -122,6 +139,11 @@ impl Queue {
         true
     }
 
+    /// Returns the queued lines, and the number of changes up to the last of them.
+    fn take_lines(&mut self) -> (Vec<Line>, u64) {
+        (std::mem::take(&mut self.lines), self.changes)
+    }
+
     fn end_interval(&mut self) {
         let repeated = std::mem::take(&mut self.repeats).into_iter().filter(|(_, count)| *count > 0);
         repeated.for_each(|(entry, count)| self.push(entry, count));
@@ -142,6 +164,8 @@ impl Queue {
 pub struct AuditLog {
     path: Option<Arc<PathBuf>>,
     shared: Arc<(Mutex<Queue>, Notify)>,
+    /// The number of changes whose lines were synced or dropped.
+    written_changes: watch::Sender<u64>,
 }
 
 impl std::fmt::Debug for AuditLog {
@@ -153,7 +177,7 @@ impl std::fmt::Debug for AuditLog {
 impl AuditLog {
     /// Creates the file if necessary, and checks that it is writable.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        append(&path, &[])?;
+        append(&path, &[], false)?;
         Ok(Self { path: Some(Arc::new(path)), ..Self::default() })
     }
 
@@ -165,9 +189,27 @@ impl AuditLog {
     /// Records an administrative change. These are never summed.
     pub(crate) fn record_change(&self, entry: AuditEntry) {
         if self.path.is_some() {
-            self.shared.0.lock().push(entry, 1);
+            let mut queue = self.shared.0.lock();
+            queue.push(entry, 1);
+            queue.changes += 1;
+            // Outside a client's call, no response waits for the line.
+            let _ = LAST_CHANGE
+                .try_with(|last| last.set(Some((queue.changes, self.written_changes.subscribe()))));
+            drop(queue);
             self.shared.1.notify_one();
         }
+    }
+
+    /// Runs `call`, and then waits until the lines of its changes are synced.
+    pub(crate) fn with_synced_changes<F: Future>(call: F) -> impl Future<Output = F::Output> {
+        // An `async` block around `call` would store that large future twice.
+        let synced = call.then(|output| async move {
+            if let Some((change, mut written)) = LAST_CHANGE.with(Cell::take) {
+                let _ = timeout(SYNC_WAIT_MAX, written.wait_for(|written| *written >= change)).await;
+            }
+            output
+        });
+        LAST_CHANGE.scope(Cell::new(None), synced)
     }
 
     pub(super) fn record_login(&self, entry: AuditEntry) {
@@ -205,24 +247,36 @@ impl AuditLog {
     }
 
     async fn write(&self) {
-        let lines = std::mem::take(&mut self.shared.0.lock().lines);
+        let (lines, changes) = self.shared.0.lock().take_lines();
+        let has_change = changes > *self.written_changes.borrow();
         let Some(path) = self.path.clone().filter(|_| !lines.is_empty()) else { return };
         let count: u64 = lines.iter().map(|line| line.count).sum();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || append(&path, &lines)).await {
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || append(&path, &lines, has_change)).await {
             tracing::warn!(dropped = count, "cannot write to audit-log: {error}");
             self.shared.0.lock().dropped += count;
         }
+        self.written_changes.send_replace(changes);
     }
 }
 
 /// Opens the file for each write, so that it can be rotated by renaming it.
-fn append(path: &Path, lines: &[Line]) -> io::Result<()> {
+fn append(path: &Path, lines: &[Line], must_sync: bool) -> io::Result<()> {
     let mut text = Vec::new();
     for line in lines {
         text.extend(printable_json(&serde_json::to_string(line)?).bytes());
         text.push(b'\n');
     }
-    std::fs::File::options().create(true).append(true).mode(0o640).open(path)?.write_all(&text)
+    let mut file = File::options().create(true).append(true).mode(0o640).open(path)?;
+    file.write_all(&text)?;
+    // A pipe or a terminal cannot be synced.
+    if must_sync && file.metadata()?.is_file() {
+        file.sync_data()?;
+        // The file may be new since a rotation. The broker need not be allowed to read its directory.
+        if let Some(directory) = path.canonicalize().ok().and_then(|path| File::open(path.parent()?).ok()) {
+            directory.sync_all()?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -242,5 +296,28 @@ mod tests {
         let last: Vec<_> =
             queue.lines[SUMMED_MAX..].iter().map(|line| (line.entry.outcome, line.count)).collect();
         assert_eq!(last, [("succeeded", 1), ("denied", 4), ("dropped", 7)]);
+    }
+
+    #[tokio::test]
+    async fn call_that_makes_a_change_ends_only_after_its_line_is_written() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.jsonl");
+        let log = AuditLog::open(path.clone()).unwrap();
+        let entry =
+            |action| AuditEntry::of_principal(&Principal::Anonymous, action, "cluster".into(), "succeeded");
+
+        let login = AuditLog::with_synced_changes(async { log.record_login(entry("login")) });
+        assert!(login.now_or_never().is_some(), "a login does not wait");
+        let mut change =
+            Box::pin(AuditLog::with_synced_changes(async { log.record_change(entry("delete_topic")) }));
+        assert!(change.as_mut().now_or_never().is_none(), "the line is only queued");
+        log.write().await;
+        assert!(change.now_or_never().is_some());
+        assert!(std::fs::read_to_string(path).unwrap().contains("delete_topic"));
+    }
+
+    #[test]
+    fn device_needs_no_sync() {
+        append(Path::new("/dev/null"), &[], true).unwrap();
     }
 }
