@@ -7,17 +7,22 @@ use cairn_tests::fixture::stop_cleanly;
 #[test]
 fn json_lines_round_trip_in_every_lossless_encoding() -> Result<()> {
     let (_fixture, broker, cairn) = start_broker()?;
-    text(&cairn, "topic create source default auto base64 -p 3")?;
+    text(&cairn, "topic create source default auto earlier -p 3")?;
     let input = r#"{"key":"k","value":"a\nb é","timestamp":1000,"headers":[{"key":"h","value":"1"},{"key":"h"}]}
 
 {"key":"","value":null}
 {"encoding":"base64","value":"/wAK"}"#;
     run_with_input(&cairn, "produce source -p 2 --input json --encoding text", input)?.expect_code(0)?;
     let source = text(&cairn, "--output json consume source -e")?;
-    let first = r#"{"topic":"source","partition":2,"offset":0,"timestamp":1000,"key":"aw==","value":"YQpiIMOp","headers":[{"key":"aA==","value":"MQ=="},{"key":"aA==","value":null}]}"#;
+    let first = r#"{"topic":"source","partition":2,"offset":0,"timestamp":1000,"encoding":"base64","key":"aw==","value":"YQpiIMOp","headers":[{"key":"aA==","value":"MQ=="},{"key":"aA==","value":null}]}"#;
     ensure!(source.starts_with(first) && source.contains(r#""key":"","value":null"#), "{source}");
-    for (topic, option) in [("default", ""), ("auto", " --encoding auto"), ("base64", " --encoding base64")] {
-        let dump = text(&cairn, &format!("--output json consume source -e{option}"))?;
+    for (topic, option) in [("default", ""), ("auto", " --encoding auto"), ("earlier", " --encoding base64")]
+    {
+        let mut dump = text(&cairn, &format!("--output json consume source -e{option}"))?;
+        if topic == "earlier" {
+            // Release 0.3.0 omitted the field by default.
+            dump = dump.replace(r#""encoding":"base64","#, "");
+        }
         run_with_input(&cairn, &format!("produce {topic} --input json --keep-partitions"), dump)?
             .expect_code(0)?;
         let copy = text(&cairn, &format!("--output json consume {topic} -e"))?;
@@ -29,6 +34,10 @@ fn json_lines_round_trip_in_every_lossless_encoding() -> Result<()> {
     ensure!(json(&cairn, "consume source -e --encoding text")?[2]["value"] == "\u{fffd}\0\n");
     for (line, message) in [
         (r#"{"value":"test"}"#, "add --encoding"),
+        (
+            r#"{"topic":"t","key":"1001","value":"PAID","timestamp":1,"partition":0,"offset":0}"#,
+            "add --encoding",
+        ),
         (r#"{"id":1}"#, "unknown field"),
         (r#"{"key":"k","encoding":"text"}"#, "missing field `value`"),
         (r#"{"value":"!","encoding":"base64"}"#, "not base64"),

@@ -39,8 +39,8 @@ pub(super) struct Renderer {
 enum Layout {
     /// With a `--format` template.
     Template(Template),
-    /// As JSON. With an explicit encoding, each line has an `encoding` field.
-    Json(Option<EncodingOption>),
+    /// As JSON.
+    Json(EncodingOption),
 }
 
 impl Renderer {
@@ -52,7 +52,7 @@ impl Renderer {
         is_terminal: bool,
     ) -> Self {
         let layout = if output.is_json() {
-            Layout::Json(encoding)
+            Layout::Json(encoding.unwrap_or(EncodingOption::Base64))
         } else {
             Layout::Template(template.unwrap_or_else(Template::value_line))
         };
@@ -146,8 +146,7 @@ struct JsonRecord<'a> {
     offset: i64,
     /// Milliseconds since the Unix epoch; null if the record has no timestamp.
     timestamp: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    encoding: Option<Encoding>,
+    encoding: Encoding,
     key: Option<Encoded>,
     value: Option<Encoded>,
     headers: Vec<JsonHeader>,
@@ -161,15 +160,15 @@ impl<'a> JsonRecord<'a> {
     fn new(
         record: &'a ConsumedRecord,
         decoded: DecodedRecord,
-        option: Option<EncodingOption>,
+        option: EncodingOption,
         delivery_count: Option<u32>,
     ) -> Self {
-        let encoding = option.map(|option| match option {
+        let encoding = match option {
             EncodingOption::Text => Encoding::Text,
             EncodingOption::Auto if is_text(record) => Encoding::Text,
             EncodingOption::Auto | EncodingOption::Base64 => Encoding::Base64,
-        });
-        let encode = |bytes| Encoded(bytes, encoding.unwrap_or(Encoding::Base64));
+        };
+        let encode = |bytes| Encoded(bytes, encoding);
         let headers = record.headers.iter();
         Self {
             topic: &record.topic,
@@ -237,7 +236,7 @@ mod tests {
         Renderer::new(Output::new(OutputFormat::Json), None, None, false)
             .append(&record(), DecodedRecord::default(), &mut line)
             .unwrap();
-        let expected = r#"{"topic":"t","partition":1,"offset":42,"timestamp":null,"key":null,"value":"/wAK","headers":[]}"#;
+        let expected = r#"{"topic":"t","partition":1,"offset":42,"timestamp":null,"encoding":"base64","key":null,"value":"/wAK","headers":[]}"#;
         assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
     }
 

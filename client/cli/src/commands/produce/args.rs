@@ -53,7 +53,7 @@ pub(crate) struct ProduceArgs {
     /// Keep every byte of every line, including a byte order mark and the CR of CRLF, and skip no line
     #[arg(long)]
     pub(super) raw: bool,
-    /// With --input json: encoding of lines without an "encoding" field [default: base64 if the line has an "offset"]
+    /// With --input json: encoding of lines without an "encoding" field; a dump of cairn consume needs none
     #[arg(long, value_enum, ignore_case = true)]
     encoding: Option<Encoding>,
     /// With --input json: send each record to the partition that its line names

@@ -15,7 +15,8 @@ struct JsonRecord<'a> {
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
     partition: Option<u32>,
-    offset: Option<i64>,
+    #[serde(rename = "offset")]
+    _offset: Option<i64>,
     timestamp: Option<i64>,
     encoding: Option<Encoding>,
     #[serde(borrow)]
@@ -64,9 +65,7 @@ impl JsonInput {
             let reason = error.to_string().replace(" at line 1 column ", " at column ");
             format!(r#"{reason}; expected an object such as {{"key":"k","value":"v"}}"#)
         })?;
-        // Many words are valid base64, so the content cannot decide. A line with an offset comes from `consume`, whose
-        // default is base64.
-        let encoding = json.encoding.or(self.encoding).or(json.offset.map(|_| Encoding::Base64));
+        let encoding = json.encoding.or(self.encoding).or_else(|| Encoding::of_unmarked(line));
         if let Some(key) = json.key {
             record = record.key(payload("key", key, json.decoded_key, encoding, encoders.key.as_ref())?);
         }

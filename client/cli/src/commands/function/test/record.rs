@@ -83,8 +83,7 @@ fn parse_json(line: &[u8], number: i64) -> Result<Input, String> {
         let reason = error.to_string().replace(" at line 1 column ", " at column ");
         format!(r#"{reason}; expected an object such as {{"key":"k","value":"v"}}"#)
     })?;
-    // A line with an offset comes from `consume`, whose default is base64.
-    let encoding = record.encoding.or(record.offset.map(|_| Encoding::Base64));
+    let encoding = record.encoding.or_else(|| Encoding::of_unmarked(line));
     let decode = |text: String| match encoding {
         Some(Encoding::Base64) => STANDARD
             .decode(text)
