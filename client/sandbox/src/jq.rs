@@ -33,6 +33,10 @@ use codec::Codec;
 use jaq_json::{Num, Val};
 use program::{Program, Variables};
 
+/// Why a tombstone fails in a function with a key expression. Without a value, the keys of the earlier outputs are unknown.
+pub const REKEYED_TOMBSTONE: &str = "the record is a tombstone, and with --key its key could belong to another record's output: \
+    delete its outputs yourself, or remove --key if the keys do not change";
+
 /// A variable's name, and how to compute it from the record and its decoded value.
 type Variable = (&'static str, fn(&Input, &Val) -> Val);
 
@@ -93,6 +97,9 @@ impl<'a> Engine<'a> {
         let headers = || input.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
         let all_topics = 0..self.spec.outputs.len();
         let Some(payload) = &input.value else {
+            if self.key.is_some() && input.key.is_some() {
+                return Err(REKEYED_TOMBSTONE.into());
+            }
             return all_topics
                 .into_iter()
                 .try_for_each(|topic| host.write(topic, input.key.as_deref(), None, headers()));

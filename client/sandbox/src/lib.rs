@@ -27,6 +27,7 @@ mod wasm;
 
 pub use cairn_pool::Jq;
 pub use child::serve_if_child;
+pub use jq::REKEYED_TOMBSTONE;
 pub use parent::Sandbox;
 pub use process::Launcher;
 pub use spec::{Code, Error, Input, Limits, Outcome, Output, Spec};

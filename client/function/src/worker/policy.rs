@@ -2,6 +2,7 @@
 
 use super::window::{Outcome, payload_bytes};
 use cairn_pool::{OnError, Spec};
+use cairn_sandbox::REKEYED_TOMBSTONE;
 use std::time::Duration;
 
 /// The number of input records in the first transaction.
@@ -40,7 +41,7 @@ impl Policy {
         let mut run_start = 0;
         let mut run = self.failures;
         for (index, outcome) in outcomes.iter().enumerate() {
-            if outcome.is_ok() {
+            if !self.counts_as_failure(outcome) {
                 run_start = index + 1;
                 run = 0;
                 if run_start >= self.records_max {
@@ -56,9 +57,14 @@ impl Policy {
         outcomes.len().min(self.records_max)
     }
 
+    /// A bulk deletion is no sign of broken code, so its tombstones halt only a function that allows no failure at all.
+    fn counts_as_failure(&self, outcome: &Outcome) -> bool {
+        outcome.as_ref().is_err_and(|failed| self.failures_max == 1 || failed.reason != REKEYED_TOMBSTONE)
+    }
+
     /// Accounts for a transaction that took `time` of its `timeout`. The size limit grows while commits are fast or small.
     pub(super) fn on_commit(&mut self, outcomes: &[Outcome], time: Duration, timeout: Duration) {
-        let trailing = outcomes.iter().rev().take_while(|outcome| outcome.is_err()).count();
+        let trailing = outcomes.iter().rev().take_while(|outcome| self.counts_as_failure(outcome)).count();
         self.failures =
             if trailing == outcomes.len() { self.failures.saturating_add(trailing) } else { trailing };
         let is_small = || outcomes.iter().flatten().flatten().map(payload_bytes).sum::<usize>() < SMALL_BYTES;
@@ -119,6 +125,16 @@ mod tests {
         }
         assert_eq!(policy(3, 1).admit(&outcomes("xxx")), 0, "the run is longer than a transaction");
         assert_eq!(policy(1, 7).admit(&outcomes("..x.")), 2);
+    }
+
+    #[test]
+    fn rekeyed_tombstones_halt_only_a_function_that_stops_at_the_first_failure() {
+        let tombstones: Vec<Outcome> = vec![Err(Failed::new(REKEYED_TOMBSTONE.into())); 5];
+        assert_eq!(policy(1, 9).admit(&tombstones), 0);
+        let mut policy = policy(3, 9);
+        assert_eq!(policy.admit(&tombstones), 5);
+        policy.on_commit(&tombstones, Duration::ZERO, TIMEOUT);
+        assert_eq!(policy.admit(&outcomes("xx")), 2);
     }
 
     #[test]

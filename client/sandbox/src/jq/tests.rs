@@ -238,12 +238,10 @@ fn expression_sees_the_record_and_only_the_declared_environment() {
 }
 
 #[test]
-fn key_and_route_apply_to_each_result_and_tombstones_bypass_them() {
+fn key_and_route_apply_to_each_result() {
     let code = Jq { key: Some(".k".into()), route: Some(".to[]".into()), ..jq(".[]") };
     let inputs = [r#"[{"k":"a","to":["us"]},{"to":[]},{"k":[1],"to":["eu"]}]"#, r#"[{"to":["eu",null]}]"#];
-    let tombstone = Input { key: Some("t".into()), ..Input::default() };
-    let (outcomes, _) =
-        run(code, inputs.map(testing::input).into_iter().chain([tombstone]).collect()).unwrap();
+    let (outcomes, _) = run(code, inputs.map(testing::input).into()).unwrap();
     let summary = |outputs: Vec<Output>| {
         outputs.into_iter().map(|one| (one.topic, one.key.unwrap(), one.value.is_some())).collect()
     };
@@ -252,9 +250,21 @@ fn key_and_route_apply_to_each_result_and_tombstones_bypass_them() {
         [
             Ok(vec![(1, "a".into(), true), (0, "[1]".into(), true)]),
             Err("route expression: null is not one of the output topics (eu, us)".into()),
-            Ok(vec![(0, "t".into(), false), (1, "t".into(), false)]),
         ]
     );
+}
+
+#[test]
+fn tombstone_reaches_every_output_unless_the_function_changes_keys() {
+    let tombstones = || vec![Input { key: Some("t".into()), ..Input::default() }, Input::default()];
+    let copies = |key: Option<&'static str>| -> Outcome {
+        let copy = |topic| Output { topic, key: key.map(Into::into), value: None, headers: Vec::new() };
+        Ok(vec![copy(0), copy(1)])
+    };
+    let routed = Jq { route: Some("empty".into()), ..jq("error") };
+    assert_eq!(run(routed, tombstones()).unwrap().0, [copies(Some("t")), copies(None)]);
+    let rekeyed = Jq { key: Some(".customer".into()), ..jq(".") };
+    assert_eq!(run(rekeyed, tombstones()).unwrap().0, [Err(crate::REKEYED_TOMBSTONE.into()), copies(None)]);
 }
 
 #[test]
