@@ -37,6 +37,10 @@ def decimal(precision: int, scale: int) -> Object:
 INTENDED: list[tuple[Any, Any, str, str]] = [
     (decimal(5, 2), decimal(5, 3), "incompatible", "compatible"),
     (decimal(5, 2), decimal(4, 2), "incompatible", "compatible"),
+    (decimal(5, 2), "bytes", "incompatible", "compatible"),
+    ("string", decimal(5, 2), "incompatible", "compatible"),
+    ({"type": "long", "logicalType": "timestamp-millis"}, {"type": "long", "logicalType": "timestamp-micros"}, "incompatible", "compatible"),
+    ({"type": "int", "logicalType": "date"}, {"type": "long", "logicalType": "timestamp-millis"}, "incompatible", "compatible"),
     (record("a.R"), [record("a.R", field("x", "int")), record("b.R")], "incompatible", "compatible"),
     (record("R", field("x", "int", default=None)), record("R"), "compatible", "invalid"),
     (record("my-db.R"), record("my-db.R"), "compatible", "invalid"),

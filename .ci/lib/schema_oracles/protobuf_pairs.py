@@ -9,6 +9,15 @@ ENUMS = ["Color", "Size"]
 TYPES = [*KEYS, *ENUMS, "float", "double", "bytes", "Left", "Right"]
 WELL_KNOWN = ["Timestamp", "Duration", "Struct", "Value", "Any", "FieldMask", "Int64Value", "BytesValue"]
 IMPORTS = ["timestamp", "duration", "struct", "any", "field_mask", "wrappers"]
+INT32 = range(-(2**31), 2**31)
+INT64 = range(-(2**63), 2**63)
+# The integer types that share an encoding, with their values.
+ENCODINGS = [
+    {"int32": INT32, "int64": INT64, "uint32": range(2**32), "uint64": range(2**64), "bool": range(2)} | dict.fromkeys(ENUMS, INT32),
+    {"sint32": INT32, "sint64": INT64},
+    {"fixed32": range(2**32), "sfixed32": INT32},
+    {"fixed64": range(2**64), "sfixed64": INT64},
+]
 
 # The changes on which Cairn and buf disagree, and whether Cairn accepts them.
 # docs/reference/schema-compatibility.md gives the reasons.
@@ -16,7 +25,6 @@ DIFFERENCES = {
     "remove a field": True,
     "remove an enum value": True,
     "remove a reservation": True,
-    "bytes to string": True,
     "enum to or from a varint": True,
     "make repeated": True,
     "remove a required field": True,
@@ -25,6 +33,8 @@ DIFFERENCES = {
     "leave a oneof": True,
     "enter a new oneof": True,
     "rename a oneof": True,
+    "narrow a number": False,
+    "swap two numbers": False,
     "remove a message": False,
     "remove a oneof's field": False,
 }
@@ -37,11 +47,16 @@ class Pair:
     new: str
 
 
+def narrows(old: str, new: str) -> bool:
+    """Returns whether the new type has the encoding of the old one, but lacks some of its values."""
+    return any(old in types and new in types and not (types[old][0] in types[new] and types[old][-1] in types[new]) for types in ENCODINGS)
+
+
 def type_change(random: Random, optional: str) -> tuple[str, str, str]:
     old, new = random.choice([random.sample(TYPES, 2)] * 20 + [["bytes", "string"]])
     name = "change a type"
-    if (old, new) == ("bytes", "string"):
-        name = "bytes to string"
+    if narrows(old, new):
+        name = "narrow a number"
     elif {old, new} <= {*VARINTS, *ENUMS} and {old, new} & {*ENUMS}:
         name = "enum to or from a varint"
     form = random.choice([f"{optional} @ a = 1;", "repeated @ a = 1;", "map<bool, @> a = 1;", "oneof o { @ a = 1; }"])
@@ -52,6 +67,7 @@ def structure_change(random: Random, optional: str, proto2: bool) -> tuple[str, 
     kind = random.choice(TYPES)
     a, b = f"{kind} a = 1;", f"{random.choice(TYPES)} b = 2;"
     single, both = f"{optional} {a}", f"oneof o {{ {a} {b} }}"
+    old_key, new_key = random.choice(KEYS), random.choice(KEYS)
     changes = [
         ("change the package", "", ""),
         ("add a field", "", single),
@@ -63,7 +79,8 @@ def structure_change(random: Random, optional: str, proto2: bool) -> tuple[str, 
         ("track presence", single, f"optional {a}"),
         ("make repeated", single, f"repeated {a}"),
         ("make singular", f"repeated {a}", single),
-        ("change a key", f"map<{random.choice(KEYS)}, bool> a = 1;", f"map<{random.choice(KEYS)}, bool> a = 1;"),
+        ("narrow a number" if narrows(old_key, new_key) else "change a key", f"map<{old_key}, bool> a = 1;", f"map<{new_key}, bool> a = 1;"),
+        ("swap two numbers", f"{single} {optional} {kind} b = 2;", f"{optional} {kind} a = 2; {optional} {kind} b = 1;"),
         ("add a message", "", "message N {}"),
         ("remove a message", "message N {}", ""),
         ("add an enum value", "enum N { X = 0; }", "enum N { X = 0; Y = 1; }"),

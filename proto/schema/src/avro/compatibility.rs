@@ -1,4 +1,5 @@
-//! Applies the schema resolution rules of the Avro specification to every value that a writer can produce.
+//! Applies the schema resolution rules of the Avro specification to every value that a writer can produce. It also
+//! compares logical types, which those rules ignore although they decide what a value means.
 //!
 //! A reader selects a union branch by its kind and name alone, so the check never backtracks. It compares each
 //! pair of named types once, from a queue, and its recursion is no deeper than the nesting of a schema's text.
@@ -6,9 +7,10 @@
 use std::collections::{HashSet, VecDeque};
 use std::mem::discriminant;
 
-use super::decimal::Decimal;
+use super::decimal::Content;
 use super::encode::check_default;
 use super::model::{Body, Definition, Field, Model, Table, Type, list};
+use super::temporal;
 use crate::compatibility::Check;
 use crate::error::excerpt;
 
@@ -57,9 +59,14 @@ impl<'a> Resolver<'a> {
                 (Some(Type::Array(reader) | Type::Map(reader)), Type::Array(writer) | Type::Map(writer)) => {
                     self.types(reader, writer);
                 }
-                (Some(Type::Bytes(reader)), Type::Bytes(writer)) => {
-                    self.decimals(reader.decimal(), writer.decimal())
-                }
+                (Some(&Type::Bytes(reader)), &Type::Bytes(writer)) => self.contents(reader, writer),
+                (Some(&Type::Bytes(reader)), Type::String) => self.contents(reader, Content::Raw),
+                (Some(Type::String), &Type::Bytes(writer)) => self.contents(Content::Raw, writer),
+                // A plain integer may gain or lose a logical type, because the number stays what it was.
+                (
+                    Some(&(Type::Int(Some(reader)) | Type::Long(Some(reader)))),
+                    &(Type::Int(Some(writer)) | Type::Long(Some(writer))),
+                ) if reader != writer => self.misread(temporal::name(reader), temporal::name(writer)),
                 (Some(&Type::Named(reader)), &Type::Named(writer)) if self.seen.insert((reader, writer)) => {
                     self.queue.push_back((
                         self.reader.definition(reader),
@@ -85,9 +92,9 @@ impl<'a> Resolver<'a> {
                     (reader.short_name() == writer.short_name()).then_some(Match::ShortName)
                 }
             }
-            (Type::Long, Type::Int)
-            | (Type::Float, Type::Int | Type::Long)
-            | (Type::Double, Type::Int | Type::Long | Type::Float)
+            (Type::Long(_), Type::Int(_))
+            | (Type::Float, Type::Int(_) | Type::Long(_))
+            | (Type::Double, Type::Int(_) | Type::Long(_) | Type::Float)
             | (Type::Bytes(_), Type::String)
             | (Type::String, Type::Bytes(_)) => Some(Match::Promotion),
             _ => (discriminant(reader) == discriminant(writer)).then_some(Match::Exact),
@@ -136,7 +143,7 @@ impl<'a> Resolver<'a> {
                 self.report(format!("the size of {name} changed from {old} to {new}"), "keep the size");
             }
             (Body::Fixed { decimal: reader, .. }, Body::Fixed { decimal: writer, .. }) => {
-                self.decimals(*reader, *writer);
+                self.contents((*reader).into(), (*writer).into());
             }
             _ => {}
         }
@@ -188,14 +195,32 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// The data holds only the unscaled integer, so a reader with another scale would get a wrong number.
-    fn decimals(&mut self, reader: Option<Decimal>, writer: Option<Decimal>) {
-        if let (Some(reader), Some(writer)) = (reader, writer)
-            && (reader.scale != writer.scale || reader.precision < writer.precision)
-        {
-            let (old, new) = self.old_and_new(reader, writer);
-            self.report(format!("the type changed from {old} to {new}"), "keep the precision and scale");
+    /// A decimal's data holds only the unscaled integer, so a reader with another scale would get a wrong number.
+    fn contents(&mut self, reader: Content, writer: Content) {
+        match (reader, writer) {
+            (Content::Decimal(reader), Content::Decimal(writer))
+                if reader.scale == writer.scale && reader.precision >= writer.precision => {}
+            (Content::Decimal(reader), Content::Decimal(writer)) => {
+                let (old, new) = self.old_and_new(reader, writer);
+                self.report(format!("the type changed from {old} to {new}"), "keep the precision and scale");
+            }
+            _ if reader != writer => self.misread(&reader.to_string(), &writer.to_string()),
+            _ => {}
         }
+    }
+
+    /// Reports two logical types that give the same data different meanings.
+    fn misread(&mut self, reader: &str, writer: &str) {
+        let (old, new) = self.old_and_new(reader, writer);
+        let other = if self.field.is_some() {
+            "and add a field with a default for the new type"
+        } else {
+            "or use another subject"
+        };
+        self.report(
+            format!("the type changed from {old} to {new}, so a reader would get wrong values"),
+            format!("keep {old}, {other}"),
+        );
     }
 
     fn old_and_new<T>(&self, reader: T, writer: T) -> (T, T) {

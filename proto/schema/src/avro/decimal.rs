@@ -34,6 +34,16 @@ impl Content {
     }
 }
 
+impl fmt::Display for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Raw => f.write_str("plain bytes or text"),
+            Self::Decimal(decimal) => decimal.fmt(f),
+            Self::BigDecimal => f.write_str("big-decimal"),
+        }
+    }
+}
+
 impl From<Option<Decimal>> for Content {
     fn from(decimal: Option<Decimal>) -> Self {
         decimal.map_or(Self::Raw, Self::Decimal)

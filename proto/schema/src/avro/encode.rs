@@ -64,8 +64,8 @@ impl Encoder<'_> {
         match (ty, &node.value) {
             (Type::Null, Value::Null) => {}
             (Type::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
-            (Type::Int, Value::Number(text)) => self.long(self.integer::<i32>(text, node)?.into()),
-            (Type::Long, Value::Number(text)) => self.long(self.integer(text, node)?),
+            (Type::Int(_), Value::Number(text)) => self.long(self.integer::<i32>(text, node)?.into()),
+            (Type::Long(_), Value::Number(text)) => self.long(self.integer(text, node)?),
             (Type::Float, _) => self.out.extend(float::<f32>(node).ok_or_else(mismatch)?.to_le_bytes()),
             (Type::Double, _) => self.out.extend(float::<f64>(node).ok_or_else(mismatch)?.to_le_bytes()),
             (Type::Bytes(content), _) => self.bytes(node, *content).map(|bytes| self.with_length(&bytes))?,
@@ -320,7 +320,7 @@ fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
         ),
         (Type::Null, Value::Null)
         | (Type::Boolean, Value::Bool(_))
-        | (Type::Int | Type::Long | Type::Float | Type::Double, Value::Number(_))
+        | (Type::Int(_) | Type::Long(_) | Type::Float | Type::Double, Value::Number(_))
         | (Type::Bytes(Content::Decimal(_) | Content::BigDecimal), Value::Number(_))
         | (Type::String | Type::Bytes(_), Value::String(_))
         | (Type::Array(_), Value::Array(_))

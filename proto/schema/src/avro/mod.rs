@@ -12,6 +12,7 @@ mod key;
 mod model;
 mod parse;
 mod shape;
+mod temporal;
 #[cfg(test)]
 mod tests;
 

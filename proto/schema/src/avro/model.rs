@@ -9,8 +9,6 @@ use crate::shape::Temporal;
 
 pub(super) struct Model {
     pub(super) root: Type,
-    /// As [`Field::temporal`], for the root.
-    pub(super) root_temporal: Option<Temporal>,
     pub(super) definitions: Vec<Definition>,
 }
 
@@ -18,8 +16,8 @@ pub(super) struct Model {
 pub(super) enum Type {
     Null,
     Boolean,
-    Int,
-    Long,
+    Int(Option<Temporal>),
+    Long(Option<Temporal>),
     Float,
     Double,
     Bytes(Content),
@@ -57,8 +55,6 @@ pub(super) enum Body {
 
 pub(super) struct Field {
     pub(super) ty: Type,
-    /// The logical type of the integer in `ty`. It affects neither the encoding nor compatibility.
-    pub(super) temporal: Option<Temporal>,
     pub(super) aliases: Vec<Box<str>>,
     /// May not match the type. Other registries accept such schemas, and their records must stay readable.
     pub(super) default: Option<Node>,
@@ -107,8 +103,8 @@ impl Type {
         Some(match name {
             "null" => Self::Null,
             "boolean" => Self::Boolean,
-            "int" => Self::Int,
-            "long" => Self::Long,
+            "int" => Self::Int(None),
+            "long" => Self::Long(None),
             "float" => Self::Float,
             "double" => Self::Double,
             "bytes" => Self::Bytes(Content::Raw),
@@ -135,8 +131,8 @@ impl Model {
         match ty {
             Type::Null => "null",
             Type::Boolean => "boolean",
-            Type::Int => "int",
-            Type::Long => "long",
+            Type::Int(_) => "int",
+            Type::Long(_) => "long",
             Type::Float => "float",
             Type::Double => "double",
             Type::Bytes(_) => "bytes",

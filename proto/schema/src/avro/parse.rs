@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use super::decimal::{Content, Decimal};
 use super::key::{outline_definition, used_types};
 use super::model::{Body, Definition, Field, Model, Outline, Table, Type, is_complex, split_name};
-use super::shape::temporal;
+use super::temporal;
 use crate::document::{self, Node, Value};
 use crate::error::excerpt;
 use crate::limits::MAX_TOTAL_BYTES;
@@ -21,7 +21,7 @@ pub(super) fn parse<'a>(
     text: &'a str,
     dependencies: &[Dependency<'a>],
 ) -> Result<(Model, Node), SchemaError> {
-    let model = Model { root: Type::Null, root_temporal: None, definitions: Vec::new() };
+    let model = Model { root: Type::Null, definitions: Vec::new() };
     let mut parser = Parser {
         text,
         model,
@@ -58,7 +58,6 @@ impl<'a> Parser<'a> {
         self.repeated.clear();
         let node = document::parse_with_comments(text)?;
         self.model.root = self.ty(&node, "")?;
-        self.model.root_temporal = temporal(&node);
         Ok(node)
     }
 
@@ -73,6 +72,8 @@ impl<'a> Parser<'a> {
         Ok(match self.string(kind)? {
             "array" => Type::Array(Box::new(self.ty(self.required(node, "items")?, namespace)?)),
             "map" => Type::Map(Box::new(self.ty(self.required(node, "values")?, namespace)?)),
+            "int" => Type::Int(temporal::from_attributes(node, "int")),
+            "long" => Type::Long(temporal::from_attributes(node, "long")),
             "bytes" => Type::Bytes(Content::from_attributes(node)),
             name if is_complex(name) => self.define(node, name, namespace)?,
             name => self.resolve(kind, name, namespace)?,
@@ -176,12 +177,7 @@ impl<'a> Parser<'a> {
                 return Err(self.expected(order, "\"ascending\", \"descending\" or \"ignore\""));
             }
             let ty = self.ty(self.required(node, "type")?, namespace)?;
-            let field = Field {
-                ty,
-                temporal: node.get("type").and_then(temporal),
-                aliases: self.aliases(node)?,
-                default: self.store_default(node)?,
-            };
+            let field = Field { ty, aliases: self.aliases(node)?, default: self.store_default(node)? };
             if !fields.insert(name, field) {
                 return Err(self.error(name_node, format!("the record has two fields named `{name}`")));
             }

@@ -2,34 +2,11 @@
 
 use super::decimal::Content;
 use super::model::{Body, Definition, Model, Type, is_optional};
-use crate::document::{Node, Value};
-use crate::shape::{Kind, Member, Shape, Temporal, Unit};
+use crate::shape::{Kind, Member, Shape};
 
 pub(super) fn shape(model: &Model) -> Shape {
     let records = model.definitions.iter().map(|definition| members(model, definition)).collect();
-    Shape { root: kind(model, &model.root, model.root_temporal), records }
-}
-
-/// Returns the logical type of the `int` or `long` inside a type's arrays, maps and optional unions.
-pub(super) fn temporal(node: &Node) -> Option<Temporal> {
-    if let Value::Array(branches) = &node.value {
-        return branches.iter().find_map(temporal);
-    }
-    let logical_type = node.get("logicalType").and_then(Node::as_str).unwrap_or_default();
-    Some(match (node.get("type")?.as_str()?, logical_type) {
-        ("array", _) => temporal(node.get("items")?)?,
-        ("map", _) => temporal(node.get("values")?)?,
-        ("int", "date") => Temporal::Date,
-        ("int", "time-millis") => Temporal::Time(Unit::Millis),
-        ("long", "time-micros") => Temporal::Time(Unit::Micros),
-        ("long", "timestamp-millis") => Temporal::Timestamp(Unit::Millis),
-        ("long", "timestamp-micros") => Temporal::Timestamp(Unit::Micros),
-        ("long", "timestamp-nanos") => Temporal::Timestamp(Unit::Nanos),
-        ("long", "local-timestamp-millis") => Temporal::LocalTimestamp(Unit::Millis),
-        ("long", "local-timestamp-micros") => Temporal::LocalTimestamp(Unit::Micros),
-        ("long", "local-timestamp-nanos") => Temporal::LocalTimestamp(Unit::Nanos),
-        _ => return None,
-    })
+    Shape { root: kind(model, &model.root), records }
 }
 
 fn members(model: &Model, definition: &Definition) -> Vec<Member> {
@@ -39,33 +16,31 @@ fn members(model: &Model, definition: &Definition) -> Vec<Member> {
         .map(|(name, field)| Member {
             name: name.to_string(),
             aliases: field.aliases.iter().map(ToString::to_string).collect(),
-            kind: kind(model, &field.ty, field.temporal),
+            kind: kind(model, &field.ty),
         })
         .collect()
 }
 
-fn kind(model: &Model, ty: &Type, temporal: Option<Temporal>) -> Kind {
-    // A union can have both kinds of integer, and only one of them has the logical type.
-    let is_int = |temporal: &Temporal| matches!(temporal, Temporal::Date | Temporal::Time(Unit::Millis));
+fn kind(model: &Model, ty: &Type) -> Kind {
     match ty {
         Type::Boolean => Kind::Boolean,
-        Type::Int => temporal.filter(is_int).map_or(Kind::Int, Kind::Temporal),
-        Type::Long => temporal.filter(|temporal| !is_int(temporal)).map_or(Kind::Long, Kind::Temporal),
+        Type::Int(temporal) => temporal.map_or(Kind::Int, Kind::Temporal),
+        Type::Long(temporal) => temporal.map_or(Kind::Long, Kind::Temporal),
         Type::Float => Kind::Float,
         Type::Double => Kind::Double,
         Type::Bytes(content) => bytes(*content),
         Type::String => Kind::String,
-        Type::Array(items) => Kind::List(Box::new(kind(model, items, temporal))),
-        Type::Map(values) => Kind::Map(Box::new(kind(model, values, temporal))),
+        Type::Array(items) => Kind::List(Box::new(kind(model, items))),
+        Type::Map(values) => Kind::Map(Box::new(kind(model, values))),
         Type::Union(branches) if is_optional(branches) => {
             let branch = branches.iter().find(|branch| **branch != Type::Null);
-            branch.map_or(Kind::Json, |branch| kind(model, branch, temporal))
+            branch.map_or(Kind::Json, |branch| kind(model, branch))
         }
         Type::Union(branches) => {
             let member = |branch| Member {
                 name: model.name(branch).to_owned(),
                 aliases: Vec::new(),
-                kind: kind(model, branch, temporal),
+                kind: kind(model, branch),
             };
             Kind::Union(branches.iter().filter(|branch| **branch != Type::Null).map(member).collect())
         }

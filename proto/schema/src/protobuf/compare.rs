@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::field::{Field, type_name};
 use super::layout::with_nested;
@@ -77,6 +77,19 @@ impl Comparison<'_> {
             }
             let Some(written) = written else { continue };
             self.fields(&read, &written);
+            // A renamed field may take a name that has become free. If both names remain, the fields were renumbered.
+            if read.name() != written.name()
+                && reader.get_field_by_name(written.name()).is_some()
+                && writer.get_field_by_name(read.name()).is_some()
+            {
+                let (old, new) = self.check.pick((&written, &read), (&read, &written));
+                let problem = format!(
+                    "the field took the number {} of `{}`, so a reader would confuse them",
+                    old.number(),
+                    old.name()
+                );
+                self.check.report(new.full_name(), problem, "keep the number of each field");
+            }
             let Some(oneof) = read.oneof() else { continue };
             let first = oneofs.entry(oneof.name().to_owned()).or_insert_with(|| written.clone());
             if first.number() != written.number()
@@ -131,7 +144,26 @@ impl Comparison<'_> {
                 }
                 same && reader.is_group() == writer.is_group()
             }
-            (read, written) => encoding(read) == encoding(written),
+            (Kind::Enum(read), Kind::Enum(written)) => {
+                self.enums(&read, &written);
+                true
+            }
+            (read, written) => holds(&read, &written),
+        }
+    }
+
+    /// Records hold only the number, so a name with another number would be read as another value.
+    fn enums(&mut self, reader: &EnumDescriptor, writer: &EnumDescriptor) {
+        let is_new = self.seen.insert((reader.full_name().to_owned(), writer.full_name().to_owned()));
+        if !is_new || !self.check.spend(writer.values().len()) {
+            return;
+        }
+        for written in writer.values() {
+            let read = reader.get_value_by_name(written.name());
+            let Some(read) = read.filter(|read| read.number() != written.number()) else { continue };
+            let (old, new) = self.check.pick((&written, &read), (&read, &written));
+            let problem = format!("the value's number changed from {} to {}", old.number(), new.number());
+            self.check.report(new.full_name(), problem, "keep its number");
         }
     }
 }
@@ -145,16 +177,16 @@ fn has_same_name(a: &MessageDescriptor, b: &MessageDescriptor) -> bool {
     first == second || a.full_name() == b.full_name()
 }
 
-/// Maps types with the same encoding to one of them.
-fn encoding(kind: Kind) -> Kind {
-    match kind {
-        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
-        Kind::Sint32 => Kind::Sint64,
-        Kind::Sfixed32 => Kind::Fixed32,
-        Kind::Sfixed64 => Kind::Fixed64,
-        Kind::String => Kind::Bytes,
-        other => other,
-    }
+/// Returns whether a scalar type has the encoding of another, and holds all of its values. An enum is an `int32`.
+fn holds(reader: &Kind, writer: &Kind) -> bool {
+    reader == writer
+        || matches!(
+            (reader, writer),
+            (Kind::Int32 | Kind::Enum(_) | Kind::Int64, Kind::Bool | Kind::Int32 | Kind::Enum(_))
+                | (Kind::Uint32 | Kind::Uint64 | Kind::Int64, Kind::Bool | Kind::Uint32)
+                | (Kind::Sint64, Kind::Sint32)
+                | (Kind::Bytes, Kind::String)
+        )
 }
 
 fn describe(field: &Field) -> String {

@@ -38,6 +38,37 @@ fn types_can_widen() {
 }
 
 #[test]
+fn logical_type_cannot_change_what_stored_data_means() {
+    let logical = |base: &str, name: &str| format!("{{'type':'{base}','logicalType':'{name}'}}");
+    let millis = logical("long", "timestamp-millis");
+    let micros = logical("long", "timestamp-micros");
+    let fixed = |attributes: &str| format!("{{'type':'fixed','name':'F','size':8{attributes}}}");
+    for (old, new) in [
+        (millis.clone(), micros.clone()),
+        (millis.clone(), logical("long", "local-timestamp-millis")),
+        (logical("int", "date"), millis.clone()),
+        (logical("int", "date"), logical("int", "time-millis")),
+        (logical("int", "time-millis"), logical("long", "time-micros")),
+        (decimal(5, 2), logical("bytes", "big-decimal")),
+        (decimal(5, 2), "'bytes'".to_owned()),
+        (decimal(5, 2), "'string'".to_owned()),
+        (fixed(""), fixed(",'logicalType':'decimal','precision':5")),
+    ] {
+        for form in ["@", "['null','boolean',@]", "{'type':'map','values':{'type':'array','items':@}}"] {
+            assert_backward_and_forward(&form.replace('@', &old), &form.replace('@', &new), false, false);
+        }
+    }
+    assert_backward_and_forward("'long'", &millis, true, true);
+    assert_backward_and_forward("'string'", &logical("string", "uuid"), true, true);
+    assert_backward_and_forward(&millis, &format!("[{},{millis}]", logical("int", "date")), true, false);
+    let order = |ty: &str| record("Order", &format!("{{'name':'at','type':{ty}}}"));
+    assert_mentions(
+        &conflicts(&order(&millis), &order(&micros), Level::Backward)[0],
+        "`Order.at`: the type changed from timestamp-millis to timestamp-micros, so a reader would get wrong values",
+    );
+}
+
+#[test]
 fn new_field_needs_a_valid_default_or_an_alias() {
     let old = record("R", "{'name':'a','type':'int','default':0}");
     for (attribute, is_enough) in

@@ -10,7 +10,30 @@ fn changes_are_judged_in_each_direction() {
     // The old fields, the new fields, and whether the change is backward and forward compatible.
     for (old, new, expected) in [
         ("optional M a = 1;", "optional M renamed = 1; optional bool b = 2;", [true, true]),
-        ("optional int64 a = 1;", "optional E a = 1;", [true, true]),
+        ("optional int32 a = 1;", "optional E a = 1;", [true, true]),
+        ("optional int64 a = 1;", "optional E a = 1;", [false, true]),
+        ("optional int64 a = 1;", "optional int32 a = 1;", [false, true]),
+        ("optional uint32 a = 1;", "optional int64 a = 1;", [true, false]),
+        ("optional uint32 a = 1;", "optional uint64 a = 1;", [true, false]),
+        ("optional int32 a = 1;", "optional uint32 a = 1;", [false, false]),
+        ("optional int32 a = 1;", "optional uint64 a = 1;", [false, false]),
+        ("optional int64 a = 1;", "optional uint64 a = 1;", [false, false]),
+        ("optional bool a = 1;", "optional int32 a = 1;", [true, false]),
+        ("optional sint32 a = 1;", "optional sint64 a = 1;", [true, false]),
+        ("optional fixed32 a = 1;", "optional sfixed32 a = 1;", [false, false]),
+        ("optional string a = 1;", "optional bytes a = 1;", [true, false]),
+        ("optional A a = 1; optional A b = 2;", "optional A b = 1; optional A a = 2;", [false, false]),
+        ("optional A a = 1; optional B next = 2;", "optional B a = 2;", [true, true]),
+        (
+            "optional N a = 1; enum N { P = 0; Q = 1; }",
+            "optional N a = 1; enum N { P = 0; Q = 2; }",
+            [false, false],
+        ),
+        (
+            "optional N a = 1; enum N { P = 0; Q = 1; }",
+            "optional N a = 1; enum N { P = 0; R = 1; }",
+            [true, true],
+        ),
         ("optional int32 a = 1;", "optional sint32 a = 1;", [false, false]),
         ("optional A a = 1;", "optional B a = 1;", [false, false]),
         ("optional A a = 1;", "optional bytes a = 1;", [false, false]),
@@ -19,7 +42,7 @@ fn changes_are_judged_in_each_direction() {
         ("optional bool a = 1;", "required bool a = 1;", [false, true]),
         ("", "required bool a = 1;", [false, true]),
         ("", "message N {}", [true, false]),
-        ("map<int32,A> a = 1;", "map<int64,A> renamed = 1;", [true, true]),
+        ("map<int32,A> a = 1;", "map<int64,A> renamed = 1;", [true, false]),
         ("map<int32,A> a = 1;", "map<int32,B> a = 1;", [false, false]),
         ("map<int32,A> a = 1;", "", [true, true]),
         ("optional A a = 1;", "oneof o { A a = 1; }", [true, true]),
@@ -53,7 +76,7 @@ fn imported_message_can_move_to_another_package() {
         let text = format!("import 't'; message M {{ optional {package}.T t = 1; }}");
         with_references(&text, &[("t", reference)]).unwrap()
     };
-    assert_eq!(schema("v2", "int64").check(&schema("v1", "int32"), Level::Full), []);
+    assert_eq!(schema("v2", "int32").check(&schema("v1", "int32"), Level::Full), []);
     assert_eq!(schema("v2", "bytes").check(&schema("v1", "int32"), Level::Backward)[0].path, "v2.T.n");
 }
 
