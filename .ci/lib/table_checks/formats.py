@@ -31,6 +31,7 @@ DECLARED = {
     "ratio": "float",
 }
 INFERRED = {"serial": "long", "name": "string", "ok": "boolean", "amount": "double", "big": "decimal(38, 0)", "nested": "string"}
+COMPANIONS = {"amount__long": "long", "amount__string": "string", "ok__string": "string"}
 RENAMED = {"user_name": "string", "ID_": "double", "_offset_": "double", "_file_": "string", "größe mit Raum": "double"}
 FIRST_JSON: dict[bytes, Row] = {
     b'{"id": 1, "name": "tea", "ok": true, "amount": 4, "big": 18446744073709551616, "nested": {"a": [1, null]}, "unset": null}': {
@@ -54,6 +55,7 @@ FIRST_JSON: dict[bytes, Row] = {
 }
 LATER_JSON: dict[bytes, Row] = {
     b'{"amount": 3.5, "nested": 7, "ok": null}': {"amount": 3.5, "nested": "7"},
+    b'{"amount": "2.50", "ok": "yes"}': {"amount": 2.5, "amount__string": "2.50", "ok__string": "yes"},
     b'{"user.name": "a", "ID": 2, "_offset": -1, "_file": "b"}': {"user_name": "a", "ID_": 2, "_offset_": -1, "_file_": "b"},
     '{"größe mit Raum": 3}'.encode(): {"größe mit Raum": 3},
 }
@@ -66,8 +68,9 @@ JSON_MISFITS: dict[bytes, Row] = {
     b'{"never": 1': {},
     b'{"id": 1.5, "name": "cake"}': {"name": "cake"},
     b'{"id": 1, "id": 2}': {"id": 1},
-    b'{"id": 2, "ok": "yes"}': {"id": 2},
-    b'{"amount": 9007199254740993}': {},
+    b'{"id": 2, "small": "yes"}': {"id": 2},
+    b'{"amount": 1.000000000000000001}': {},
+    b'{"amount": 9007199254740993}': {"amount__long": (1 << 53) + 1},
     b'{"paid": 1900000000}': {},
     b'{"price": 0.001}': {},
     b'{"small": 2147483648}': {},
@@ -111,7 +114,7 @@ def _check_json(warehouse: Warehouse) -> None:
         # The names differ only after the 16 characters that their bounds have.
         rows: list[Row] = [{"id": commit * 100 + number, "name": f"zzzzzzzzzzzzzzzzzz {commit} {number}", f"added{commit}": True} for number in range(100)]
         feed.write({json.dumps(row).encode(): row for row in rows})
-    feed.check({f".{name}": kind for name, kind in (DECLARED | INFERRED | RENAMED | added).items()})
+    feed.check({f".{name}": kind for name, kind in (DECLARED | INFERRED | COMPANIONS | RENAMED | added).items()})
 
 
 def _check_random_schema(warehouse: Warehouse, name: str, language: Format) -> None:

@@ -1,6 +1,6 @@
 //! Decides when a field needs a companion column, and names it.
 //!
-//! Iceberg cannot change a `long` column to `double`, although a schema or a declaration can change its field that way. The
+//! Iceberg cannot change a `long` column to `double`, although a schema, a declaration or a JSON value can change its field that way. The
 //! field then gets a second column with the new type, such as `amount__double`. The first column still receives the values that
 //! it can hold. Replacing or renaming it instead would change the results of queries on the earlier rows.
 

@@ -1,7 +1,7 @@
 //! Converts one JSON value to the type of its column.
 //!
-//! An integer or a decimal is never rounded. A number with a fraction becomes the nearest float, and a time loses what is
-//! finer than a microsecond.
+//! An integer or a decimal is never rounded. A number with a fraction becomes the nearest float, which [`is_rounded`]
+//! detects, and a time loses what is finer than a microsecond.
 
 use super::{buffer::Value, json_text, misfit::Misfit};
 use crate::schema::Primitive;
@@ -63,8 +63,30 @@ fn is_float(text: &str) -> bool {
     is_number(text) && text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E'))
 }
 
-fn is_number(text: &str) -> bool {
+pub(super) fn is_number(text: &str) -> bool {
     matches!(text.bytes().next(), Some(b'-' | b'0'..=b'9'))
+}
+
+/// Returns whether `value`, the nearest float of a JSON number, differs from it in one of its digits.
+///
+/// No float is exactly 0.1, but one has that text. Some programs print the same double as 0.10000000000000001, which is also correct.
+pub(super) fn is_rounded(number: &str, value: f64, ty: Primitive) -> bool {
+    /// No double has more significant digits.
+    const DIGITS_MAX: usize = 767;
+    let (safe_digits, smallest) =
+        if ty == Primitive::Float { (6, f64::from(f32::MIN_POSITIVE)) } else { (15, f64::MIN_POSITIVE) };
+    let count = significant_digits(number).count();
+    if count == 0 || (count <= safe_digits && value.abs() >= smallest) {
+        return false;
+    }
+    let is_same = |printed: String| significant_digits(&printed).eq(significant_digits(number));
+    // Next to a power of two, the shortest text is not always the nearest one of its length.
+    count > DIGITS_MAX || !(is_same(format!("{value:e}")) || is_same(format!("{value:.*e}", count - 1)))
+}
+
+fn significant_digits(number: &str) -> impl Iterator<Item = u8> {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit)
 }
 
 /// Returns microseconds since the epoch, if they are within the years 1 to 9999.
@@ -359,6 +381,32 @@ mod tests {
         ] {
             assert_eq!(untyped(text, ty), None, "{text} as {ty}");
         }
+    }
+
+    #[test]
+    fn number_is_rounded_only_if_its_double_has_other_digits() {
+        let rounded = |number: &str| is_rounded(number, number.parse().unwrap(), Primitive::Double);
+        for number in [
+            "0.1",
+            "-19.99",
+            "0.0e5",
+            "1.50000000000000000000",
+            "1e300",
+            "5e-324",
+            "0.30000000000000004",
+            "0.10000000000000001",
+            "5.684341886080802e-14",
+        ] {
+            assert!(!rounded(number), "{number}");
+        }
+        let long = format!("0.{}", "1".repeat(70_000));
+        for number in
+            ["1.000000000000000001", "12345678901234567.89", "9007199254740993.0", "1e-400", "3e-324", &long]
+        {
+            assert!(rounded(number), "{number}");
+        }
+        assert!(!is_rounded("19.99", 19.99_f32.into(), Primitive::Float));
+        assert!(is_rounded("1234567.89", 1_234_567.9_f32.into(), Primitive::Float));
     }
 
     #[test]

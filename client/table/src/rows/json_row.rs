@@ -2,12 +2,14 @@
 //!
 //! Many programs write 10.0 as 10, and Iceberg cannot change a stored `long` to a `double`. A number without a stated type
 //! therefore starts a `double` column. Until a file or a fraction is in it, an integer beyond 2^53 can still make it `long`.
+//!
+//! Only a declaration allows a column to round a fraction. A value of another type than its inferred column goes to a companion.
 
 use super::{
     buffer::{Levels, RowBuffer, Value},
     columns::{Columns, too_many_columns},
     companion,
-    convert::{convert, infer_type},
+    convert::{convert, infer_type, is_number, is_rounded},
     json_text,
     misfit::{Misfit, Misfits},
     names::Resolved,
@@ -85,17 +87,41 @@ impl JsonRow<'_> {
             Resolved::New(column) => Some(self.add(column, in_schema, text)?),
             Resolved::Dropped => None,
         };
-        let first = position.map(|position| self.fill(position, text));
-        let companion = match (self.columns.declared(name, position), in_schema) {
+        let declared = self.columns.declared(name, position);
+        let may_round = declared.is_some();
+        let first = position.map(|position| self.fill(position, text, may_round));
+        if let Some((position, Err(misfit))) = position.zip(first.as_ref())
+            && declared.is_none()
+            && in_schema.is_none()
+        {
+            return self.fill_other_type(name, position, text).unwrap_or_else(|| Err(misfit.clone()));
+        }
+        let companion = match (declared, in_schema) {
             (Some(declared), _) => declared.companion,
             (None, Some(ty)) => self.companion(name, position, ty, text),
             (None, None) => None,
         };
-        let second = companion.map(|position| self.fill(position, text));
+        let second = companion.map(|position| self.fill(position, text, may_round));
         first.into_iter().chain(second).reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// Returns the companion of a field whose first column does not suit the type in its schema.
+    /// Writes a value that its inferred column has rejected to a companion. Returns `None` if no companion takes it.
+    ///
+    /// A sum of a numeric column must not lack a number silently. One in a string therefore also fills that column, and one
+    /// that the column cannot hold remains a misfit.
+    fn fill_other_type(&mut self, name: &str, first: usize, text: &str) -> Option<Result<(), Misfit>> {
+        use Primitive::{Decimal, Double, Float, Int, Long};
+        let slot = self.columns.slot(first).filter(|slot| !self.buffer.has_entry(slot.leaf))?;
+        let ty = infer_type(text);
+        // A companion that stayed empty would only use up a column.
+        exact(text, convert(text, None, ty, false).ok()?, ty).ok()?;
+        let companion = self.companion(name, Some(first), ty, text)?;
+        self.fill(companion, text, false).ok()?;
+        let is_numeric = matches!(slot.primitive, Some(Int | Long | Float | Double | Decimal { .. }));
+        Some(number(text).filter(|_| is_numeric).map_or(Ok(()), |number| self.fill(first, number, false)))
+    }
+
+    /// Returns the companion of a field whose first column does not suit the type `ty`.
     fn companion(&mut self, name: &str, first: Option<usize>, ty: Primitive, text: &str) -> Option<usize> {
         let present = first.and_then(|position| self.columns.slot(position)?.primitive);
         if present.is_some_and(|present| companion::holds(present, ty)) {
@@ -117,7 +143,7 @@ impl JsonRow<'_> {
         self.columns.add(column, ty, is_tentative).inspect_err(|_| self.is_too_wide = true)
     }
 
-    fn fill(&mut self, position: usize, text: &str) -> Result<(), Misfit> {
+    fn fill(&mut self, position: usize, text: &str, may_round: bool) -> Result<(), Misfit> {
         let nested =
             || Misfit::new("the column is a struct, list or map, which only Avro and Protobuf can fill");
         let slot = self.columns.slot(position).ok_or_else(nested)?;
@@ -125,14 +151,16 @@ impl JsonRow<'_> {
         self.check_unused(slot.leaf)?;
         let value = if !slot.is_tentative {
             let column = self.columns.schema().fields.get(position);
-            convert(text, None, ty, column.is_some_and(|column| self.columns.is_millis(column)))?
+            let value = convert(text, None, ty, column.is_some_and(|column| self.columns.is_millis(column)))?;
+            if may_round { value } else { exact(text, value, ty)? }
         } else if let Ok(integer) = text.parse::<i64>() {
             if infer_type(text) == Primitive::Long {
                 self.final_types.push((position, Primitive::Long));
             }
             Value::Integer(integer.into())
         } else {
-            convert(text, None, ty, false).inspect(|_| self.final_types.push((position, ty)))?
+            exact(text, convert(text, None, ty, false)?, ty)
+                .inspect(|_| self.final_types.push((position, ty)))?
         };
         self.buffer.push(slot.leaf, Levels { definition: 1, repetition: 0 }, Some(value));
         Ok(())
@@ -144,4 +172,22 @@ impl JsonRow<'_> {
         }
         Ok(())
     }
+}
+
+/// Rejects a float that does not have the digits of `text`.
+fn exact<'a>(text: &str, value: Value<'a>, ty: Primitive) -> Result<Value<'a>, Misfit> {
+    match value {
+        Value::Float(float) if is_rounded(text, float, ty) => Err(Misfit::new(format_args!(
+            "the column's type {ty} would round this number: declare the column as decimal(P,S) or string to keep its \
+             digits, or as {ty} to round it"
+        ))),
+        _ => Ok(value),
+    }
+}
+
+/// Returns a JSON number, also from inside a string such as `"12.50"`.
+fn number(text: &str) -> Option<&str> {
+    let content = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    let is_bare = is_number(content) && content.ends_with(|last: char| last.is_ascii_digit());
+    (is_bare && serde_json::from_str::<serde::de::IgnoredAny>(content).is_ok()).then_some(content)
 }

@@ -31,11 +31,55 @@ fn whole_number_may_become_fractional_and_no_integer_is_rounded() {
     let values = [json!({"a": 2, "id": 1, "c": 0.5}), json!({"id": large, "c": large})];
     let rows = table.commit(&values.map(|value| value.to_string()));
     assert_eq!(rows[0], json!({"a": 2.0, "id": 1, "c": 0.5}));
-    assert_eq!(beside_misfit(&rows[1], "field `c`"), json!({"id": large}));
+    assert_eq!(beside_misfit(&rows[1], "field `c`"), json!({"id": large, "c__long": large}));
     let values = [json!({"a": 1.5}), json!({"a": large, "id": 0.5})];
     let rows = table.commit(&values.map(|value| value.to_string()));
     assert_eq!(rows[0], json!({"a": 1.5}));
-    assert_eq!(beside_misfit(&rows[1], "the first of 2 values"), json!({}));
+    assert_eq!(
+        beside_misfit(&rows[1], "the first of 2 values"),
+        json!({"a__long": large, "id__double": 0.5})
+    );
+}
+
+#[test]
+fn only_a_declared_column_rounds_a_fraction() {
+    let mut table = table(&["rounds:double"]);
+    // The first commit has a tentative column, and the second a stored one.
+    for _ in 0..2 {
+        let rows = table.commit(&[
+            r#"{"a":1.000000000000000001,"rounds":1.000000000000000001}"#,
+            r#"{"a":19.99}"#,
+            r#"{"a":12345678901234567.89}"#,
+        ]);
+        assert_eq!(
+            beside_misfit(&rows[0], "field `a`: the column's type double would round"),
+            json!({"rounds": 1.0})
+        );
+        assert_eq!(rows[1], json!({"a": 19.99}));
+        assert_eq!(beside_misfit(&rows[2], "would round"), json!({}));
+    }
+    assert_eq!(table.columns(), ["rounds: double", "a: double"]);
+}
+
+#[test]
+fn value_of_another_type_fills_a_companion_and_a_quoted_number_also_its_column() {
+    let mut table = table(&[]);
+    for _ in 0..2 {
+        let rows = table.commit(&[
+            r#"{"a":1,"ok":true}"#,
+            r#"{"a":"12.50","ok":1}"#,
+            r#"{"a":"007","ok":[]}"#,
+            r#"{"a":false}"#,
+            r#"{"a":"1.000000000000000001"}"#,
+            r#"{"a":2,"a":"x"}"#,
+        ]);
+        assert_eq!(rows[1], json!({"a": 12.5, "a__string": "12.50", "ok__double": 1.0}));
+        assert_eq!(rows[2], json!({"a__string": "007", "ok__string": "[]"}));
+        assert_eq!(rows[3], json!({"a__boolean": false}));
+        assert_eq!(beside_misfit(&rows[4], "would round"), json!({"a__string": "1.000000000000000001"}));
+        assert_eq!(beside_misfit(&rows[5], "the same column"), json!({"a": 2.0}));
+    }
+    assert_eq!(table.columns().len(), 6);
 }
 
 #[test]
