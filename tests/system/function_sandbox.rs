@@ -110,6 +110,10 @@ fn jq_reads_and_writes_all_three_schema_formats() -> Result<()> {
     for (name, text) in [
         ("a.avsc", r#"{"type":"record","name":"A","fields":[{"name":"n","type":"long"}]}"#),
         ("b.json", r#"{"type":"object","properties":{"n":{"type":"integer"}}}"#),
+        (
+            "union.avsc",
+            r#"{"type":"record","name":"U","fields":[{"name":"id","type":"int"},{"name":"n","type":["int","long","double"]}]}"#,
+        ),
         ("wide.proto", r#"syntax = "proto3"; message Wide { int64 n = 1; }"#),
         ("item.proto", r#"syntax = "proto3"; message Item { int32 n = 1; }"#),
         (
@@ -148,6 +152,19 @@ fn jq_reads_and_writes_all_three_schema_formats() -> Result<()> {
     let filter = "cairn function test --input json --registry --jq 'select(.n > 100) | .n' <wide";
     assert_eq!(run(filter, 0)?.text()?, "9007199254740993\n");
     assert_eq!(run(&format!("{filter} --numbers strings"), 0)?.text()?, "\"5\"\n\"9007199254740993\"\n");
+
+    run(
+        r#"cairn schema register union-value union.avsc
+        printf '%s\n' '{"long":5}' '{"long":250}' '{"double":100.5}' |
+            cairn --output json function test --jq '{id: 0, n: .}' --schema union-value >unions"#,
+        0,
+    )?;
+    let filtered = run(
+        "cairn --output json function test --input json --jq 'select(.n > 100) | .id = 1' --schema input <unions |
+            cairn function test --input json --registry --jq .n --unions wrapped",
+        0,
+    )?;
+    assert_eq!(filtered.text()?, "{\"long\":250}\n{\"double\":100.5}\n");
 
     for (script, code, expected) in [
         ("cairn function test --input json --jq . <records", 1, "add --registry"),

@@ -12,7 +12,10 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_client::{Admin, Client, GroupError, SchemaRegistry, TopicSummary};
-use cairn_pool::{Definition, Effect, Spec, check_function_name, check_pool_name, keeps_group_offsets};
+use cairn_pool::{
+    BARE_UNIONS_LEVEL, Code, Definition, Effect, Spec, check_function_name, check_pool_name,
+    keeps_group_offsets,
+};
 use cairn_sandbox::{Launcher, Sandbox};
 use cairn_values::Position;
 
@@ -28,6 +31,8 @@ pub struct Deployment {
     /// Whether a new version of a jq function keeps the form of its numbers, whatever `spec` says. Set it unless the user has
     /// chosen a form, so that repeating a deployment never changes a function's outputs.
     pub keeps_numbers: bool,
+    /// Like `keeps_numbers`, for the form of Avro unions. It also lets a new function wrap them if the feature level requires it.
+    pub keeps_unions: bool,
     /// The module that `spec` identifies, if it has one.
     pub module: Option<Bytes>,
     /// Where a new function starts. Without it, the function continues at its group's offsets if there are any, and else starts
@@ -46,6 +51,8 @@ pub struct Deployed {
     pub paused: bool,
     /// The stored function's [`Spec::numbers_as_strings`].
     pub numbers_as_strings: Option<bool>,
+    /// The stored function's [`Spec::wraps_unions`].
+    pub wraps_unions: Option<bool>,
     /// The topics that the deployment created.
     pub created_topics: Vec<String>,
     /// Whether a new function continues at offsets that its group already had.
@@ -72,7 +79,25 @@ impl Deployment {
         if self.keeps_numbers {
             spec.keep_numbers_of(current);
         }
+        if self.keeps_unions {
+            spec.keep_unions_of(current);
+        }
         spec
+    }
+
+    /// Returns the deployment in a form that the cluster's feature level allows.
+    async fn allowed(&self, admin: &Admin) -> Result<Self, PoolError> {
+        let mut allowed = self.clone();
+        if let Code::Jq(jq) = &mut allowed.spec.code
+            && !jq.wraps_unions
+        {
+            let level = Box::pin(admin.feature_level()).await?;
+            jq.wraps_unions = level < BARE_UNIONS_LEVEL;
+            if jq.wraps_unions && !self.keeps_unions {
+                return Err(PoolError::BareUnions(level));
+            }
+        }
+        Ok(allowed)
     }
 
     /// Compiles and starts the code in a sandbox. Without a registry, the sandbox looks up no schema.
@@ -93,6 +118,7 @@ impl Deployment {
         self.validate()?;
         self.check_code(Some(client.schemas())).await?;
         let admin = client.admin();
+        let allowed = self.allowed(&admin).await?;
         let input = admin.describe_topic(&self.spec.input).await?;
         for output in &self.spec.outputs {
             if admin.describe_topic(output).await?.summary.internal {
@@ -115,12 +141,13 @@ impl Deployment {
             && committed_partitions(&admin, &group, &self.spec.input).await?.is_some();
         let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
         let (effect, definition) =
-            retrying(|| self.attempt(client, &input.summary, keeps_offsets, now_ms)).await?;
+            retrying(|| allowed.attempt(client, &input.summary, keeps_offsets, now_ms)).await?;
         Ok(Deployed {
             effect,
             version: definition.version,
             paused: definition.paused,
             numbers_as_strings: definition.spec.numbers_as_strings(),
+            wraps_unions: definition.spec.wraps_unions(),
             created_topics,
             kept_offsets: had_offsets && effect == Effect::Created,
             has_restored_input,

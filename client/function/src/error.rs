@@ -44,6 +44,11 @@ pub enum PoolError {
     /// A topic has the name of the pool's definitions topic, but would lose definitions.
     #[error("topic {0} cannot store functions: it needs 2 partitions and cleanup.policy=compact")]
     UnusableTopic(String),
+    /// The deployment asks for bare unions, which the cluster's feature level does not allow.
+    #[error(
+        "bare unions need feature level 6, and the cluster has level {0}: finish its upgrade, or set the option unions to wrapped"
+    )]
+    BareUnions(u32),
     /// An output topic is one that only brokers write to.
     #[error("a function cannot write to the internal topic {0}")]
     InternalTopic(String),

@@ -52,6 +52,31 @@ impl Admin {
         Ok((convert::cluster(status), level))
     }
 
+    /// Returns the cluster's feature level, as one broker knows it. It needs no permission, but a broker of release 0.3.0 or
+    /// earlier reports level 1 to a caller that may not describe the cluster.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn feature_level(&self) -> Result<u32, AdminError> {
+        let status = self.any_status(|| Request::new(StatusRequest {})).await?;
+        Ok(feature_level::from_status(&status).level)
+    }
+
+    async fn any_status(
+        &self,
+        request: fn() -> Request<StatusRequest>,
+    ) -> Result<v1::StatusResponse, AdminError> {
+        let core = &self.handle.core;
+        let request =
+            core.request_any(true, |channel| async move { cluster_client(channel).status(request()).await });
+        let status = tokio::select! {
+            () = core.stop.cancelled() => return Err(AdminError::Closed),
+            reply = request => reply.map_err(|error| call_error(&error))?,
+        };
+        check_code("", status.error, status.message.clone())?;
+        Ok(status)
+    }
+
     /// Fails for a caller that may not describe the cluster.
     async fn authorized_status(&self) -> Result<v1::StatusResponse, AdminError> {
         let status = self.merged_status().await?;
@@ -71,17 +96,10 @@ impl Admin {
         Ok((has_leader && status.quorum_loss.is_none()).then_some(status.metadata_index))
     }
 
-    /// A caller that may not describe the cluster gets only the brokers' addresses, the metadata index and an empty quorum loss.
+    /// A caller that may not describe the cluster gets only the brokers' addresses, the metadata index, the feature level and an
+    /// empty quorum loss.
     pub(super) async fn merged_status(&self) -> Result<v1::StatusResponse, AdminError> {
-        let core = &self.handle.core;
-        let request = core.request_any(true, |channel| async move {
-            cluster_client(channel).status(quorum_check_request()).await
-        });
-        let mut status = tokio::select! {
-            () = core.stop.cancelled() => return Err(AdminError::Closed),
-            reply = request => reply.map_err(|error| call_error(&error))?,
-        };
-        check_code("", status.error, status.message.clone())?;
+        let mut status = self.any_status(quorum_check_request).await?;
         if status.is_waiting && status.quorum_loss.is_none() {
             status.problems.push(
                 "the broker that responded is still starting, so its metadata may be out of date".into(),

@@ -6,6 +6,10 @@ use crate::{Code, Definition, Spec};
 /// would ignore the record even if it were committed.
 pub const BARRIER_KEY: &str = "/barrier";
 
+/// The first feature level at which a function may have bare unions. Below it, the cluster can return to a release that cannot
+/// read such a definition.
+pub const BARE_UNIONS_LEVEL: u32 = 6;
+
 /// What a deployment did to the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -32,6 +36,15 @@ impl Spec {
             && let Code::Jq(old) = &current.code
         {
             new.numbers_as_strings = old.numbers_as_strings;
+        }
+    }
+
+    /// Like [`keep_numbers_of`](Self::keep_numbers_of), for the form of Avro unions.
+    pub fn keep_unions_of(&mut self, current: &Self) {
+        if let Code::Jq(new) = &mut self.code
+            && let Code::Jq(old) = &current.code
+        {
+            new.wraps_unions = old.wraps_unions;
         }
     }
 }

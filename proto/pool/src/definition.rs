@@ -39,9 +39,10 @@ impl Definition {
     /// Returns the record's value, in the oldest format whose readers run the function correctly.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        match self.spec.numbers_as_strings() {
-            Some(false) => format::encode_as(format::TYPED_NUMBERS, self),
-            Some(true) | None => format::encode(self),
+        match &self.spec.code {
+            Code::Jq(jq) if !jq.wraps_unions => format::encode_as(format::BARE_UNIONS, self),
+            Code::Jq(jq) if !jq.numbers_as_strings => format::encode_as(format::TYPED_NUMBERS, self),
+            Code::Jq(_) | Code::Wasm(_) => format::encode(self),
         }
     }
 
@@ -50,7 +51,7 @@ impl Definition {
     /// # Errors
     /// See [`Unreadable`].
     pub fn decode(value: &[u8]) -> Result<Self, Unreadable> {
-        let definition: Self = format::decode_up_to(format::TYPED_NUMBERS, value)?;
+        let definition: Self = format::decode_up_to(format::BARE_UNIONS, value)?;
         definition.spec.validate().map_err(|invalid| Unreadable::Invalid(invalid.0))?;
         Ok(definition)
     }
@@ -116,6 +117,15 @@ impl Spec {
         }
     }
 
+    /// Returns [`Jq::wraps_unions`], or `None` for a module.
+    #[must_use]
+    pub fn wraps_unions(&self) -> Option<bool> {
+        match &self.code {
+            Code::Jq(jq) => Some(jq.wraps_unions),
+            Code::Wasm(_) => None,
+        }
+    }
+
     /// Returns the WebAssembly module, if the function has one.
     #[must_use]
     pub fn module(&self) -> Option<&Module> {
@@ -165,6 +175,10 @@ pub struct Jq {
     /// keep that release's precedence.
     #[serde(default = "always")]
     pub numbers_as_strings: bool,
+    /// Whether the value of an Avro union with several types reaches the expressions in an object that names its branch. The
+    /// definitions of release 0.3.0 and earlier lack the field, and their code may rely on that object.
+    #[serde(default = "always")]
+    pub wraps_unions: bool,
 }
 
 fn always() -> bool {
@@ -265,7 +279,12 @@ mod tests {
     }
 
     fn jq(numbers_as_strings: bool) -> Definition {
-        definition(Code::Jq(Jq { expression: ".".to_owned(), numbers_as_strings, ..Jq::default() }))
+        definition(Code::Jq(Jq {
+            expression: ".".to_owned(),
+            numbers_as_strings,
+            wraps_unions: true,
+            ..Jq::default()
+        }))
     }
 
     #[test]
@@ -280,9 +299,21 @@ mod tests {
     }
 
     #[test]
-    fn definition_without_the_field_reads_numbers_as_strings() {
+    fn reader_of_format_2_rejects_only_bare_unions() {
+        let bare = definition(Code::Jq(Jq { expression: ".".to_owned(), ..Jq::default() }));
+        for (written, rejection) in [(bare, Some(Unreadable::Newer(3))), (jq(false), None)] {
+            let read = format::decode_up_to::<Definition>(format::TYPED_NUMBERS, &written.encode());
+            assert_eq!(read.err(), rejection);
+            assert_eq!(Definition::decode(&written.encode()), Ok(written));
+        }
+    }
+
+    #[test]
+    fn definition_without_the_fields_reads_numbers_as_strings_and_wraps_unions() {
         let mut stored: Value = serde_json::from_slice(&jq(true).encode()).unwrap();
-        stored["spec"]["code"]["jq"].as_object_mut().unwrap().remove("numbers_as_strings").unwrap();
+        for field in ["numbers_as_strings", "wraps_unions"] {
+            stored["spec"]["code"]["jq"].as_object_mut().unwrap().remove(field).unwrap();
+        }
         assert_eq!(Definition::decode(stored.to_string().as_bytes()), Ok(jq(true)));
     }
 }

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub(crate) const FIRST: u32 = 1;
 /// A definition whose jq code reads the numbers of schemas as numbers. A reader of [`FIRST`] would give it strings.
 pub(crate) const TYPED_NUMBERS: u32 = 2;
+/// A definition whose jq code reads the bare values of Avro unions. A reader of an earlier format would wrap them.
+pub(crate) const BARE_UNIONS: u32 = 3;
 
 /// Why a record of a pool's topic cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

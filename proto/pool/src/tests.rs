@@ -4,7 +4,12 @@ use crate::{cycle::find_cycle, *};
 use std::collections::BTreeMap;
 
 fn spec(name: &str, input: &str, output: &str) -> Spec {
-    let code = Code::Jq(Jq { expression: ".".to_owned(), numbers_as_strings: true, ..Jq::default() });
+    let code = Code::Jq(Jq {
+        expression: ".".to_owned(),
+        numbers_as_strings: true,
+        wraps_unions: true,
+        ..Jq::default()
+    });
     Spec::new(name, input.to_owned(), vec![output.to_owned()], code)
 }
 

@@ -85,9 +85,12 @@ fn convert(schema: &Schema, data: &[u8]) -> bool {
     let body = encoded.as_deref().unwrap_or(data);
     let Ok(json) = schema.decode(body, DECODED_BYTES) else { return false };
     let message = schema.message_name(body);
-    // This form must only not panic: a `big-decimal` need not be valid, and need not fit once its zeros are appended.
+    // These forms must only not panic: a `big-decimal` need not be valid, and need not fit once its zeros are appended.
     if let Ok(bare) = schema.decode_with(body, DECODED_BYTES, Numbers::Bare) {
         drop(schema.encode_with(1, &bare, message.as_deref(), Numbers::Bare));
+    }
+    if let Ok((bare, origins)) = schema.decode_bare(body, DECODED_BYTES, Numbers::Bare) {
+        drop(schema.encode_from(1, &bare, message.as_deref(), Numbers::Bare, Some(&origins)));
     }
     match encode(&json, message.as_deref()) {
         Ok(again) => assert_eq!(schema.decode(&again, MAX_JSON_BYTES), Ok(json)),

@@ -31,6 +31,7 @@ mod schema;
 pub mod shape;
 pub mod wire;
 
+pub use avro::Branches;
 pub use compatibility::{Conflict, Direction, Incompatibility, Level};
 pub use document::pretty;
 pub use error::{RecordError, SchemaError, UnknownName};

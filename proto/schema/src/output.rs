@@ -27,6 +27,10 @@ impl Output {
         self.is_full
     }
 
+    pub(crate) fn written(&self) -> &[u8] {
+        &self.bytes
+    }
+
     pub(crate) fn numbers(&self) -> Numbers {
         self.numbers
     }

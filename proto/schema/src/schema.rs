@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::avro::Avro;
+use crate::avro::{Avro, Branches};
 use crate::compatibility::Check;
 use crate::format::Language;
 use crate::json::JsonSchema;
@@ -164,6 +164,23 @@ impl Schema {
         out.finish()
     }
 
+    /// Like [`decode_with`](Self::decode_with), but writes the value of an Avro union without the object that names its branch,
+    /// unless it is one of several records or maps. Also returns those branches.
+    pub fn decode_bare(
+        &self,
+        body: &[u8],
+        max_bytes: usize,
+        numbers: Numbers,
+    ) -> Result<(String, Branches), RecordError> {
+        let mut out = Output::with_numbers(max_bytes.min(MAX_JSON_BYTES), numbers);
+        let mut origins = Branches::default();
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.decode_bare(body, &mut out, &mut origins)?,
+            other => dispatch!(*other, decode(body, &mut out))?,
+        }
+        Ok((out.finish()?, origins))
+    }
+
     /// Returns the full name of the message type that a Protobuf body selects. Returns `None` for the other
     /// formats, and for an invalid body.
     pub fn message_name(&self, body: &[u8]) -> Option<String> {
@@ -199,6 +216,20 @@ impl Schema {
         message: Option<&str>,
         numbers: Numbers,
     ) -> Result<Vec<u8>, RecordError> {
+        self.encode_from(id, json, message, numbers, None)
+    }
+
+    /// Like [`encode_with`](Self::encode_with). With `origins`, the JSON was computed from the text that
+    /// [`decode_bare`](Self::decode_bare) returned with them, and each unchanged value of an Avro union keeps its branch.
+    /// Fails if that text had the value in several branches, and the field's name does not decide.
+    pub fn encode_from(
+        &self,
+        id: i32,
+        json: &str,
+        message: Option<&str>,
+        numbers: Numbers,
+        origins: Option<&Branches>,
+    ) -> Result<Vec<u8>, RecordError> {
         if json.len() > MAX_JSON_BYTES {
             return Err(RecordError::new(format!("the JSON is larger than {MAX_JSON_BYTES} bytes")));
         }
@@ -206,7 +237,11 @@ impl Schema {
             return Err(RecordError::new("only Protobuf schemas have message types: omit the message name"));
         }
         let mut out = wire::header(id).to_vec();
-        dispatch!(self.parsed, encode(without_bom(json), message, numbers, &mut out))?;
+        let json = without_bom(json);
+        match (&self.parsed, origins) {
+            (Parsed::Avro(schema), Some(origins)) => schema.encode_bare(json, numbers, origins, &mut out)?,
+            _ => dispatch!(self.parsed, encode(json, message, numbers, &mut out))?,
+        }
         Ok(out)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Background, expect, json, manual_script, run, wait_for};
 use anyhow::{Context as _, Result, ensure};
+use cairn_tests::fixture::stop_cleanly;
 use std::io::{BufRead as _, BufReader};
 
 #[tokio::test]
@@ -101,4 +102,32 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
     let _worker = Background::start(cairn, "function worker")?;
     assert_eq!(run(cairn, "cairn consume b --count 1 2>/dev/null")?, "4\n");
     run(cairn, "cairn function delete new").map(drop)
+}
+
+#[tokio::test]
+async fn unions_are_bare_from_level_6_and_a_stored_function_keeps_its_form() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let command = || fixture.broker().argument("--offsets-topic-partitions=1");
+    let deploy = |name: &str| format!("cairn function deploy {name} --from a --to b --jq .");
+    let broker = command().argument("--feature-level-max=5").start()?;
+    let cairn = &fixture.cairn(&broker);
+    run(cairn, "cairn topic create a b")?;
+    expect(cairn, &(deploy("old") + " --unions bare"), 1, "need feature level 6")?;
+    expect(cairn, &deploy("old"), 0, "as an object")?;
+    expect(cairn, "cairn consume cairn-functions-default --partition 0 -e", 0, r#"{"format":2,"#)?;
+    stop_cleanly(broker)?;
+
+    let broker = command().start()?;
+    let cairn = &fixture.cairn(&broker);
+    wait_for(cairn, "cairn cluster status", "feature level 6").await?;
+    expect(cairn, &deploy("old"), 0, "unchanged at version 1")?;
+    run(cairn, &deploy("new"))?;
+    expect(
+        cairn,
+        "cairn export --only functions | grep unions | tr -d '\\n'",
+        0,
+        r#""bare"unions = "wrapped""#,
+    )?;
+    expect(cairn, &(deploy("old") + " --unions bare"), 0, "deployed version 2")?;
+    stop_cleanly(broker)
 }

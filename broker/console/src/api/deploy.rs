@@ -8,7 +8,7 @@ use crate::{
     body::JsonBody,
     caller::{Caller, topic_id_text},
     editor::{Editor, STEP_TIMEOUT, change_needs},
-    methods::{CREATE_TOPIC, DESCRIBE_TOPIC, GET_LINEAGE},
+    methods::{CREATE_TOPIC, DESCRIBE_TOPIC, GET_LINEAGE, STATUS},
     problem::{Problem, Result},
     reader::invalid_position,
     safety::NOTE_HEADER,
@@ -20,7 +20,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_pool::{
-    Code, DEAD_LETTER_MARKER, Definition, Effect, Jq, NeededTopic, OnError, Pool, Spec,
+    BARE_UNIONS_LEVEL, Code, DEAD_LETTER_MARKER, Definition, Effect, Jq, NeededTopic, OnError, Pool, Spec,
     can_store_definitions, check_function_name, check_pool_name, definitions_topic, keeps_group_offsets,
     needed_topics,
 };
@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A new version keeps the current one's limits and form of numbers. It also keeps `on_error`, `dead_letter_topic` and `env`,
+/// A new version keeps the current one's limits and forms of numbers and unions. It also keeps `on_error`, `dead_letter_topic` and `env`,
 /// unless the request has them.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -79,7 +79,7 @@ pub(super) struct Deployed {
 
 impl NewFunction {
     /// Returns the spec to store in this pool, and the definition that it replaces.
-    fn plan(&self, name: &str, pool: &Pool) -> Result<(Spec, Option<Definition>)> {
+    fn plan(&self, name: &str, pool: &Pool, feature_level: u32) -> Result<(Spec, Option<Definition>)> {
         let current = match pool.definitions.get(name) {
             None => None,
             Some(Ok(current)) if current.spec.module().is_none() => Some(current.clone()),
@@ -97,10 +97,12 @@ impl NewFunction {
             schema: self.schema.clone(),
             message: self.message.clone(),
             numbers_as_strings: false,
+            wraps_unions: feature_level < BARE_UNIONS_LEVEL,
         });
         let mut spec = Spec::new(name, self.from.clone(), self.to.clone(), code);
         if let Some(current) = &current {
             spec.keep_numbers_of(&current.spec);
+            spec.keep_unions_of(&current.spec);
             spec = Spec { input: spec.input, outputs: spec.outputs, code: spec.code, ..current.spec.clone() };
         }
         if let Some(text) = &self.on_error {
@@ -132,13 +134,14 @@ struct Deployment {
     name: String,
     request: NewFunction,
     start: Option<Position>,
+    feature_level: u32,
 }
 
 impl Deployment {
     async fn run(&self) -> Result<Deployed> {
         // The change checks again. These checks keep a rejected deployment from creating topics.
         let state = self.caller.read_pool(&self.pool, None, Pool::clone).await?;
-        let (spec, current) = self.request.plan(&self.name, &state)?;
+        let (spec, current) = self.request.plan(&self.name, &state, self.feature_level)?;
         if current.as_ref().is_none_or(|current| current.spec != spec) {
             Box::pin(check_code(&self.caller, &spec, current.is_none())).await?;
         }
@@ -166,7 +169,7 @@ impl Deployment {
     async fn store(&self, input: &v1::TopicSummary) -> Result<Deployed> {
         let now_ms = self.caller.backend.now_ms();
         let (mut editor, state) = Box::pin(Editor::open(&self.caller, &self.pool)).await?;
-        let (spec, current) = self.request.plan(&self.name, &state)?;
+        let (spec, current) = self.request.plan(&self.name, &state, self.feature_level)?;
         let deployed = |result, version, kept_offsets| Deployed {
             result,
             version,
@@ -330,7 +333,8 @@ pub(super) async fn deploy_function(
         .map(|text| Position::parse(text, now_ms))
         .transpose()
         .map_err(invalid_position)?;
-    let deployment = Deployment { caller, pool, name, request, start };
+    let feature_level = caller.call(STATUS, v1::StatusRequest {}).await?.feature_level;
+    let deployment = Deployment { caller, pool, name, request, start, feature_level };
     let deployed = Box::pin(deployment.run()).await?;
     let note = deployed
         .kept_offsets
@@ -358,11 +362,17 @@ mod tests {
 
     #[test]
     fn new_version_keeps_what_the_request_omits() {
-        let jq = Jq { expression: ".".into(), numbers_as_strings: true, ..Jq::default() };
+        let jq = Jq { expression: ".".into(), numbers_as_strings: true, wraps_unions: true, ..Jq::default() };
         let pool = pool_with(Code::Jq(jq.clone()));
-        let (spec, current) = request("in", ".id").plan("f", &pool).unwrap();
+        let (spec, current) = request("in", ".id").plan("f", &pool, BARE_UNIONS_LEVEL).unwrap();
         let code = Code::Jq(Jq { expression: ".id".into(), ..jq });
         assert_eq!(spec, Spec { code, ..current.unwrap().spec });
+    }
+
+    #[test]
+    fn new_function_has_bare_unions_once_the_feature_level_allows_them() {
+        let wraps = |level| request("in", ".").plan("f", &Pool::default(), level).unwrap().0.wraps_unions();
+        assert_eq!([5, 6].map(wraps), [Some(true), Some(false)]);
     }
 
     #[test]
@@ -377,7 +387,11 @@ mod tests {
             (request("in", " "), "g", &pool, 400),
             (NewFunction { replace: Some(false), ..request("in", ".id") }, "f", &pool, 409),
         ] {
-            assert_eq!(request.plan(name, pool).unwrap_err().status, status, "{request:?}");
+            assert_eq!(
+                request.plan(name, pool, BARE_UNIONS_LEVEL).unwrap_err().status,
+                status,
+                "{request:?}"
+            );
         }
     }
 }

@@ -185,6 +185,8 @@ pub(super) fn status_response(
         // Every client must be able to tell whether this broker's metadata is current.
         metadata_index: full.metadata_index,
         quorum_loss: (full.quorum_loss.is_some() || full.controller < 0).then(v1::QuorumLoss::default),
+        // A client that stores a function must know which formats it may write.
+        feature_level: full.feature_level,
         brokers: brokers.collect(),
         problems: vec![problem],
         ..Default::default()

@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_pool::Jq;
 use cairn_proto::record::schema_id::{Framed, Part, SchemaId, move_to_header};
-use cairn_schema::{Dependency, Format, Numbers, Schema, limits::MAX_JSON_BYTES};
+use cairn_schema::{Branches, Dependency, Format, Numbers, Schema, limits::MAX_JSON_BYTES};
 use jaq_json::Val;
 use std::{collections::HashMap, rc::Rc};
 
@@ -38,6 +38,12 @@ impl Registered {
             self.schema.decode_with(body, MAX_JSON_BYTES, numbers).map_err(|error| error.to_string())?;
         read::with_numbers(&json.into(), numbers)
     }
+
+    fn decode_bare(&self, body: &[u8], numbers: Numbers) -> Result<(Val, Branches), String> {
+        let (json, branches) =
+            self.schema.decode_bare(body, MAX_JSON_BYTES, numbers).map_err(|error| error.to_string())?;
+        Ok((read::with_numbers(&json.into(), numbers)?, branches))
+    }
 }
 
 /// The format of the outputs.
@@ -54,6 +60,8 @@ pub(super) struct Source<'a> {
     pub(super) value: Val,
     payload: &'a [u8],
     schema: Option<(Rc<Registered>, Framed<'a>)>,
+    /// The branches of its bare Avro unions, which an output keeps.
+    branches: Option<Branches>,
 }
 
 /// The value of an output.
@@ -71,6 +79,7 @@ pub(super) struct Codec {
     id_readers: Vec<String>,
     message: Option<String>,
     numbers: Numbers,
+    wraps_unions: bool,
     cache: HashMap<SchemaId, Rc<Registered>>,
     bytes_max: usize,
     buffer: Vec<u8>,
@@ -97,6 +106,7 @@ impl Codec {
             id_readers,
             message,
             numbers,
+            wraps_unions: code.wraps_unions,
             cache: HashMap::new(),
             bytes_max,
             buffer: Vec::new(),
@@ -121,7 +131,7 @@ impl Codec {
                 return Err("the value is not JSON in UTF-8: it starts with a UTF-16 byte order mark".into());
             }
             let value = read::json(payload).map_err(|error| format!("the value is not JSON: {error}"))?;
-            return Ok(Source { value, payload, schema: None });
+            return Ok(Source { value, payload, schema: None, branches: None });
         };
         let id = framed.id;
         let failed = |error: String| format!("cannot decode the value with schema {id}: {error}");
@@ -140,8 +150,13 @@ impl Codec {
                 registered
             }
         };
-        let value = registered.decode(&framed.body(), self.numbers).map_err(failed)?;
-        Ok(Source { value, payload, schema: Some((registered, framed)) })
+        let (value, branches) = if self.wraps_unions || registered.schema.format() != Format::Avro {
+            (registered.decode(&framed.body(), self.numbers).map_err(failed)?, None)
+        } else {
+            let (value, branches) = registered.decode_bare(&framed.body(), self.numbers).map_err(failed)?;
+            (value, Some(branches))
+        };
+        Ok(Source { value, payload, schema: Some((registered, framed)), branches })
     }
 
     /// Returns the value of the output. A result that is the unmodified input keeps its bytes, if the format is the same.
@@ -175,7 +190,13 @@ impl Codec {
             let framed = source.schema.as_ref().map(|(_, framed)| framed).filter(|_| has_input_schema);
             let message = self.message.clone().or_else(|| schema.message_name(&framed?.body()));
             self.buffer = schema
-                .encode_with(*id, &String::from_utf8_lossy(&self.buffer), message.as_deref(), numbers)
+                .encode_from(
+                    *id,
+                    &String::from_utf8_lossy(&self.buffer),
+                    message.as_deref(),
+                    numbers,
+                    source.branches.as_ref(),
+                )
                 .map_err(|error| format!("cannot encode the result with schema {id}: {error}"))?;
             // With the input's schema, the output names it in the same way. A GUID is valid in every topic, unlike an id.
             if let Some(framed) = framed.filter(|framed| framed.header_indexes.is_some()) {
@@ -286,6 +307,7 @@ mod tests {
             id_readers: Vec::new(),
             message: None,
             numbers,
+            wraps_unions: false,
             cache: HashMap::new(),
             bytes_max: 999,
             buffer: Vec::new(),
@@ -294,7 +316,7 @@ mod tests {
 
     fn encode(result: &Val, target: Target) -> Result<Vec<u8>, String> {
         let mut codec = codec(target);
-        let source = Source { value: Val::Null, payload: b"null", schema: None };
+        let source = Source { value: Val::Null, payload: b"null", schema: None, branches: None };
         codec.encode(result, &source, 0).map(|encoded| encoded.value.to_vec())
     }
 
@@ -349,7 +371,7 @@ mod tests {
         let payload: &[u8] = &[8, 5];
         let framed = Framed::parse(Some(header.as_slice()), payload).unwrap();
         let value = schema.decode(&framed.body(), Numbers::Bare).unwrap();
-        let source = Source { value, payload, schema: Some((schema, framed)) };
+        let source = Source { value, payload, schema: Some((schema, framed)), branches: None };
         let changed = read::json(&Bytes::from(r#"{"n":6}"#)).unwrap();
         for (target, result, expected) in [
             (Target::Input, &source.value, (vec![8, 5], true, None)),
@@ -368,7 +390,7 @@ mod tests {
         Rc::get_mut(&mut schema).unwrap().misreads.insert(1, "misread".into());
         let payload: &[u8] = b"\0\0\0\0\x01null";
         let framed = Framed::parse(None, payload).unwrap();
-        let source = Source { value: Val::Null, payload, schema: Some((schema, framed)) };
+        let source = Source { value: Val::Null, payload, schema: Some((schema, framed)), branches: None };
         let mut codec = codec(Target::Input);
         assert_eq!(codec.encode(&Val::Null, &source, 0).unwrap().value, payload);
         assert_eq!(codec.encode(&Val::Null, &source, 1).err().as_deref(), Some("misread"));

@@ -5,14 +5,21 @@
 
 use serde::Serialize;
 
+use super::branches::{Branches, Scalar};
 use super::decimal::{self, Content};
 use super::model::{Body, Field, Model, Table, Type, is_optional};
 use crate::limits::MAX_DEPTH;
 use crate::output::Output;
 use crate::{Numbers, RecordError};
 
-pub(super) fn decode(model: &Model, body: &[u8], out: &mut Output) -> Result<(), RecordError> {
-    let mut decoder = Decoder { model, input: Input(body), out, depth: 0 };
+/// With `origins`, writes the bare form of unions, and records their branches there.
+pub(super) fn decode(
+    model: &Model,
+    body: &[u8],
+    origins: Option<&mut Branches>,
+    out: &mut Output,
+) -> Result<(), RecordError> {
+    let mut decoder = Decoder { model, input: Input(body), out, depth: 0, origins, field: "" };
     match &model.root {
         // Confluent's serializers omit the length when the whole schema is `bytes`.
         Type::Bytes(content) => decoder.bytes(body.len(), *content)?,
@@ -33,10 +40,13 @@ struct Decoder<'a> {
     input: Input<'a>,
     out: &'a mut Output,
     depth: usize,
+    origins: Option<&'a mut Branches>,
+    /// The innermost field name or map key.
+    field: &'a str,
 }
 
-impl Decoder<'_> {
-    fn value(&mut self, ty: &Type) -> Result<(), RecordError> {
+impl<'a> Decoder<'a> {
+    fn value(&mut self, ty: &'a Type) -> Result<(), RecordError> {
         match ty {
             Type::Null => self.out.raw("null"),
             Type::Boolean => match self.input.array()? {
@@ -57,6 +67,7 @@ impl Decoder<'_> {
             }),
             Type::Union(branches) => match self.input.select(branches, "union")? {
                 branch if *branch == Type::Null || is_optional(branches) => self.value(branch),
+                branch if self.is_bare(branch, branches) => self.bare(branch),
                 branch => self.nested("{", "}", |this| this.member(this.model.name(branch), branch)),
             },
             Type::Named(index) => match &self.model.definition(*index).body {
@@ -67,6 +78,28 @@ impl Decoder<'_> {
                 Body::Fixed { size, decimal } => self.bytes(*size, Content::from(*decimal)),
             },
         }
+    }
+
+    fn is_bare(&self, branch: &Type, branches: &[Type]) -> bool {
+        self.origins.is_some() && !(self.model.is_object(branch) && self.model.has_several_objects(branches))
+    }
+
+    /// Writes the value of a union's branch without its name, which it records for a number or a string.
+    fn bare(&mut self, branch: &'a Type) -> Result<(), RecordError> {
+        let start = self.out.written().len();
+        self.value(branch)?;
+        let Some(origins) = &mut self.origins else { return Ok(()) };
+        let text = self.out.written().get(start..).unwrap_or_default();
+        let name = self.model.name(branch);
+        match text.first() {
+            Some(b'{' | b'[') => {}
+            Some(b'"') => {
+                let content: String = serde_json::from_slice(text).unwrap_or_default();
+                origins.insert(self.field, Scalar::String(&content), name);
+            }
+            _ => origins.insert(self.field, Scalar::Number(&String::from_utf8_lossy(text)), name),
+        }
+        Ok(())
     }
 
     fn nested(
@@ -85,7 +118,7 @@ impl Decoder<'_> {
         self.out.raw(close)
     }
 
-    fn fields(&mut self, fields: &Table<Field>) -> Result<(), RecordError> {
+    fn fields(&mut self, fields: &'a Table<Field>) -> Result<(), RecordError> {
         for (index, (name, field)) in fields.entries().iter().enumerate() {
             if index > 0 {
                 self.out.raw(",")?;
@@ -95,10 +128,13 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn member(&mut self, key: &str, ty: &Type) -> Result<(), RecordError> {
+    fn member(&mut self, key: &'a str, ty: &'a Type) -> Result<(), RecordError> {
         self.out.value(key)?;
         self.out.raw(":")?;
-        self.value(ty).map_err(|error| error.in_field(key))
+        let outer = std::mem::replace(&mut self.field, key);
+        let result = self.value(ty).map_err(|error| error.in_field(key));
+        self.field = outer;
+        result
     }
 
     fn blocks(

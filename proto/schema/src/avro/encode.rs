@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::str::FromStr;
 use std::{iter, mem};
 
+use super::branches::{Branches, Precedent, Scalar};
 use super::decimal::{self, Content, Decimal};
 use super::model::{Body, Field, Model, Table, Type, is_optional, list};
 use crate::document::{self, Member, Node, Value};
@@ -20,14 +21,24 @@ const BYTES_PER_STEP: usize = 8;
 /// The cost of the error from a union branch that does not match.
 const STEPS_PER_MISMATCH: usize = 8;
 
+/// With `origins`, reads the bare form of unions.
 pub(super) fn encode(
     model: &Model,
     json: &str,
     numbers: Numbers,
+    origins: Option<&Branches>,
     out: &mut Vec<u8>,
 ) -> Result<(), RecordError> {
     let node = document::parse_record(json, numbers)?;
-    let mut encoder = Encoder { model, out, numbers, steps: MAX_STEPS + 4 * json.len(), in_default: false };
+    let mut encoder = Encoder {
+        model,
+        out,
+        numbers,
+        steps: MAX_STEPS + 4 * json.len(),
+        in_default: false,
+        origins,
+        field: "",
+    };
     match &model.root {
         // Confluent's deserializers expect no length when the whole schema is `bytes`.
         Type::Bytes(content) => encoder.bytes(&node, *content).map(|bytes| encoder.out.extend(bytes)),
@@ -37,8 +48,15 @@ pub(super) fn encode(
 
 /// Checks that a default is a value of its type. Also returns the number of steps used.
 pub(super) fn check_default(model: &Model, ty: &Type, default: &Node) -> (Result<(), RecordError>, usize) {
-    let mut encoder =
-        Encoder { model, out: &mut Vec::new(), numbers: Numbers::Quoted, steps: MAX_STEPS, in_default: true };
+    let mut encoder = Encoder {
+        model,
+        out: &mut Vec::new(),
+        numbers: Numbers::Quoted,
+        steps: MAX_STEPS,
+        in_default: true,
+        origins: None,
+        field: "",
+    };
     (encoder.value(ty, default, 0), MAX_STEPS - encoder.steps)
 }
 
@@ -49,11 +67,15 @@ struct Encoder<'a> {
     steps: usize,
     /// In a schema's default, a union is never wrapped, a decimal is raw bytes, and unknown fields are ignored.
     in_default: bool,
+    /// The branches of the record that the JSON was computed from.
+    origins: Option<&'a Branches>,
+    /// The innermost field name or map key.
+    field: &'a str,
 }
 
-impl Encoder<'_> {
+impl<'a> Encoder<'a> {
     /// `depth` counts the brackets around the value in the decoder's output, so that it can read what we write.
-    fn value(&mut self, ty: &Type, node: &Node, depth: usize) -> Result<(), RecordError> {
+    fn value(&mut self, ty: &'a Type, node: &'a Node, depth: usize) -> Result<(), RecordError> {
         match &node.value {
             Value::String(text) | Value::Number(text) => self.spend_bytes(text.len())?,
             Value::Array(_) | Value::Object(_) if depth >= MAX_DEPTH => return Err(RecordError::too_deep()),
@@ -76,7 +98,7 @@ impl Encoder<'_> {
             (Type::Map(ty), Value::Object(members)) => self.block(members, |this, _, (key, value)| {
                 this.spend_bytes(key.len())?;
                 this.with_length(key.as_bytes());
-                this.value(ty, value, depth + 1).map_err(|error| error.in_field(key))
+                this.member(key, ty, value, depth + 1).map_err(|error| error.in_field(key))
             })?,
             (Type::Union(branches), _) => self.union(ty, branches, node, depth)?,
             (Type::Named(index), value) => match (&model.definition(*index).body, value) {
@@ -95,7 +117,25 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn record(&mut self, fields: &Table<Field>, members: &[Member], depth: usize) -> Result<(), RecordError> {
+    fn member(
+        &mut self,
+        key: &'a str,
+        ty: &'a Type,
+        node: &'a Node,
+        depth: usize,
+    ) -> Result<(), RecordError> {
+        let outer = mem::replace(&mut self.field, key);
+        let result = self.value(ty, node, depth);
+        self.field = outer;
+        result
+    }
+
+    fn record(
+        &mut self,
+        fields: &'a Table<Field>,
+        members: &'a [Member],
+        depth: usize,
+    ) -> Result<(), RecordError> {
         self.spend_bytes(fields.entries().len())?;
         let mut values = vec![None; fields.entries().len()];
         for (key, node) in members {
@@ -113,7 +153,7 @@ impl Encoder<'_> {
         }
         for ((name, field), value) in fields.entries().iter().zip(values) {
             let result = match (value, &field.default) {
-                (Some(node), _) => self.value(&field.ty, node, depth),
+                (Some(node), _) => self.member(name, &field.ty, node, depth),
                 (None, Some(default)) => self.default(&field.ty, default, depth),
                 (None, None) => Err(RecordError::new("the field is missing and has no default")),
             };
@@ -122,7 +162,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn default(&mut self, ty: &Type, default: &Node, depth: usize) -> Result<(), RecordError> {
+    fn default(&mut self, ty: &'a Type, default: &'a Node, depth: usize) -> Result<(), RecordError> {
         if mem::replace(&mut self.in_default, true) {
             return self.value(ty, default, depth);
         }
@@ -134,13 +174,12 @@ impl Encoder<'_> {
     }
 
     /// Accepts both `{"branch": value}` and a bare value, which selects the first branch that it matches. If the
-    /// JSON can be read either way, the form that the decoder writes takes precedence. With [`Numbers::Bare`], a branch
-    /// that would round a number comes last.
+    /// JSON can be read either way, the form that the decoder writes takes precedence.
     fn union(
         &mut self,
         union: &Type,
-        branches: &[Type],
-        node: &Node,
+        branches: &'a [Type],
+        node: &'a Node,
         depth: usize,
     ) -> Result<(), RecordError> {
         self.spend_bytes(branches.len())?;
@@ -154,19 +193,12 @@ impl Encoder<'_> {
         } else {
             None
         };
-        let tries_bare = wrapped.is_none() || is_optional(branches);
+        let tries_bare = wrapped.is_none()
+            || is_optional(branches)
+            || (self.origins.is_some() && !model.has_several_objects(branches));
         let mut bare: Vec<_> =
             indexed().filter(|(_, ty)| tries_bare && has_json_type(model, ty, node)).collect();
-        if let Value::Number(text) = &node.value
-            && self.has_bare_numbers()
-        {
-            let digits = significant_digits(text);
-            bare.sort_by_key(|(_, ty)| match ty {
-                Type::Float => digits.saturating_sub(FLOAT_DIGITS),
-                Type::Double => digits.saturating_sub(DOUBLE_DIGITS),
-                _ => 0,
-            });
-        }
+        self.rank(&mut bare, node)?;
         let start = self.out.len();
         let mut attempts = 0;
         let mut last_error = None;
@@ -193,10 +225,52 @@ impl Encoder<'_> {
         })
     }
 
+    /// Orders the branches that could hold a number or a string. One that had the value in the decoded record comes first, and one
+    /// that would round a bare number comes last. Among the others, the field keeps its branch.
+    fn rank(&self, candidates: &mut [(usize, &Type)], node: &Node) -> Result<(), RecordError> {
+        let (scalar, digits) = match &node.value {
+            _ if candidates.len() < 2 => return Ok(()),
+            Value::Number(text) if self.has_bare_numbers() => {
+                (Scalar::Number(text), significant_digits(text))
+            }
+            Value::Number(text) => (Scalar::Number(text), 0),
+            Value::String(text) => (Scalar::String(text), 0),
+            _ => return Ok(()),
+        };
+        let origins = self.origins.filter(|_| !self.in_default);
+        let precedent = |ty: &Type| {
+            origins
+                .map_or(Precedent::None, |origins| origins.precedent(self.field, scalar, self.model.name(ty)))
+        };
+        candidates.sort_by_cached_key(|&(_, ty)| {
+            let precedent = precedent(ty);
+            let lost_digits = match ty {
+                _ if precedent.has_same_value() => 0,
+                Type::Float => digits.saturating_sub(FLOAT_DIGITS),
+                Type::Double => digits.saturating_sub(DOUBLE_DIGITS),
+                _ => 0,
+            };
+            (lost_digits, precedent)
+        });
+        match *candidates {
+            [(_, first), (_, second), ..]
+                if precedent(first).has_same_value() && precedent(first) == precedent(second) =>
+            {
+                Err(RecordError::new(format!(
+                    "the input has {} in both branches {} and {} of a union; write {{\"TYPE\": VALUE}} to select one",
+                    node.summary(),
+                    self.model.describe(first),
+                    self.model.describe(second)
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn block<T>(
         &mut self,
-        items: &[T],
-        encode: impl Fn(&mut Self, usize, &T) -> Result<(), RecordError>,
+        items: &'a [T],
+        encode: impl Fn(&mut Self, usize, &'a T) -> Result<(), RecordError>,
     ) -> Result<(), RecordError> {
         if !items.is_empty() {
             self.count(items.len());

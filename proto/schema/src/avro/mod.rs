@@ -2,7 +2,10 @@
 //!
 //! A record's JSON form is Avro's JSON encoding, with two changes for readability: a union with only one branch
 //! other than `null` is not wrapped in an object, and a decimal has its digits instead of its bytes.
+//!
+//! In the bare form, which jq functions use, a union is wrapped only if the value is one of several kinds of object.
 
+mod branches;
 mod canonical;
 mod compatibility;
 mod decimal;
@@ -16,6 +19,7 @@ mod temporal;
 #[cfg(test)]
 mod tests;
 
+pub use self::branches::Branches;
 use self::model::Model;
 use crate::compatibility::Check;
 use crate::format::Language;
@@ -32,6 +36,25 @@ pub(crate) struct Avro {
 impl Avro {
     pub(crate) fn shape(&self) -> Shape {
         shape::shape(&self.model)
+    }
+
+    pub(crate) fn decode_bare(
+        &self,
+        body: &[u8],
+        out: &mut Output,
+        origins: &mut Branches,
+    ) -> Result<(), RecordError> {
+        decode::decode(&self.model, body, Some(origins), out)
+    }
+
+    pub(crate) fn encode_bare(
+        &self,
+        json: &str,
+        numbers: Numbers,
+        origins: &Branches,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RecordError> {
+        encode::encode(&self.model, json, numbers, Some(origins), out)
     }
 }
 
@@ -63,7 +86,7 @@ impl Language for Avro {
     }
 
     fn decode(&self, body: &[u8], out: &mut Output) -> Result<(), RecordError> {
-        decode::decode(&self.model, body, out)
+        decode::decode(&self.model, body, None, out)
     }
 
     fn encode(
@@ -73,6 +96,6 @@ impl Language for Avro {
         numbers: Numbers,
         out: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
-        encode::encode(&self.model, json, numbers, out)
+        encode::encode(&self.model, json, numbers, None, out)
     }
 }

@@ -144,6 +144,19 @@ impl Model {
         }
     }
 
+    /// Returns whether the values of a type are JSON objects.
+    pub(super) fn is_object(&self, ty: &Type) -> bool {
+        match ty {
+            Type::Named(index) => matches!(self.definition(*index).body, Body::Record(_)),
+            other => matches!(other, Type::Map(_)),
+        }
+    }
+
+    /// Returns whether a union has several records or maps. Two kinds of event can differ in nothing but their names.
+    pub(super) fn has_several_objects(&self, branches: &[Type]) -> bool {
+        branches.iter().filter(|branch| self.is_object(branch)).nth(1).is_some()
+    }
+
     /// Describes a type briefly, for a message.
     pub(super) fn describe(&self, ty: &Type) -> String {
         let name = excerpt(self.name(ty));

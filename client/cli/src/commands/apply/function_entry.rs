@@ -3,7 +3,7 @@
 use super::value::{is_default, text};
 use crate::{
     commands::function::{
-        code::{CodeArgs, Numbers},
+        code::{CodeArgs, Numbers, Unions},
         deploy::{DeployArgs, parse_on_error},
         target::PoolArg,
     },
@@ -48,6 +48,8 @@ pub(super) struct FunctionEntry {
     message: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     numbers: Option<Value>,
+    #[serde(skip_serializing_if = "is_default")]
+    unions: Option<Value>,
     #[serde(skip_serializing)]
     start: Option<Value>,
     #[serde(skip_serializing_if = "is_default")]
@@ -69,7 +71,7 @@ pub(super) struct FunctionEntry {
 }
 
 impl FunctionEntry {
-    /// Returns the entry that declares a deployed function. It omits every default, but not `numbers`, without which an
+    /// Returns the entry that declares a deployed function. It omits every default, but not `numbers` and `unions`, without which an
     /// entry would mean something else in a cluster that has the function in the other form.
     pub(super) fn of(pool: &str, name: &str, spec: &Spec) -> Self {
         fn unless<T: PartialEq>(value: T, default: T) -> Option<T> {
@@ -84,7 +86,7 @@ impl FunctionEntry {
             Code::Jq(jq) => Some(jq),
             Code::Wasm(_) => None,
         };
-        let Jq { expression, key, route, schema, message, numbers_as_strings } =
+        let Jq { expression, key, route, schema, message, numbers_as_strings, wraps_unions } =
             jq.cloned().unwrap_or_default();
         Self {
             name: name.to_owned(),
@@ -98,6 +100,7 @@ impl FunctionEntry {
             schema,
             message,
             numbers: jq.map(|_| Value::from(if numbers_as_strings { "strings" } else { "typed" })),
+            unions: jq.map(|_| Value::from(if wraps_unions { "wrapped" } else { "bare" })),
             on_error: unless(spec.on_error, default.on_error).map(|action| action.name().into()),
             dead_letter_topic: unless(&spec.dead_letter_topic, &default.dead_letter_topic).cloned(),
             max_consecutive_failures: unless(spec.max_consecutive_failures, default.max_consecutive_failures)
@@ -157,6 +160,9 @@ impl FunctionEntry {
         if modules > 0 && self.numbers.is_some() {
             return Err("numbers applies only to jq".into());
         }
+        if modules > 0 && self.unions.is_some() {
+            return Err("unions applies only to jq".into());
+        }
         if self.message.is_some() && self.schema.is_none() {
             return Err("message needs schema".into());
         }
@@ -171,6 +177,9 @@ impl FunctionEntry {
             message: self.message.clone(),
             numbers: parsed("numbers", self.numbers.as_ref(), |text| {
                 Numbers::from_str(text, true).or(Err("expected typed or strings"))
+            })?,
+            unions: parsed("unions", self.unions.as_ref(), |text| {
+                Unions::from_str(text, true).or(Err("expected bare or wrapped"))
             })?,
             env: self.env.iter().map(variable).collect::<Result<_, String>>()?,
             record_timeout: parsed("record-timeout", self.record_timeout.as_ref(), str::parse)?,

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     commands::function::{
         code::read_module,
-        deploy::{numbers_note, position_note, strings_note},
+        deploy::{numbers_note, position_note, strings_note, unions_note},
         manage,
         target::PoolArg,
     },
@@ -47,7 +47,11 @@ impl FunctionStep {
                 let workers = pool.no_worker_note(pool.count_workers_after(&deployed, session).await);
                 // The plan has the note for a function that keeps its strings.
                 let numbers = numbers_note(deployment, &deployed).filter(|_| deployed.kept_offsets);
-                let notes = position_note(deployment, &deployed).into_iter().chain(numbers).chain(workers);
+                let notes = position_note(deployment, &deployed)
+                    .into_iter()
+                    .chain(numbers)
+                    .chain(unions_note(deployment, &deployed))
+                    .chain(workers);
                 Ok(notes.reduce(|first, second| format!("{first}; {second}")))
             }
         }
@@ -266,7 +270,7 @@ mod tests {
             steps,
             [
                 "~ function f\n    to: b -> c\n",
-                "+ function back\n    from: b\n    jq: .\n    numbers: typed\n    to: a\n"
+                "+ function back\n    from: b\n    jq: .\n    numbers: typed\n    to: a\n    unions: bare\n"
             ]
         );
         assert_eq!(problems, [""; 0]);
@@ -284,20 +288,21 @@ mod tests {
     }
 
     #[test]
-    fn form_of_numbers_changes_only_if_the_entry_names_it() {
+    fn forms_of_numbers_and_unions_change_only_if_the_entry_names_them() {
         let function = |keys| format!("{{name = 'f', from = 'a', to = 'b', {keys}}}");
         let old = function("jq = '.', numbers = 'strings'");
         let steps = |keys| planned(&function(keys), &old, false).0;
         assert_eq!(steps("jq = '.'"), [""; 0]);
         assert_eq!(steps("jq = '.id'"), ["~ function f\n    jq: . -> .id\n"]);
         assert_eq!(steps("jq = '.', numbers = 'Typed'"), ["~ function f\n    numbers: strings -> typed\n"]);
+        assert_eq!(steps("jq = '.', unions = 'bare'"), ["~ function f\n    unions: wrapped -> bare\n"]);
     }
 
     #[test]
     fn exported_entry_declares_the_same_function() {
         let declared = deployments(
             "{name = 'f', pool = 'p', from = 'a', to = ['b', 'c'], jq = ' .x ', key = '.k', route = '.r', schema = 'input', \
-             message = 'M', numbers = 'strings', on-error = 'skip', dead-letter-topic = 'd', max-consecutive-failures = 0, record-timeout = '1500ms', \
+             message = 'M', numbers = 'strings', unions = 'bare', on-error = 'skip', dead-letter-topic = 'd', max-consecutive-failures = 0, record-timeout = '1500ms', \
              fuel = 2e6, max-output = 5000, memory = '1GiB', env = {A = ' a ', B = 2}}",
         );
         let exported = serde_json::to_string(&FunctionEntry::of("p", "f", &declared[0].spec)).unwrap();

@@ -25,6 +25,15 @@ pub(crate) enum Numbers {
     Strings,
 }
 
+/// The value of `--unions`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Unions {
+    /// As the value itself, such as 5
+    Bare,
+    /// In an object that names the branch, such as {"long": 5}, like a function that release 0.3.0 deployed
+    Wrapped,
+}
+
 /// A function's code, environment and limits.
 #[derive(Debug, Default, Args)]
 #[command(group = ArgGroup::new("source").required(true).args(["jq", "jq_file", "wasm"]))]
@@ -54,6 +63,9 @@ pub(crate) struct CodeArgs {
     /// How jq reads Protobuf's 64-bit integers and Avro's decimals [default: typed; a new version keeps the function's form]
     #[arg(long, value_enum, ignore_case = true, value_name = "FORM", conflicts_with = "wasm")]
     pub(crate) numbers: Option<Numbers>,
+    /// How jq reads an Avro union of several types [default: bare; a new version keeps the function's form]
+    #[arg(long, value_enum, ignore_case = true, value_name = "FORM", conflicts_with = "wasm")]
+    pub(crate) unions: Option<Unions>,
     /// Environment variable for a module, or entry of $ENV in jq; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = values::key_value)]
     pub(crate) env: Vec<(String, String)>,
@@ -107,7 +119,17 @@ impl CodeArgs {
         let [key, route, schema, message] =
             [&self.key, &self.route, &self.schema, &self.message].map(|text| text.as_deref().map(unix_lines));
         let numbers_as_strings = self.numbers == Some(Numbers::Strings);
-        Code::Jq(Jq { expression: unix_lines(&expression), key, route, schema, message, numbers_as_strings })
+        // Code that expects strings is from a release that wrapped unions.
+        let wraps_unions = self.unions.map_or(numbers_as_strings, |unions| unions == Unions::Wrapped);
+        Code::Jq(Jq {
+            expression: unix_lines(&expression),
+            key,
+            route,
+            schema,
+            message,
+            numbers_as_strings,
+            wraps_unions,
+        })
     }
 }
 

@@ -67,8 +67,16 @@ impl DeployArgs {
         let pool = self.pool.pool.clone();
         let name = self.name.clone();
         let keeps_numbers = self.code.numbers.is_none();
-        let deployment =
-            Deployment { pool, name, spec, keeps_numbers, module: loaded.module, start: self.start };
+        let keeps_unions = self.code.unions.is_none();
+        let deployment = Deployment {
+            pool,
+            name,
+            spec,
+            keeps_numbers,
+            keeps_unions,
+            module: loaded.module,
+            start: self.start,
+        };
         deployment.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
         Ok(deployment)
     }
@@ -109,6 +117,24 @@ pub(crate) fn numbers_note(deployment: &Deployment, deployed: &Deployed) -> Opti
     }
 }
 
+/// Explains the form of a changed jq function's unions, if the user has not chosen it and may expect the other one.
+pub(crate) fn unions_note(deployment: &Deployment, deployed: &Deployed) -> Option<String> {
+    let is_implicit = deployment.keeps_unions && deployed.effect != Effect::Unchanged;
+    let name = &deployment.name;
+    match deployed.wraps_unions.filter(|_| is_implicit)? {
+        true => Some(format!(
+            "function '{name}' reads an Avro union of several types as an object, which jq sorts above every number; set the \
+             option unions to bare to change that, or to wrapped to keep it"
+        )),
+        false => deployed.kept_offsets.then(|| {
+            format!(
+                "function '{name}' reads the bare values of Avro unions; if its code expects the objects of release 0.3.0, set \
+                 the option unions to wrapped"
+            )
+        }),
+    }
+}
+
 /// Returns the note for a function that keeps reading numbers as strings.
 pub(crate) fn strings_note(name: &str) -> String {
     format!(
@@ -127,6 +153,7 @@ pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Fail
     let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
     notes.extend(position_note(&deployment, &deployed));
     notes.extend(numbers_note(&deployment, &deployed));
+    notes.extend(unions_note(&deployment, &deployed));
     let Deployed { effect, version, paused, created_topics, kept_offsets, .. } = deployed;
     if paused {
         notes.insert(format!("the function is paused; resume it with: {}", pool.command("resume", name)));

@@ -117,6 +117,10 @@ fn spec_fields(spec: &Spec) -> Fields {
                 let mark = "strings, for Protobuf's 64-bit integers and Avro's decimals, with the precedence that // and % had in release 0.1.1; deploy with --numbers typed to change both";
                 fields.push(("numbers", mark.to_owned()));
             }
+            if jq.wraps_unions {
+                let mark = "wrapped in an object that names the Avro branch; deploy with --unions bare to change that";
+                fields.push(("unions", mark.to_owned()));
+            }
         }
         Code::Wasm(module) => {
             fields.push(("wasm", format!("{}, SHA-256 {}", table::bytes(module.bytes), module.sha256)));

@@ -3,6 +3,7 @@
 mod codec;
 mod compatibility;
 mod parse;
+mod unions;
 
 use crate::{Format, Schema};
 

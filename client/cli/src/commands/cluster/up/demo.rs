@@ -94,6 +94,7 @@ pub(super) async fn deploy_function(client: &Client) -> Result<(), PoolError> {
         name: LARGE_ORDERS.into(),
         spec: Spec::new(LARGE_ORDERS, ORDERS.into(), vec![LARGE_ORDERS.into()], code),
         keeps_numbers: true,
+        keeps_unions: true,
         module: None,
         start: Some(Position::End),
     };
