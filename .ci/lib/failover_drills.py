@@ -283,7 +283,7 @@ class Drills:
     def run(self, drills: int) -> None:
         self.set_up()
         settings = [site.settings("orders") for site in (self.primary, self.standby)]
-        promote = f"link promote east --all --fence --timeout 60s {self.source}"
+        promote = f"link promote east --all --timeout 60s {self.source}"
         self.expect_stop(promote, "cairn-seal", "topic:cairn-mirror-edge")
         promote += f" --skip {STAYING}"
         revert = f"link revert east --all --timeout 60s {self.source}"

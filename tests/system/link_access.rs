@@ -132,8 +132,11 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
     let _link = clusters.run_link("").await?;
     clusters.run("--profile target-link topic create cairn-link-other", "")?.expect_code(1)?;
     clusters.link("verify old")?;
-    clusters.grant("`--fence`")?;
-    clusters.link("promote old orders --fence")?;
+    let promote = "--profile target-link link promote old orders --source-profile source-link";
+    let errors = clusters.run(promote, "")?.expect_code(1)?.errors;
+    ensure!(errors.contains("--no-fence"), "{errors}");
+    clusters.grant("the fence")?;
+    clusters.link("promote old orders")?;
     clusters.run("--profile target produce orders --partition 0", "c\n")?.expect_code(0)?;
     clusters.grant("`revert`")?;
     let revert = "--profile target-link link revert old orders --source-profile source-link";
@@ -163,7 +166,7 @@ async fn listed_acls_suffice_to_move_all() -> Result<()> {
     let clusters = Clusters::start()?;
     let _link = clusters.run_link("").await?;
     clusters.grant("`--all`")?;
-    clusters.link("promote old --all --skip topic:b.clicks|b.reports")?;
+    clusters.link("promote old --all --no-fence --skip topic:b.clicks|b.reports")?;
     clusters.grant("`revert`")?;
     clusters.link("revert old --all --skip topic:b.clicks|b.reports")
 }
@@ -197,11 +200,13 @@ async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
         ("orders big-orders", "pool:b"),
         ("--all", "group-settings"),
     ] {
-        let line = format!("--profile target-link link promote old {topics} --source-profile source-link");
+        let line = format!(
+            "--profile target-link link promote old {topics} --no-fence --source-profile source-link"
+        );
         let output = format!("{:?}", clusters.run(&line, "")?.expect_code(1)?);
         ensure!(output.contains(name), "{output}");
     }
-    clusters.link("promote old orders big-orders --skip topic:big-dead-letters|pool:b")?;
+    clusters.link("promote old orders big-orders --no-fence --skip topic:big-dead-letters|pool:b")?;
     clusters.admin("target", "function describe big --pool shop")?;
     clusters.admin("target", "queue describe packers")?;
     ensure!(clusters.admin("target", "queue config packers --output json")?.contains("41234"));
@@ -219,7 +224,7 @@ async fn listed_acls_suffice_to_import_a_registry() -> Result<()> {
     }
     clusters.grant("`--registry`")?;
     let _link = clusters.run_link(&format!("--registry http://{}", registry.http_address())).await?;
-    clusters.link("promote old orders")?;
+    clusters.link("promote old orders --no-fence")?;
     let subjects = clusters.admin("target", "schema list")?;
     ensure!(subjects.contains("orders-value") && subjects.contains("shop.Money"), "{subjects}");
     Ok(())

@@ -185,11 +185,11 @@ async fn cut_over_and_back(pair: &Pair) -> Result<MirrorProcess> {
     link.kill()?;
     write(source, TOPIC, 40..50, 10).await?;
     commit(source, 3).await?;
-    assert_eq!(pair.result("promote old orders --fence --dry-run")?, "would promote");
+    assert_eq!(pair.result("promote old orders --dry-run")?, "would promote");
     source.admin().set_group_offsets("audit", [(TOPIC.to_owned(), 0, 1)]).await?;
-    pair.command("promote old orders --fence", 1)?;
-    assert_eq!(pair.result("promote old orders --fence --skip-groups audit")?, "promoted");
-    assert_eq!(pair.result("promote old orders --fence")?, "already promoted");
+    pair.command("promote old orders", 1)?;
+    assert_eq!(pair.result("promote old orders --skip-groups audit")?, "promoted");
+    assert_eq!(pair.result("promote old orders")?, "already promoted");
     assert_eq!(records(source).await?, records(target).await?);
     assert_eq!(group_offset(target).await?, Some(3));
     ensure!(write(source, TOPIC, 50..51, 10).await.is_err(), "the source is not fenced");
@@ -268,7 +268,7 @@ async fn copy_under_acls(pair: &Pair) -> Result<()> {
 /// Also promotes the topic behind a fence. Returns the copy's id.
 async fn promote_fenced(pair: &Pair) -> Result<String> {
     copy_under_acls(pair).await?;
-    assert_eq!(pair.result("promote old orders --fence")?, "promoted");
+    assert_eq!(pair.result("promote old orders")?, "promoted");
     Ok(pair.target.admin().describe_topic(TOPIC).await?.summary.topic_id)
 }
 
@@ -279,7 +279,7 @@ async fn cutover_whose_metadata_or_position_is_lost_repeats_nothing() -> Result<
     let id = promote_fenced(&pair).await?;
     // A restore can bring back this metadata.
     target.link("old").link_topic(TOPIC, &id).await?;
-    assert_eq!(pair.result("promote old orders --fence")?, "promoted");
+    assert_eq!(pair.result("promote old orders")?, "promoted");
     write(target, TOPIC, 10..20, 10).await?;
     commit(target, 12).await?;
     assert_eq!(pair.result("revert old orders")?, "reverted");
@@ -350,7 +350,7 @@ async fn deleted_records_are_reported_and_a_recreated_source_stops_the_copy() ->
     create(20).await?;
     assert_eq!(pair.wait_for_state("stopped").await?["stop"]["cause"], "source_recreated");
     pair.command("verify old", 7)?;
-    pair.command("promote old orders", 7)?;
+    pair.command("promote old orders --no-fence", 7)?;
     assert_eq!(records(target).await?, copied);
     link.kill()?;
     let link = pair.run_link("orders --replace orders")?;
@@ -381,7 +381,7 @@ async fn schemas_of_a_hosted_registry_keep_their_ids() -> Result<()> {
     assert_eq!(eventually("the schema", imported).await.with_context(|| link.output())?, id);
     pair.wait_for_state("copying").await?;
     let id = pair.source.schemas().register("last-value", &schema("Third")).await?.id;
-    assert_eq!(pair.result("promote old orders")?, "promoted");
+    assert_eq!(pair.result("promote old orders --no-fence")?, "promoted");
     assert_eq!(pair.target.schemas().version("last-value", None).await?.id, id);
     Ok(())
 }
@@ -457,7 +457,7 @@ async fn omitted_acls_regex_and_registry_are_problems_until_they_are_turned_off(
     wait_for("failing", 3).await?;
     pair.wait_for_state("copying").await?;
     ensure!(target.admin().describe_topic("ordinals").await.is_err(), "the state has turned --regex on");
-    let failure = pair.command("promote old orders", 1)?.errors;
+    let failure = pair.command("promote old orders --no-fence", 1)?.errors;
     ensure!(failure.contains("the link had --registry"), "{failure}");
     assert_eq!(
         target.admin().list_acls(AclFilter::default()).await?.acls.len(),
@@ -471,5 +471,26 @@ async fn omitted_acls_regex_and_registry_are_problems_until_they_are_turned_off(
     link.kill()?;
     let notes = pair.command("run old orders --dry-run", 0)?.json()?["notes"].to_string();
     ensure!(!notes.contains("--no-"), "{notes}");
-    pair.command("promote old orders", 0).map(drop)
+    pair.command("promote old orders --no-fence", 0).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_stops_at_a_source_without_enforced_acls_unless_that_is_accepted() -> Result<()> {
+    for uses_kafka in [false, true] {
+        let pair = Pair::start(uses_kafka).await?;
+        let Pair { source, target, .. } = &pair;
+        source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+        write(source, TOPIC, 0..5, 10).await?;
+        let _link = pair.run_link(TOPIC)?;
+        pair.wait_for_state("copying").await?;
+        for command in ["promote old orders --dry-run", "promote old orders"] {
+            let failure = pair.command(command, 1)?.errors;
+            ensure!(failure.contains("cannot fence") && failure.contains("--no-fence"), "{failure}");
+        }
+        ensure!(write(target, TOPIC, 5..6, 10).await.is_err(), "the copy is writable");
+        write(source, TOPIC, 5..6, 10).await?;
+        assert_eq!(pair.result("promote old orders --no-fence")?, "promoted");
+        assert_eq!(records(source).await?, records(target).await?);
+    }
+    Ok(())
 }

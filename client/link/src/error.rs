@@ -55,6 +55,9 @@ pub enum LinkError {
     /// A copy and its source differ. Each entry describes the first difference in one partition.
     #[error("the copy differs from the source: {}", .0.join("; "))]
     Mismatch(Vec<String>),
+    /// A promotion cannot deny writes on its source, and has stopped no producer.
+    #[error("cannot fence the source: {0}")]
+    Unfenceable(String),
     /// The operator must act first.
     #[error("{reason}")]
     Blocked {
@@ -86,6 +89,10 @@ impl LinkError {
     pub fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Blocked { advice, .. } => Some(*advice),
+            Self::Unfenceable(_) => Some(
+                "correct that, or stop the source's producers yourself and add --no-fence; the records of a producer that you \
+                 miss would stay on the source",
+            ),
             Self::UnknownLink(_) => Some("list the links with `cairn link list`"),
             Self::Stopped { .. } | Self::Mismatch(_) => Some(
                 "keep the copy with `cairn link promote --force`, or copy the topic again with `cairn link run --replace`",

@@ -20,20 +20,16 @@ pub(crate) fn plan(
     allows_reads: bool,
 ) -> Result<Vec<Acl>, LinkError> {
     if !source.is_enforced {
-        let advice = "stop the producers yourself and omit --fence, or enforce the source's ACLs";
-        return Err(LinkError::blocked(
-            "the source does not enforce ACLs, so a fence would have no effect",
-            advice,
-        ));
+        return Err(LinkError::Unfenceable("it does not enforce ACLs".to_owned()));
     }
     let covers = |acl: &Acl| acl.pattern.resource_type == ResourceType::Topic && acl.pattern.covers(topic);
     let mut fence = Vec::new();
     if kind == SourceKind::Kafka && !source.acls.iter().any(covers) {
         if !allows_reads {
-            let reason = format!("{topic} has no ACL on the source, so the fence could deny reads too");
-            let advice = "if the brokers set allow.everyone.if.no.acl.found, add --allow-reads; otherwise first allow \
-                          the link's user to read the topic";
-            return Err(LinkError::blocked(reason, advice));
+            return Err(LinkError::Unfenceable(format!(
+                "{topic} has no ACL, so the fence could deny reads too; if the brokers set allow.everyone.if.no.acl.found, add \
+                 --allow-reads, and otherwise first allow the link's user to read the topic"
+            )));
         }
         let reads = [Operation::Read, Operation::DescribeConfigs];
         fence.extend(reads.map(|operation| Acl::allow(EVERYONE, operation, Pattern::topic(topic))));

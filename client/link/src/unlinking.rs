@@ -94,7 +94,7 @@ async fn reopen(
         }
         let topic = &binding.topic;
         report.notes.insert(format!(
-            "the revert of {topic} may have opened the source, whose later records are missing; `cairn link promote --fence` closes it"
+            "the revert of {topic} may have opened the source, whose later records are missing; `cairn link promote` without --force closes it"
         ));
         report.add(topic, if options.is_dry_run { "would promote" } else { "promoted" }, 0, cutover.ends);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 const EVERYONE: &str = "User:*";
 
-/// Whether `promote --fence` can add this ACL for `topic`.
+/// Whether a promotion can add this ACL for `topic`.
 #[must_use]
 pub fn is_fence_acl(acl: &Acl, topic: &str) -> bool {
     let has_effect = matches!(

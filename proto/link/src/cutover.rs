@@ -40,9 +40,9 @@ pub enum Phase {
 pub struct Cutover {
     /// The last step that has begun.
     pub phase: Phase,
-    /// The ACLs that `promote --fence` adds to the source. The link does not copy them, and `revert` removes them.
+    /// The ACLs that a promotion adds to the source. The link does not copy them, and `revert` removes them.
     pub fence: Vec<Acl>,
-    /// Whether an abandoned revert may have lifted the fence since the last `promote --fence`.
+    /// Whether an abandoned revert may have lifted the fence since the last promotion that added it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_unfenced: bool,
     /// Whether the promotion skipped its checks.

@@ -127,7 +127,7 @@ pub struct TopicView {
     pub mismatches: Vec<String>,
     /// Why the link has stopped copying the topic.
     pub stop: Option<Stop>,
-    /// Whether `promote --fence` has denied writes on the source.
+    /// Whether a promotion has denied writes on the source.
     pub fenced: bool,
     /// Whether a `promote` or `revert` of this topic has written a heartbeat within the last 30 s.
     pub command_running: bool,

@@ -125,7 +125,7 @@ def check_flink(scenario: Scenario) -> None:
     savepoint = flink.run_on(kafka, "sink-on-kafka")
     scenario.report("the job has stopped on Kafka with a savepoint")
 
-    link.promote(topics)
+    link.promote(topics, "--no-fence")
     for topic in topics:
         compare(kafka, cairn, topic)
     savepoint = flink.run_on(cairn, f"sink-on-cairn {savepoint}")
@@ -147,7 +147,7 @@ def check_streams(scenario: Scenario) -> None:
     topics = ["input", "output", *internal]
     scenario.report(f"the application has stopped on Kafka, which has {', '.join(internal)}")
 
-    link.promote(topics, "--fence", "--allow-reads")
+    link.promote(topics, "--allow-reads")
     expect(kafka.rejection("input"), "the fenced topic accepted a producer")
     for topic in topics:
         if topic != repartition:

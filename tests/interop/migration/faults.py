@@ -157,8 +157,8 @@ class Migration:
         expect_equal("the cause", self.link.status()["topics"]["unclean"]["stop"]["cause"], "source_truncated")
         expect_equal("the stopped copy", self.target.read("unclean"), copied)
         expect(topic_difference(Topic(self.source, "unclean"), Topic(self.target, "unclean")), "Kafka has lost no record")
-        for command in ("verify", "promote"):
-            self.link.fail(MISMATCH, "truncated", command, "unclean")
+        self.link.fail(MISMATCH, "truncated", "verify", "unclean")
+        self.link.fail(MISMATCH, "truncated", "promote", "unclean", "--no-fence")
         self.link.kill()
         self.link.start(*RUN, "--replace=unclean")
         self.link.wait_until_copied(self.source, ["unclean"])
@@ -184,13 +184,13 @@ class Migration:
         self.link.wait_until_copied(self.source, ["transactions"])
         found = difference(self.source.read("transactions"), self.target.read("transactions"))
         expect(not found, f"during an open transaction, {found}")
-        self.link.fail(1, "has an open transaction", "promote", "transactions", "--timeout=1s")
+        self.link.fail(1, "has an open transaction", "promote", "transactions", "--no-fence", "--timeout=1s")
         expect(self.target.rejection("transactions"), "the copy accepted a producer")
         second.commit_transaction(TIMEOUT_SECONDS)
         self.scenario.report("an open transaction stays hidden, and blocks the promotion")
 
     def promote(self) -> None:
-        self.link.promote(TOPICS)
+        self.link.promote(TOPICS, "--no-fence")
         for name in TOPICS:
             compare(self.source, self.target, name, is_compacted=name == "compacted")
         self.scenario.report("the promoted topics are equal")

@@ -179,10 +179,10 @@ class Migration:
         self.kafka.allow(KAFKA_USER, "ALTER", "BROKER")
         with closing(self.billing.join(self.kafka.clients_of("billing"))) as consumer:
             self.billing.process(consumer, 5)
-            self.follow("cairn link promote old orders --fence --dry-run", "group billing has members")
+            self.follow("cairn link promote old orders --dry-run", "group billing has members")
             self.write(self.kafka.clients_of("shop"), "before the promotion")
             self.billing.process(consumer, 5)
-        self.follow("cairn link promote old orders --fence", "promoted")
+        self.follow("cairn link promote old orders", "promoted")
         self.expect_denial("a write to the fenced topic", self.kafka.clients_of("shop"))
         compare(self.kafka.clients, self.cairn.clients, "orders")
         expect_equal("the group's offsets", self.cairn.clients.committed("billing"), self.kafka.clients.committed("billing"))

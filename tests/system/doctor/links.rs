@@ -103,7 +103,7 @@ impl Scenario {
         let value = json!({"format": 1, "entry": {"cutover": cutover}}).to_string();
         let producer = self.target.producer().build().await?;
         producer.send(Record::to("cairn-link-old").key(format!("{id}/cutover")).value(value)).await?.await?;
-        let promote = format!("cairn link promote old orders {}", self.from);
+        let promote = format!("cairn link promote old orders --no-fence {}", self.from);
         self.doctor.resolve("link-cutover-unfinished", async { run(&self.cairn, &promote) }).await?;
         ensure!(!self.shows(RECORDS_PAGE, PRODUCE_FORM).await?.contains("read-only copy"));
         write(&self.source, TOPIC, 0..1, 10).await?;

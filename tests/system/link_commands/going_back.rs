@@ -99,7 +99,7 @@ async fn forced_promotion_abandons_a_revert_and_the_next_one_repeats_nothing() -
         for first in [20, 30] {
             assert_eq!(pair.result("promote old orders --force")?, "promoted");
             assert_eq!(pair.wait_for_state("promoted").await?["fenced"], false);
-            assert_eq!(pair.result("promote old orders --fence")?, "already promoted");
+            assert_eq!(pair.result("promote old orders")?, "already promoted");
             assert_eq!(pair.wait_for_state("promoted").await?["fenced"], true);
             ensure!(write(source, TOPIC, 0..1, 10).await.is_err(), "the source is not fenced");
             write(target, TOPIC, first..first + 10, 10).await?;
@@ -127,10 +127,10 @@ async fn obstacle_on_the_other_side_fails_a_cutover_before_it_stops_producers() 
     link.kill()?;
     commit(source, 5).await?;
     let moved = member(target, "other").await?;
-    expect_rejection(&pair, "promote old orders --fence", "members on the target")?;
+    expect_rejection(&pair, "promote old orders", "members on the target")?;
     write(source, TOPIC, 10..11, 10).await?;
     moved.close().await?;
-    pair.command("promote old orders --fence", 0)?;
+    pair.command("promote old orders", 0)?;
 
     write(target, TOPIC, 11..12, 10).await?;
     set(source, "max.message.bytes", "64").await?;
@@ -196,7 +196,7 @@ async fn group_among_the_records_of_an_earlier_revert_repeats_none() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_write_permission_fails_a_revert_to_kafka_before_it_stops_producers() -> Result<()> {
-    for option in ["--fence", ""] {
+    for option in ["--fence", "--no-fence"] {
         let pair = Pair::start(true).await?;
         let Pair { source, target, .. } = &pair;
         copy_under_acls(&pair).await?;
@@ -229,7 +229,7 @@ async fn user_that_may_not_change_acls_fails_a_cutover_and_its_dry_run() -> Resu
         promote_fenced(&pair).await?;
         let denial = [Acl::deny("User:*", Operation::Alter, Pattern::cluster())];
         pair.source.admin().change_access(AccessChange::CreateAcls(&denial), true).await?;
-        for command in ["promote old orders --fence", "revert old orders"] {
+        for command in ["promote old orders", "revert old orders"] {
             expect_rejection(&pair, command, "cannot change the ACLs of the fence")?;
         }
         write(&pair.target, TOPIC, 10..11, 10).await?;
@@ -246,7 +246,7 @@ async fn unfinished_promotion_can_open_either_side() -> Result<()> {
     for (way_out, opened, closed) in
         [("revert old orders", source, target), ("promote old orders --force", target, source)]
     {
-        let failure = pair.command("promote old orders --fence --timeout 1s", 1)?.errors;
+        let failure = pair.command("promote old orders --timeout 1s", 1)?.errors;
         ensure!(failure.contains("timed out"), "{failure}");
         ensure!(write(opened, TOPIC, 10..11, 10).await.is_err(), "a side is still writable");
         pair.command(way_out, 0)?;

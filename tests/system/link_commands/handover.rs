@@ -78,14 +78,18 @@ async fn function_and_queue_move_in_both_directions() -> Result<()> {
     create(&pair, &["late"]).await?;
     source.admin().create_user("shop", "an example").await?;
 
-    expect_stop(&pair, "promote old orders", "function:bill")?;
-    expect_stop(&pair, "promote old --all --dry-run", "topic:late")?;
-    expect_stop(&pair, "promote old --all --skip topic:late", "user:shop")?;
+    expect_stop(&pair, "promote old orders --no-fence", "function:bill")?;
+    expect_stop(&pair, "promote old --all --dry-run --no-fence", "topic:late")?;
+    expect_stop(&pair, "promote old --all --skip topic:late --no-fence", "user:shop")?;
     run(&pair, &on_source(&pair, "queue config idle --dead-letter-topic late"))?;
-    expect_stop(&pair, "promote old --all --skip topic:late|user:.*", "its dead-letter topic late")?;
+    expect_stop(
+        &pair,
+        "promote old --all --skip topic:late|user:.* --no-fence",
+        "its dead-letter topic late",
+    )?;
     assert_eq!(paused(&pair)?, [false, false]);
     assert_eq!(
-        pair.command("promote old --all --skip topic:late|user:.*|idle", 0)?.json()?["moved"],
+        pair.command("promote old --all --skip topic:late|user:.*|idle --no-fence", 0)?.json()?["moved"],
         json!(["function:bill"])
     );
     assert_eq!(paused(&pair)?, [true, false]);
@@ -112,7 +116,7 @@ async fn revert_to_kafka_returns_offsets_in_a_shared_topic_and_names_a_queue() -
     wait_for_copies(&pair, &topics).await?;
     link.kill()?;
     pair.source.admin().set_group_offsets(GROUP, at(1)).await?;
-    pair.command("promote old orders", 0)?;
+    pair.command("promote old orders --no-fence", 0)?;
     assert_eq!(offsets(&pair.target, GROUP).await?, [1, 1]);
 
     pair.target.admin().set_group_offsets(GROUP, at(9)).await?;
@@ -134,7 +138,7 @@ async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
     register(&pair.source, "First").await?;
     let _link = pair.run_link(EVERYTHING)?;
     wait_for_copies(&pair, &[TOPIC, "_schemas"]).await?;
-    pair.command("promote old --all", 0)?;
+    pair.command("promote old --all --no-fence", 0)?;
     let second = register(&pair.target, "Second").await?;
 
     expect_stop(&pair, "revert old orders", "topic:_schemas")?;
@@ -145,7 +149,7 @@ async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
     let copied = async || Ok(Some(pair.target.schemas().version("Third", None).await?.id));
     assert_eq!(eventually("the new schema", copied).await?, third);
 
-    pair.command("promote old --all", 0)?;
+    pair.command("promote old --all --no-fence", 0)?;
     register(&pair.source, "Late").await?;
     expect_stop(&pair, "revert old --all --replace", "registry has")?;
     pair.source.schemas().version("Late", None).await?;
@@ -207,7 +211,7 @@ async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
     admin
         .alter_queue_settings("packers", &[("errors.deadletterqueue.copy.record.enable", "false")], &[])
         .await?;
-    expect_stop(&pair, "promote old --all", "dead-letters:packers")
+    expect_stop(&pair, "promote old --all --no-fence", "dead-letters:packers")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,18 +228,19 @@ async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
     store_definition(target, "bill", NEWER).await?;
     expect_stop(
         &pair,
-        "promote old --all",
+        "promote old --all --no-fence",
         "function:bill (in the other cluster, it would replace an unreadable",
     )?;
 
     store_definition(source, "bill", NEWER).await?;
     store_definition(source, "table:lake", "not JSON").await?;
     for name in ["function:bill (its definition is unreadable", "table:lake (its definition is unreadable"] {
-        expect_stop(&pair, "promote old --all --dry-run", name)?;
-        expect_stop(&pair, "promote old orders", name)?;
+        expect_stop(&pair, "promote old --all --dry-run --no-fence", name)?;
+        expect_stop(&pair, "promote old orders --no-fence", name)?;
     }
     let notes =
-        pair.command("promote old --all --skip function:bill|table:lake", 0)?.json()?["notes"].to_string();
+        pair.command("promote old --all --skip function:bill|table:lake --no-fence", 0)?.json()?["notes"]
+            .to_string();
     ensure!(notes.contains("table:lake stays behind"), "{notes}");
 
     expect_stop(&pair, "revert old --all", "function:bill (its definition is unreadable")?;

@@ -24,13 +24,17 @@ impl Promotion<'_> {
         if !options.fences || bindings.is_empty() {
             return Ok(vec![Vec::new(); bindings.len()]);
         }
-        let acls = source.acls().await?;
+        let unfenceable = |error: LinkError| match error.is_transient() {
+            true => error,
+            false => LinkError::Unfenceable(error.to_string()),
+        };
+        let acls = source.acls().await.map_err(unfenceable)?;
         let plan = |binding: &Binding| {
             let stored = context.cutover(binding).filter(Cutover::may_be_fenced).unwrap_or_default().fence;
             fence::complete(&binding.topic, source.kind(), &acls, &stored, options.allows_reads)
         };
         let fences = bindings.iter().map(plan).collect::<Result<Vec<_>, _>>()?;
-        fence::check_permission(source, &fences.concat()).await?;
+        fence::check_permission(source, &fences.concat()).await.map_err(unfenceable)?;
         Ok(fences)
     }
 

@@ -235,10 +235,7 @@ impl Source for KafkaSource {
         Box::pin(async move {
             match self.client.acls().await.on(SIDE)? {
                 Some(listing) => Ok(Acls { acls: listing.acls, unknown: listing.unknown, is_enforced: true }),
-                None => Err(LinkError::blocked(
-                    "the source has no authorizer",
-                    "omit --acls and --fence, and stop the producers yourself before a promotion",
-                )),
+                None => Err(LinkError::blocked("the source has no authorizer", "omit --acls")),
             }
         })
     }

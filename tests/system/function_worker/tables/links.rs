@@ -90,7 +90,7 @@ async fn table_that_has_read_the_copy_after_a_revert_repeats_nothing() -> Result
     source.write("in", objects(0..2)).await?;
     let _link = start_link(&source, &target)?;
     target.read("in", 2).await?;
-    target.run(&format!("cairn {}", link_command(&source, "promote")))?;
+    target.run(&format!("cairn {} --no-fence", link_command(&source, "promote")))?;
     target.write("in", objects(2..4)).await?;
     lake.create_table(&target)?;
     let new = lake.worker(&target)?;

@@ -21,7 +21,7 @@ Examples:
   cairn link run old --regex '.*' --groups '.*' --acls
   cairn link status old                                     lag, losses and verified offsets
   cairn link verify old                                     while producers still run
-  cairn link promote old orders --fence                     after a disaster: --force
+  cairn link promote old orders                             after a disaster: --force
   cairn link revert old orders                              the way back
 
 --broker, --profile and the security options select the cluster that holds the copies.
@@ -233,11 +233,14 @@ pub(crate) struct PromoteArgs {
     /// Move all of the link's topics, and stop if the other cluster lacks a topic, user, ACL or quota
     #[arg(long, conflicts_with = "topics")]
     all: bool,
-    /// First deny writes to the topics on the source; without this, stop the producers yourself
+    /// First deny writes to the topics on the source, which is the default; fail without asking if that is impossible
     #[arg(long)]
     pub(super) fence: bool,
-    /// With --fence, let every user read a source topic that has no ACL, as allow.everyone.if.no.acl.found did before
-    #[arg(long, requires = "fence")]
+    /// Leave the source writable; stop its producers yourself, because their later records are not copied
+    #[arg(long, conflicts_with = "fence")]
+    pub(super) no_fence: bool,
+    /// Let every user read a fenced source topic that has no ACL, as allow.everyone.if.no.acl.found did before
+    #[arg(long, conflicts_with_all = ["no_fence", "force"])]
     pub(super) allow_reads: bool,
     /// Leave behind the state whose whole name matches, such as a group outside --groups, a queue or function:NAME
     #[arg(long = "skip", visible_alias = "skip-groups", value_name = "PATTERN", value_parser = whole_name)]

@@ -8,6 +8,7 @@ use crate::support::{
     failure::Failure,
     output::Output,
     progress::Progress,
+    prompt,
     table::{
         Align::{Left, Right},
         Table, printable,
@@ -39,7 +40,7 @@ pub(super) async fn verify(args: &VerifyArgs, clusters: &Clusters, output: Outpu
 pub(super) async fn promote(args: &PromoteArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
     let options = PromoteOptions {
         topics: args.topics.clone(),
-        fences: args.fence,
+        fences: !args.no_fence,
         allows_reads: args.allow_reads,
         skipped_groups: args.skip_groups.clone(),
         skips_schemas: args.skip_schemas,
@@ -53,7 +54,26 @@ pub(super) async fn promote(args: &PromoteArgs, clusters: &Clusters, output: Out
         .await;
     }
     let source = Box::pin(clusters.connect_source()).await?;
-    perform(&args.name, clusters, output, async |link: &Link| link.promote(&source, &options).await).await
+    let may_ask = !args.fence && !args.dry_run && prompt::is_interactive();
+    let command = async |link: &Link| {
+        let result = Box::pin(link.promote(&source, &options)).await;
+        if let Err(error @ LinkError::Unfenceable(_)) = &result
+            && may_ask
+            && prompt::confirm(unfenced_question(error)).await
+        {
+            return Box::pin(link.promote(&source, &PromoteOptions { fences: false, ..options.clone() }))
+                .await;
+        }
+        result
+    };
+    perform(&args.name, clusters, output, command).await
+}
+
+fn unfenced_question(error: &LinkError) -> String {
+    format!(
+        "{}\nThe source would still acknowledge records, which the link no longer copies. Have you stopped all of its producers? [y/N] ",
+        printable(&error.to_string())
+    )
 }
 
 pub(super) async fn revert(args: &RevertArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
