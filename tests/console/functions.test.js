@@ -77,7 +77,7 @@ test("code, errors and log lines that are markup stay text", async () => {
   const code = `debug | if type == "string" then error(.) end # ${MARKUP}`;
   await run("deploy split --from users --to eu,us --route .region --on-error stop --jq", code);
   await produce("users", [{ region: "eu" }, `${MARKUP}\u001b[2J\u202e${"x".repeat(300)}`]);
-  await run("deploy audit --from users --to us --pool billing --jq .");
+  await run("deploy audit --from users --to us --pool billing --start end --jq .");
   await run("pause audit --pool billing");
   await open("functions");
   await seeState("split", "stopped");

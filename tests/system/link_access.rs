@@ -187,7 +187,10 @@ async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
         clusters.admin(side, "group reset-offsets --queue b.jobs --topic b.clicks --to 0")?;
     }
     clusters.admin("source", "topic create big-orders")?;
-    clusters.admin("source", "function deploy big --pool shop --from orders --to big-orders --jq .")?;
+    clusters.admin(
+        "source",
+        "function deploy big --pool shop --from orders --to big-orders --jq . --start end",
+    )?;
     clusters.admin("source", "group reset-offsets --queue packers --topic orders --to 1")?;
     clusters.admin("source", "queue config packers --set share.record.lock.duration.ms=41234")?;
     let link = clusters.run_link("big-orders").await?;

@@ -35,8 +35,8 @@ pub struct Deployment {
     pub keeps_unions: bool,
     /// The module that `spec` identifies, if it has one.
     pub module: Option<Bytes>,
-    /// Where a new function starts. Without it, the function continues at its group's offsets if there are any, and else starts
-    /// at the end. A new version ignores it, and so does a function whose group has offsets in restored input.
+    /// Where a new function starts. Without it, the function continues at its group's offsets if there are any, and else needs
+    /// an empty input. A new version ignores it, and so does a function whose group has offsets in restored input.
     pub start: Option<Position>,
 }
 
@@ -128,9 +128,6 @@ impl Deployment {
         // The attempt checks again. These checks keep a rejected deployment from creating topics.
         let state = read_definitions(client, &self.pool).await?;
         state.check_deployment(&self.name, &self.spec)?;
-        if !state.definitions.contains_key(&self.name) {
-            start::resolve(&admin, &input.summary, self.start_position(), now_ms).await?;
-        }
         let lineage = Box::pin(admin.lineage(Some(&self.spec.input))).await?;
         let has_restored_input = lineage.is_some_and(|lineage| !lineage.restored_ends.is_empty());
         let keeps_offsets = keeps_group_offsets(self.start.is_some(), has_restored_input);
@@ -139,6 +136,9 @@ impl Deployment {
         let had_offsets = !state.definitions.contains_key(&self.name)
             && keeps_offsets
             && committed_partitions(&admin, &group, &self.spec.input).await?.is_some();
+        if !state.definitions.contains_key(&self.name) && !had_offsets {
+            start::resolve(&admin, &input.summary, self.start, now_ms).await?;
+        }
         let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
         let (effect, definition) =
             retrying(|| allowed.attempt(client, &input.summary, keeps_offsets, now_ms)).await?;
@@ -154,8 +154,18 @@ impl Deployment {
         })
     }
 
-    fn start_position(&self) -> Position {
-        self.start.unwrap_or(Position::End)
+    /// Fails if the deployment of a new function would need a start position that it lacks. Changes nothing.
+    ///
+    /// # Errors
+    /// [`PoolError::StartRequired`], or the error of a lookup.
+    pub async fn check_start(&self, client: &Client, now_ms: i64) -> Result<(), PoolError> {
+        let admin = client.admin();
+        let group = cairn_pool::group(&self.pool, &self.name);
+        if self.start.is_none() && committed_partitions(&admin, &group, &self.spec.input).await?.is_none() {
+            let input = admin.describe_topic(&self.spec.input).await?;
+            start::resolve(&admin, &input.summary, None, now_ms).await?;
+        }
+        Ok(())
     }
 
     async fn attempt(
@@ -189,10 +199,7 @@ impl Deployment {
                 let committed = committed_partitions(&admin, &group, &input.name).await?;
                 match committed.filter(|_| keeps_offsets || stored.is_some()) {
                     Some(partitions) => definition.input_partitions = partitions,
-                    None => {
-                        start_offsets =
-                            Some(start::resolve(&admin, input, self.start_position(), now_ms).await?)
-                    }
+                    None => start_offsets = Some(start::resolve(&admin, input, self.start, now_ms).await?),
                 }
                 (Effect::Created, definition)
             }

@@ -21,6 +21,9 @@ pub enum PoolError {
     /// The start offset was probably meant as a time.
     #[error("{0}")]
     ProbableTime(ProbableTime),
+    /// A new function has no start position, and its input, which has this name, already has records.
+    #[error("topic {0} already has records, so a new function needs a start position")]
+    StartRequired(String),
     /// The pool has no function of this name.
     #[error("function '{0}' does not exist")]
     UnknownFunction(String),
@@ -60,6 +63,16 @@ pub enum PoolError {
         "cannot tell which dead letters in {0} were already retried: the topic was truncated since the last redrive, or the cluster is below feature level 4 and may have deleted the position of one"
     )]
     UnknownRedrivePosition(String),
+    /// A redrive has run, and the group with its position no longer exists.
+    #[error(
+        "an earlier redrive has retried dead letters in {topic}, and the group {group} with its position is missing"
+    )]
+    MissingRedrivePosition {
+        /// The dead-letter topic.
+        topic: String,
+        /// The group that stored the position.
+        group: String,
+    },
     /// The dead-letter topic has letters from a mirror, and the redrive's options do not say which of them to retry.
     #[error(
         "topic {0} has dead letters that a mirror copied, and a redrive in their cluster may have retried them"

@@ -8,6 +8,7 @@
 //! Appending the letters to the input would repeat them for its other readers. A letter that fails is appended again,
 //! because one offset cannot both pass it and keep it.
 
+mod marker;
 mod position;
 mod retry;
 mod trust;
@@ -163,23 +164,29 @@ impl Redrive {
         };
         Box::pin(options.trust.check_definition(&admin, pool, &definition.spec)).await?;
         let trusted_copies = Box::pin(options.trust.trusted_copies(&admin, &definition.spec)).await?;
-        let bookmark = Bookmark {
-            group: redrive_group(pool, name, &input),
-            topic: topic.clone(),
-            topic_id: described.topic_id,
-        };
+        let group = cairn_pool::group(pool, name);
+        let position_group = redrive_group(pool, name, &input);
+        let bookmark =
+            Bookmark { group: position_group.clone(), topic: topic.clone(), topic_id: described.topic_id };
         let (writer, mut stored) = if options.dry_run {
             (None, Box::pin(peek_position(client, &bookmark)).await?)
         } else {
             let (writer, stored) = Box::pin(Writer::open(client, redrive_id(pool, name), bookmark)).await?;
             (Some(writer), stored)
         };
+        let partitions = Box::pin(stable_ranges(client, &topic, described.partitions)).await?;
         if options.all {
             stored.clear();
-        } else if stored.is_empty() && Box::pin(may_expire_positions(client)).await? {
-            return Err(PoolError::UnknownRedrivePosition(topic));
+        } else if stored.is_empty() {
+            let owner =
+                marker::Owner { function_group: &group, input: &input, position_group: &position_group };
+            if Box::pin(marker::follows_a_letter(client, &topic, &partitions, &owner)).await? {
+                return Err(PoolError::MissingRedrivePosition { topic, group: position_group });
+            }
+            if Box::pin(may_expire_positions(client)).await? {
+                return Err(PoolError::UnknownRedrivePosition(topic));
+            }
         }
-        let partitions = Box::pin(stable_ranges(client, &topic, described.partitions)).await?;
         let Start { position, deleted } = position::start(&stored, &partitions)
             .ok_or_else(|| PoolError::UnknownRedrivePosition(topic.clone()))?;
         let ends: Vec<i64> = partitions.iter().map(|range| range.end).collect();
@@ -191,7 +198,6 @@ impl Redrive {
             ..RedriveSummary::default()
         };
         let runner = Box::pin(Runner::start(client, pool, name, definition, trusted_copies)).await?;
-        let group = cairn_pool::group(pool, name);
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
         Ok(Self {
             client: client.clone(),
@@ -268,6 +274,9 @@ impl Redrive {
 
     /// Commits `retries`, which are all due letters from the position in `partition` up to `end`.
     async fn commit(&mut self, mut retries: Vec<Retry>, partition: u32, end: i64) -> Result<(), PoolError> {
+        if let Some(writer) = self.writer.as_mut().filter(|_| !retries.is_empty()) {
+            Box::pin(writer.mark(partition, &self.position)).await?;
+        }
         loop {
             let offsets: Vec<i64> = retries.iter().map(|retry| retry.letter.record.offset).collect();
             let position_after = |count: usize| {

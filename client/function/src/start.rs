@@ -10,17 +10,22 @@ use cairn_values::{
     reset::{self, PartitionOffsets, Rejection},
 };
 
-/// Returns the offsets to commit for the function's group.
+/// Returns the offsets to commit for the function's group. Without `start`, the input must be empty: the function would otherwise
+/// skip records or repeat their outputs, and only the user knows which is right.
 pub(crate) async fn resolve(
     admin: &Admin,
     input: &TopicSummary,
-    start: Position,
+    start: Option<Position>,
     now_ms: i64,
 ) -> Result<Vec<(String, u32, i64)>, PoolError> {
     let topic = input.name.as_str();
     let partitions = Vec::from_iter(0..input.partitions);
     let starts = admin.list_offsets(topic, &partitions, OffsetAt::Earliest).await?;
     let ends = admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
+    if start.is_none() && starts.iter().zip(&ends).any(|(start, end)| start.offset < end.offset) {
+        return Err(PoolError::StartRequired(topic.to_owned()));
+    }
+    let start = start.unwrap_or(Position::Beginning);
     let found = match start {
         Position::Time(time_ms) => {
             admin.list_offsets(topic, &partitions, OffsetAt::Timestamp(time_ms)).await?

@@ -46,7 +46,7 @@ impl GroupRole {
                 "the function stops until you reset its offsets, and may then skip or repeat input"
             }
             Self::FunctionRedrives => {
-                "the next redrive retries all dead letters again, which repeats their outputs"
+                "the next redrive must retry all dead letters again, which repeats their outputs"
             }
             Self::Table => "the table keeps its position, and its workers create the group again",
             Self::Sealer => "the sealer cannot notice that its directory was restored from a backup",

@@ -60,7 +60,12 @@ pub fn pool_topics(pool: &str) -> Vec<NeededTopic> {
 pub fn needed_topics(pool: &str, spec: &Spec, input_bytes_max: Option<&str>) -> Vec<NeededTopic> {
     let mut topics = pool_topics(pool);
     if let Some(name) = spec.dead_letters() {
-        let mut settings = vec![("cleanup.policy", "delete".to_owned())];
+        // The function has passed a failed record, so its letter is the only sign that it has no output.
+        let mut settings = vec![
+            ("cleanup.policy", "delete".to_owned()),
+            ("retention.bytes", "-1".to_owned()),
+            ("retention.ms", "-1".to_owned()),
+        ];
         if let Some(bytes) = input_bytes_max.and_then(|bytes| bytes.parse::<i32>().ok()) {
             settings.push(("max.message.bytes", bytes.saturating_add(DEAD_LETTER_HEADER_BYTES).to_string()));
         }

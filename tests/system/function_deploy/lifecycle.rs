@@ -2,7 +2,7 @@
 
 use super::{Background, expect, json, manual_script, run, wait_for};
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::fixture::stop_cleanly;
+use cairn_tests::{fixture::stop_cleanly, http::Http};
 use std::io::{BufRead as _, BufReader};
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn manuals_function_is_deployed_updated_replayed_and_deleted() -> Result<(
     // The name's next function starts afresh.
     expect(cairn, "cairn function delete big && cairn group list", 0, "no groups yet")?;
     expect(cairn, "cairn function describe big", 4, "function 'big' does not exist")?;
-    run(cairn, &format!(r#"echo '{{"id": 3}}' | cairn produce orders && {deploy}"#))?;
+    run(cairn, &format!(r#"echo '{{"id": 3}}' | cairn produce orders && {deploy} --start end"#))?;
     run(cairn, r#"echo '{"id": 4}' | cairn produce orders"#)?;
     wait_for(cairn, outputs, r#""ada"} 2 1 2 4 "#).await?;
     wait_for(cairn, "cairn function describe big", "1 in, 1 out, 0 dead letters").await
@@ -54,7 +54,12 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
     run(cairn, "cairn topic create a b c && seq 3 | cairn produce a")?;
     expect(cairn, "cairn function list", 0, "no functions in pool 'default'")?;
     expect(cairn, "cairn function pause f", 4, "does not exist")?;
-    expect(cairn, "cairn function deploy f --from a --to b --jq .", 0, "run: cairn function worker")?;
+    expect(
+        cairn,
+        "cairn function deploy f --from a --to b --jq . --start end",
+        0,
+        "run: cairn function worker",
+    )?;
     run(cairn, "cairn function deploy f --pool other --from a --to c --jq . --start -2 --on-error skip")?;
     run(cairn, "echo 4 | cairn produce a")?;
     let topics = json(cairn, "topic list")?;
@@ -64,6 +69,7 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
 
     for (arguments, code, message) in [
         ("g --from a --to c --jq 'select('", 2, "jq"),
+        ("g --from a --to c --jq .", 2, "--start beginning"),
         ("g --from a --to missing --jq .", 4, "cairn topic create missing"),
         ("g --from missing --to c --jq .", 4, "cairn topic create missing"),
         ("g --from a --to a --jq .", 2, "its input topic"),
@@ -80,11 +86,16 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
     ] {
         expect(cairn, &format!("cairn function deploy {arguments}"), code, message)?;
     }
+    let declared = r#"echo 'functions = [{name = "g", from = "a", to = "c", jq = "."}]'"#;
+    expect(cairn, &format!("{declared} | cairn apply -f - --dry-run"), 1, "set start to beginning or end")?;
+    let http = Http::new(broker.http_address(), None);
+    let request = r#"{"from": "a", "to": ["c"], "jq": "."}"#;
+    assert_eq!(http.error("PUT functions/default/g", request).await?, "400 INVALID_REQUEST");
     assert_eq!((json(cairn, "topic list")?, json(cairn, "function list")?), (topics, functions));
 
     // Only the option changes the form of a function's numbers.
     let deploy = "cairn function deploy g --from a --to c --jq .";
-    run(cairn, &format!("{deploy} --numbers strings"))?;
+    run(cairn, &format!("{deploy} --numbers strings --start end"))?;
     let repeated = run(cairn, deploy)?;
     ensure!(repeated.contains("unchanged at version 1") && repeated.contains("as strings"), "{repeated}");
     expect(cairn, &format!("{deploy} --on-error skip"), 0, "as strings")?;

@@ -130,3 +130,42 @@ async fn any_broker_deploys_pauses_resumes_and_redrives_like_the_commands() -> R
     assert_eq!(site.redrive("", 0)?, json!([0, 0, 0]));
     site.expect("out", [1, 30, 20]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn letters_do_not_expire_and_a_missing_position_repeats_none_without_consent() -> Result<()> {
+    let site = Site::start().await?;
+    let admin = site.client.admin();
+    site.create(&["in", "out"]).await?;
+    site.run("cairn cluster config set retention.ms=1h retention.bytes=1GiB")?;
+    site.run(&format!("{DEPLOY} f --to out --jq error"))?;
+    let configs = admin.describe_topic("dead").await?.configs;
+    let limits = configs.iter().filter(|entry| entry.name.starts_with("retention."));
+    assert_eq!(Vec::from_iter(limits.map(|entry| &*entry.value)), ["-1", "-1"]);
+    site.write("in", [1, 2]).await?;
+    let _worker = site.worker("")?;
+    site.read("dead", 2).await?;
+    site.run(&format!("{DEPLOY} f --to out --jq ."))?;
+    assert_eq!(site.redrive("", 0)?, json!([2, 0, 0]));
+    site.expect("dead", [1, 2]).await?;
+
+    let delete_position = async || {
+        let delete = async || Ok(Some(admin.delete_group("cairn-function-f+in.redrive").await?));
+        eventually("the group's deletion", delete).await
+    };
+    delete_position().await?;
+    for option in ["--dry-run", ""] {
+        let output =
+            site.cairn.run_in_shell(&format!("cairn function redrive f {option}"))?.expect_code(1)?;
+        assert!(output.errors.contains("is missing") && output.errors.contains("--all"), "{}", output.errors);
+    }
+    site.expect("out", [1, 2]).await?;
+    assert_eq!(site.redrive("--all", 0)?, json!([2, 0, 0]));
+    site.expect("out", [1, 2, 1, 2]).await?;
+
+    // Without the retried letters, nothing can repeat.
+    delete_position().await?;
+    let last = site.read("dead", 2).await?[1].offset;
+    admin.delete_records("dead", 0, Some(last + 1)).await?;
+    assert_eq!(site.redrive("", 0)?, json!([0, 0, 0]));
+    Ok(())
+}

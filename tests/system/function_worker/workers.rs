@@ -75,7 +75,7 @@ async fn workers_wait_for_the_cluster_and_hand_over_partitions_exactly_once() ->
     // The worker is stalled while another function takes the name. Its old code must not get the new function's input.
     kill_process(Pid::from_child(&third.child), Signal::STOP)?;
     site.create(&["negated"]).await?;
-    site.run("cairn function delete f --yes && cairn function deploy f --from in --to negated --jq '0 - .'")?;
+    site.run("cairn function delete f --yes && cairn function deploy f --from in --to negated --jq '0 - .' --start end")?;
     site.write("in", [1]).await?;
     kill_process(Pid::from_child(&third.child), Signal::CONT)?;
     site.expect("negated", [-1]).await?;

@@ -70,7 +70,7 @@ async fn function_and_queue_move_in_both_directions() -> Result<()> {
     wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
     link.kill()?;
     // The standby's function starts at the end, so its own position would skip input.
-    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    let deploy = "function deploy bill --from orders --to invoices --jq . --start end --on-error skip";
     run(&pair, deploy)?;
     run(&pair, &on_source(&pair, deploy))?;
     source.admin().set_group_offsets(FUNCTION_GROUP, at(4)).await?;
@@ -165,7 +165,7 @@ async fn replacement_names_the_positions_that_only_the_source_has() -> Result<()
     let link = pair.run_link(EVERYTHING)?;
     wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
     link.kill()?;
-    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    let deploy = "function deploy bill --from orders --to invoices --jq . --start end --on-error skip";
     run(&pair, &on_source(&pair, deploy))?;
     source.admin().reset_queue("packers", at(3)).await?;
     source.admin().set_group_offsets("audit", at(3)).await?;
@@ -222,7 +222,7 @@ async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
     create(&pair, &[TOPIC, "invoices"]).await?;
     let _link = pair.run_link(EVERYTHING)?;
     wait_for_copies(&pair, &[TOPIC, "invoices"]).await?;
-    let deploy = "function deploy bill --from orders --to invoices --jq . --on-error skip";
+    let deploy = "function deploy bill --from orders --to invoices --jq . --start end --on-error skip";
     run(&pair, deploy)?;
     run(&pair, &on_source(&pair, deploy))?;
     store_definition(target, "bill", NEWER).await?;

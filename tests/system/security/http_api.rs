@@ -34,7 +34,7 @@ fn arguments(operation: &str) -> (&'static str, &'static str) {
         "acknowledge" => ("", r#"{"accept": ["present:0:0:0:1"]}"#),
         "alter_queue_settings" => ("", r#"{"set": {"share.delivery.count.limit": "3"}}"#),
         "redrive_queue" => ("", "{}"),
-        "deploy_function" => ("", r#"{"from": "present", "to": ["out"], "jq": "."}"#),
+        "deploy_function" => ("", r#"{"from": "present", "to": ["out"], "jq": ".", "start": "end"}"#),
         "delete_offsets" => ("?topic=present", ""),
         "alter_balancer" => ("", r#"{"continuous": false}"#),
         "set_log_level" => ("", r#"{"level": "off"}"#),

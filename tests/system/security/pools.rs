@@ -19,7 +19,7 @@ async fn pool_that_the_caller_may_not_read_is_named_and_not_examined() -> Result
     let secured = Secured::start(&[]).await?;
     let [_, user, admin] = secured.http()?;
     secured.admin.create_topic(NewTopic::named("out")).await?;
-    let deploy = format!("function deploy f --from {TOPIC} --to out --jq . --env TOKEN=hunter2");
+    let deploy = format!("function deploy f --from {TOPIC} --to out --jq . --start end --env TOKEN=hunter2");
     login(&secured, "admin", &secured.files.admin_password()?).run(deploy.split(' '))?.expect_code(0)?;
     let doctor = || login(&secured, USER, PASSWORD).run(["doctor", "--output", "json"])?.json();
     let has_finding = |report: &Value| report["findings"].to_string().contains("function-no-worker");

@@ -59,8 +59,8 @@ pub(super) struct NewFunction {
     dead_letter_topic: Option<String>,
     /// Variables for the code. Every reader of the pool's topic sees them.
     env: Option<BTreeMap<String, String>>,
-    /// Where a new function starts: `beginning`, `end`, an offset, `-N`, a time or an age. The default is `end`, unless its group
-    /// already has offsets.
+    /// Where a new function starts: `beginning`, `end`, an offset, `-N`, a time or an age. It is required if the input has
+    /// records, unless the function's group already has offsets.
     start: Option<String>,
     /// With `false`, the request fails with 409 if the pool has a different function of this name. The default is `true`.
     replace: Option<bool>,
@@ -153,7 +153,7 @@ impl Deployment {
                 )));
             }
         }
-        if current.is_none() {
+        if current.is_none() && self.kept_partitions().await?.is_none() {
             self.start_offsets().await?;
         }
         let summary = input.topic.clone().unwrap_or_default();
@@ -219,9 +219,16 @@ impl Deployment {
     }
 
     async fn start_offsets(&self) -> Result<Vec<NewOffset>> {
-        let start = self.start.unwrap_or(Position::End);
+        let start = self.start.unwrap_or(Position::Beginning);
         let lookup = if let Position::Time(time_ms) = start { Target::Time(time_ms) } else { Target::End };
         let partitions = self.caller.offsets_for_reset(&self.request.from, lookup, None).await?;
+        if self.start.is_none() && partitions.iter().any(|offsets| offsets.log_start < offsets.high_watermark)
+        {
+            return Err(Problem::invalid(format!(
+                "topic {} already has records: set start to beginning to process them, or to end to skip them",
+                self.request.from
+            )));
+        }
         let changes = match reset::plan_start(start, partitions, self.caller.backend.now_ms()) {
             Ok(changes) => changes,
             Err(Rejection::ProbableTime(probable)) => {

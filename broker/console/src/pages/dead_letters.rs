@@ -202,7 +202,7 @@ impl Letters {
                     @else if self.before.is_some() { p.state { "This part of the topic has only other records." } }
                     @else { p.state { "There are no dead letters." } }
                     div.pager {
-                        span { "A letter is done once a redrive has retried it or given it up. It stays until retention deletes it." }
+                        span { "A letter is done once a redrive has retried it or given it up. It stays in the topic." }
                         @if let Some(before) = &self.before { a.button href={ (query) "before=" (before) } { "Older" } }
                     }
                 }

@@ -26,7 +26,7 @@ pub(super) fn new_function(caller: &Caller) -> Markup {
             (field("Name", "name", Kind::Required, ""))
             label { span { "Pool" } input name="pool" value=(DEFAULT_POOL) required autocomplete="off"; }
         }
-        div.pair { (field("Input topic", "from", Kind::Required, "")) (field("Start at", "start", Kind::Text, "end")) }
+        div.pair { (field("Input topic", "from", Kind::Required, "")) (field("Start at", "start", Kind::Text, "beginning or end")) }
         input type="hidden" name="new" value="true";
         (version_fields(&[], &FunctionCode::default(), "", ""))
     };

@@ -6,6 +6,7 @@ mod context;
 pub(crate) mod deletions;
 mod dispute;
 pub(crate) mod election;
+mod function_letters;
 mod group_config;
 pub(crate) mod leaderless;
 mod links;

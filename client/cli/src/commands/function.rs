@@ -21,7 +21,7 @@ use target::{Named, PoolArg};
 pub(crate) const EXAMPLES: &str = "\
 Examples:
   cairn function worker                                      run the functions; start one or more
-  cairn function deploy big --from orders --to big-orders --jq 'select(.amount > 100)'
+  cairn function deploy big --from orders --to big-orders --start end --jq 'select(.amount > 100)'
   cairn function deploy split --from orders --to eu,us --jq . --route .region
   cairn function deploy redact --from users --to clean --wasm redact.wasm --env MODE=strict
   echo '{\"amount\":150}' | cairn function test --jq .amount   try an expression without a cluster

@@ -1,6 +1,6 @@
 //! Writes the records of retried letters, and the position after those letters, in one transaction.
 
-use super::retry::Retry;
+use super::{marker, retry::Retry};
 use crate::{PoolError, records::Rejection};
 use cairn_client::{Client, GroupOffset, TransactionError, TransactionalProducer};
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub(super) struct Writer {
     bookmark: Bookmark,
     /// The most letters in the next transaction.
     letters: usize,
+    /// The last partition to which this writer has added its [marker].
+    marked_partition: Option<u32>,
 }
 
 impl Writer {
@@ -50,7 +52,21 @@ impl Writer {
         let mut producer = Box::pin(builder.transaction_timeout(TRANSACTION_TIMEOUT).build()).await?;
         let offsets = Box::pin(producer.fetch_group_offsets(&bookmark.group, &bookmark.topic)).await?;
         let stored = bookmark.select(offsets);
-        Ok((Self { producer, bookmark, letters: LETTERS_MAX }, stored))
+        Ok((Self { producer, bookmark, letters: LETTERS_MAX, marked_partition: None }, stored))
+    }
+
+    /// Writes the [marker] to a partition, once. It stores `position` first, so that a marker without a position means a lost one.
+    pub(super) async fn mark(&mut self, partition: u32, position: &[i64]) -> Result<(), PoolError> {
+        if self.marked_partition == Some(partition) {
+            return Ok(());
+        }
+        Box::pin(self.commit(&mut [], |_| position.to_vec())).await?;
+        let mut transaction = self.producer.begin();
+        transaction.send(marker::record(&self.bookmark.topic, partition, &self.bookmark.group)).await?;
+        transaction.flush().await?;
+        transaction.abort().await?;
+        self.marked_partition = Some(partition);
+        Ok(())
     }
 
     /// Commits some of the first `retries`, and returns their number. It is zero only if there are none. `position_after` returns

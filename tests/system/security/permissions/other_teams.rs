@@ -77,7 +77,7 @@ async fn function_redrive_checks_the_writers_of_its_letters_and_of_its_definitio
     let admin = &login(&secured, "admin", &secured.files.admin_password()?);
     write_originals(admin)?;
     run(admin, "cairn topic create out -p 1")?;
-    run(admin, "cairn function deploy f --from present --to out --jq .")?;
+    run(admin, "cairn function deploy f --from present --to out --jq . --start end")?;
     write_letters(&secured, "f-dead-letters", "cairn-function-f").await?;
     expect(admin, "cairn function redrive f", 1, "3 dead letters could not be processed")?;
     expect(admin, "cairn function redrive f --trust-copies", 1, "2 dead letters could not be processed")?;

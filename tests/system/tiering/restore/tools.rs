@@ -160,10 +160,7 @@ async fn function_without_its_definition_is_deployed_again_at_its_restored_offse
     let run = |on: &Tiered, script: &str| on.script(&directory, &format!("{FUNCTIONS}{script}"));
     let deploy = "cairn function deploy default --from in --to from-default --jq . 2>&1
         cairn function deploy explicit --from in --to from-explicit --jq . --start end 2>&1";
-    run(
-        &lost,
-        "cairn topic create in from-default from-explicit -p 1 -c remote.storage.enable=true; echo 0 | cairn produce in",
-    )?;
+    run(&lost, "cairn topic create in from-default from-explicit -p 1 -c remote.storage.enable=true")?;
     run(&lost, deploy)?;
     run(&lost, "seq 3 | cairn produce in; forget cairn-functions-default")?;
     let id = lost.lose().await?;

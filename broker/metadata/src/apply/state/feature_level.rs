@@ -227,6 +227,9 @@ impl ClusterState {
         if !current.allows(Feature::RecreatedTopics) {
             self.record_earlier_producers();
         }
+        if !current.allows(Feature::MetadataFormat7) && level.allows(Feature::MetadataFormat7) {
+            self.keep_function_letters();
+        }
         Ok(Outcome::Done)
     }
 

@@ -16,7 +16,7 @@ use crate::{
     support::{failure::Failure, session::Session, values},
 };
 use cairn_client::{Client, SchemaRegistry};
-use cairn_function::{Deployment, load_module, read_definitions};
+use cairn_function::{Deployment, PoolError, load_module, read_definitions};
 use cairn_pool::{DEFAULT_POOL, Definition, Pool, Spec};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,6 +88,15 @@ pub(super) async fn plan(
                 message: format!("function {}: {}", label(pool, &entry.name), failure.message),
                 ..failure
             })?);
+        }
+        for new in deployments.iter().filter(|new| !current.definitions.contains_key(&new.name)) {
+            // The run may yet create the input, and the deployment reports any other error.
+            if let Err(error @ PoolError::StartRequired(_)) =
+                Box::pin(new.check_start(client, values::now_ms())).await
+            {
+                let label = label(pool, &new.name);
+                plan.problems.push(format!("function {label}: {error}; set start to beginning or end"));
+            }
         }
         plan.add_pool(pool, current, deployments, prune);
     }

@@ -24,8 +24,8 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', required = true)]
     pub(crate) to: Vec<String>,
     /// Where a new function starts in each partition: beginning, end, an offset, -N for the last N records, an age such as 2h,
-    /// or a time. A new version continues at the committed offsets [default: the offsets of the function's group if it has any,
-    /// or else end]
+    /// or a time. A new version continues at the committed offsets [default: the offsets of the function's group; without
+    /// those, the option is required if the input has records]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse)]
     pub(crate) start: Option<Position>,
     /// What happens to a record that fails: dead-letter, skip or stop [default: dead-letter]
@@ -85,15 +85,11 @@ impl DeployArgs {
 /// Explains where a new function starts, if the user may expect another position.
 pub(crate) fn position_note(deployment: &Deployment, deployed: &Deployed) -> Option<String> {
     let group = cairn_pool::group(&deployment.pool, &deployment.name);
-    let is_new_at_end = deployed.effect == Effect::Created && deployment.start.is_none();
     let position = match (deployed.kept_offsets, deployed.has_restored_input) {
         (true, true) => format!(
             "continues at the offsets of group {group}; if those come from a restore, outputs near them may be missing or repeated"
         ),
         (true, false) => format!("continues at the offsets that group {group} already had"),
-        (false, true) if is_new_at_end => {
-            format!("skips the restored input, because group {group} has no offsets")
-        }
         (false, _) => return None,
     };
     Some(format!(

@@ -20,6 +20,8 @@ impl From<PoolError> for Failure {
             | PoolError::InvalidColumn(_)
             | PoolError::Code(cairn_sandbox::Error::Invalid(_)) => invalid(&message),
             PoolError::ProbableTime(probable) => position::time_as_offset("--start", &probable),
+            PoolError::StartRequired(_) => Self::usage(message)
+                .advise("add --start beginning to process those records, or --start end to skip them; a file has the key start"),
             PoolError::UnknownFunction(name) => Self::new(Exit::NotFound, message)
                 .advise("list a pool's functions with: cairn function list [--pool POOL]")
                 .detail("function", name),
@@ -32,7 +34,7 @@ impl From<PoolError> for Failure {
             }
             PoolError::NoDeadLetters(_) => Self::new(Exit::NotFound, message)
                 .advise("to keep failed records from now on, deploy the function with --on-error dead-letter"),
-            PoolError::UnknownRedrivePosition(_) => Self::failed(message)
+            PoolError::UnknownRedrivePosition(_) | PoolError::MissingRedrivePosition { .. } => Self::failed(message)
                 .advise("add --all to retry every dead letter in the topic; that can repeat outputs of earlier redrives"),
             PoolError::RestrictedTopic(_) => Self::failed(message).advise("review it with cairn function describe; to run it anyway, add --trust-definition"),
             PoolError::MirroredLetters(_) => Self::failed(message).advise(

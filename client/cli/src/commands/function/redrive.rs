@@ -5,6 +5,7 @@ use crate::support::{
     deleted_letters,
     failure::Failure,
     progress::Progress,
+    prompt,
     session::Session,
     table::{counted, printable},
     values::now_ms,
@@ -65,7 +66,14 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
             copies: args.trust_copies.unwrap_or_default(),
         },
     };
-    let opened = Box::pin(Redrive::open(&session.client, &options)).await;
+    let mut opened = Box::pin(Redrive::open(&session.client, &options)).await;
+    if let Err(error @ PoolError::MissingRedrivePosition { .. }) = &opened
+        && prompt::is_interactive()
+        && prompt::confirm(repeat_question(error)).await
+    {
+        let all = RedriveOptions { all: true, ..options.clone() };
+        opened = Box::pin(Redrive::open(&session.client, &all)).await;
+    }
     let mut redrive = opened.map_err(|error| explain(error, &options))?;
     let RedriveSummary { dead_letter_topic, deleted, .. } = redrive.summary();
     for range in deleted {
@@ -98,6 +106,10 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     );
     Err(Failure::failed(format!("{} could not be processed", counted(remaining, "dead letter")))
         .advise(advice))
+}
+
+fn repeat_question(error: &PoolError) -> String {
+    format!("{}\nRetry all dead letters, and so repeat those outputs? [y/N] ", printable(&error.to_string()))
 }
 
 fn text(summary: &RedriveSummary, is_dry_run: bool) -> String {
