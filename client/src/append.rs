@@ -284,10 +284,12 @@ fn rejection(code: ErrorCode, reason: String) -> ProduceError {
 }
 
 fn new_record(record: &Record) -> v1::NewRecord {
-    let headers = record.headers.iter().map(|(key, value)| v1::RecordHeader {
-        key: key.to_string(),
-        value: value.clone(),
-        ..Default::default()
+    let headers = record.headers.iter().map(|(key, value)| {
+        let header = v1::RecordHeader { value: value.clone(), ..Default::default() };
+        match str::from_utf8(key) {
+            Ok(key) => v1::RecordHeader { key: key.to_owned(), ..header },
+            Err(_) => v1::RecordHeader { raw_key: key.to_vec().into(), ..header },
+        }
     });
     v1::NewRecord {
         key: record.key.clone(),

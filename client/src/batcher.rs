@@ -93,7 +93,7 @@ impl Batcher {
         let value = record.value.as_deref();
         let bytes_max = limits.batch_bytes.min(limits.message_bytes_max);
         if let Some(batch) = &self.open {
-            let fits = batch.builder.bytes_with(timestamp_ms, key, value, headers.clone());
+            let fits = batch.builder.bytes_with_raw(timestamp_ms, key, value, headers.clone());
             if !fits.is_ok_and(|bytes| bytes <= bytes_max) {
                 self.close_open();
             }
@@ -103,7 +103,7 @@ impl Batcher {
             let mut builder = self.builder(limits);
             // Reject a record that does not fit in a batch of its own before changing any state.
             let batch_bytes = builder
-                .append_with(timestamp_ms, key, value, headers.clone())
+                .append_raw(timestamp_ms, key, value, headers.clone())
                 .map(|_| builder.estimated_bytes())
                 .map_err(|error| ProduceError::InvalidRecord { reason: error.to_string() })?;
             // The size of a compressed batch is checked later, when it is encoded.
@@ -122,7 +122,7 @@ impl Batcher {
         let Some(batch) = &mut self.open else { return Err(ProduceError::Closed) };
         let index = batch
             .builder
-            .append_with(timestamp_ms, key, value, headers)
+            .append_raw(timestamp_ms, key, value, headers)
             .map_err(|error| ProduceError::InvalidRecord { reason: error.to_string() })?;
         batch.reserved_bytes = batch.reserved_bytes.saturating_add(reserved_bytes);
         let position = BatchPosition { outcome: Arc::clone(&batch.outcome), index, opened };

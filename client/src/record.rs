@@ -1,6 +1,7 @@
 //! A record to send. Owned buffers are not copied until they are encoded into a batch.
 
 use bytes::Bytes;
+use cairn_proto::record::Header;
 use std::sync::Arc;
 
 /// A record to send, built with chained calls.
@@ -33,7 +34,7 @@ pub struct Record {
     pub(crate) timestamp_ms: Option<i64>,
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
-    pub(crate) headers: Vec<(Arc<str>, Option<Bytes>)>,
+    pub(crate) headers: Vec<(Arc<[u8]>, Option<Bytes>)>,
 }
 
 impl Record {
@@ -87,7 +88,7 @@ impl Record {
     /// Adds a header. Header order and duplicate keys are preserved.
     #[must_use]
     pub fn header(mut self, key: impl Into<Arc<str>>, value: impl Into<Bytes>) -> Self {
-        self.headers.push((key.into(), Some(value.into())));
+        self.headers.push((key.into().into(), Some(value.into())));
         self
     }
 
@@ -100,7 +101,14 @@ impl Record {
     /// Adds a header with a null value.
     #[must_use]
     pub fn null_header(mut self, key: impl Into<Arc<str>>) -> Self {
-        self.headers.push((key.into(), None));
+        self.headers.push((key.into().into(), None));
+        self
+    }
+
+    /// Adds a header of a consumed record as it is, even if its key is not UTF-8. A conditional append rejects such a key.
+    #[must_use]
+    pub fn raw_header(mut self, header: Header) -> Self {
+        self.headers.push((Arc::from(&*header.key), header.value));
         self
     }
 

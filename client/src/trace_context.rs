@@ -19,7 +19,7 @@ impl Record {
 
     /// Stores the current context, unless it has no span or the record already has a context.
     pub(crate) fn with_current_context(self) -> Self {
-        let has_context = || self.headers.iter().any(|(key, _)| &**key == "traceparent");
+        let has_context = || self.headers.iter().any(|(key, _)| **key == *b"traceparent");
         if !Context::map_current(Context::has_active_span) || has_context() {
             return self;
         }
@@ -31,9 +31,9 @@ struct HeaderWriter<'a>(&'a mut Record);
 
 impl Injector for HeaderWriter<'_> {
     fn set(&mut self, key: &str, value: String) {
-        self.0.headers.retain(|(existing, _)| &**existing != key);
+        self.0.headers.retain(|(existing, _)| &**existing != key.as_bytes());
         if !value.is_empty() {
-            self.0.headers.push((key.into(), Some(value.into())));
+            self.0.headers.push((key.as_bytes().into(), Some(value.into())));
         }
     }
 }

@@ -6,6 +6,7 @@ mod groups;
 mod isolation;
 mod losses;
 mod outages;
+mod schemas;
 mod security;
 mod state;
 

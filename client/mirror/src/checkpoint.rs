@@ -128,14 +128,6 @@ impl Checkpoint {
         self.stored_map = StoredMap::Invalid;
     }
 
-    /// Forgets where records were copied to, because the target has lost them.
-    pub(crate) fn forget_target(&mut self) {
-        self.map = OffsetMap::default();
-        self.stored_map = StoredMap::Invalid;
-        // Any earlier record may now be one that a group has not read.
-        self.target_end = 0;
-    }
-
     /// Returns the target offsets that may hold another producer's records, if a transaction's first record has offset
     /// `first`. The previous transaction's marker accounts for one offset.
     pub(crate) fn unexplained_before(&self, first: i64) -> Option<Range<i64>> {

@@ -5,6 +5,7 @@ use crate::{
     entry::Clusters,
     error::{Interruption, OnSide as _},
     translation::Ledger,
+    truncations::Truncations,
 };
 use cairn_client::Client;
 use parking_lot::Mutex;
@@ -30,6 +31,7 @@ pub(crate) struct Context {
     stop: watch::Receiver<bool>,
     /// Selected topics that are not copied, because they are copies of the target's topics.
     pub(crate) skipped: Mutex<BTreeSet<Arc<str>>>,
+    pub(crate) truncations: Truncations,
     pub(crate) translations: Mutex<Ledger>,
     /// Wakes the copier when there are translations to store.
     pub(crate) translated: Notify,
@@ -47,6 +49,7 @@ impl Context {
             report,
             stop,
             skipped: Mutex::default(),
+            truncations: Truncations::default(),
             translations: Mutex::default(),
             translated: Notify::new(),
             translating: Semaphore::new(1),

@@ -14,6 +14,7 @@ use crate::{
     groups,
     pacing::{RateLimiter, SizeLimit},
     reader::Reader,
+    schemas::SchemaCheck,
     source::{Listing, SourceTopic, TopicFailures},
     state::{Changes, State},
     store::{Names, Store},
@@ -189,11 +190,13 @@ impl Copier<'_> {
                     self.suspensions.release();
                     return Err(Interruption::Reconfigure);
                 },
+                () = context.truncations.noticed() => return Err(Interruption::Reconfigure),
                 () = sleep_until(retry_at.unwrap_or(ready_at)), if retry_at.is_some() => {
                     self.suspensions.release();
                     return Err(Interruption::Reconfigure);
                 }
                 () = next => {
+                    pipeline.schemas.expire(Instant::now());
                     let changes = self.refresh_if_due(&pipeline.routes, &pipeline.reader, steady_at).await?;
                     Box::pin(self.transfer(&mut pipeline, changes)).await?;
                 }
@@ -273,7 +276,7 @@ impl Copier<'_> {
             goal = Some(found);
         }
         let reader = Reader::start(context, &self.store.state, &routes).await?;
-        let pipeline = Pipeline { reader, routes, next: None, replaced_keys: Default::default() };
+        let pipeline = Pipeline { reader, routes, next: None, schemas: SchemaCheck::new(context) };
         Ok(Start { topics: listing.topics, pipeline, goal })
     }
 

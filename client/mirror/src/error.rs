@@ -59,9 +59,9 @@ pub enum MirrorError {
         /// The stored id of the source cluster.
         source_cluster: String,
     },
-    /// The target was restored, and the mirror cannot tell which source record its last copy belongs to.
+    /// The target was restored or truncated, and the mirror cannot tell which source record its last copy belongs to.
     #[error(
-        "{topic}/{partition}: the target was restored, and the original of its last copy (target offset {target_offset}) cannot be \
+        "{topic}/{partition}: the target was restored or truncated, and the original of its last copy (target offset {target_offset}) cannot be \
          identified on the source; the last position that is known to be copied is source offset {position}"
     )]
     PositionUnknown {

@@ -22,12 +22,10 @@ pub enum Event {
     TopicSkipped { topic: String, copy_of: String },
     /// The target differs from the source.
     Loss(Loss),
-    /// The target was restored with more or fewer copies than the stored position accounts for.
+    /// After a restore or a truncation, the target has more or fewer copies than the stored position accounts for.
     PositionRestored { topic: String, partition: u32, position: i64 },
     /// A target partition has records from another producer.
     PartitionShared { topic: String, partition: u32, target_offset: i64 },
-    /// A header's key is not UTF-8. The mirror reports the first such record of each topic.
-    HeaderKeyReplaced { topic: String, partition: u32, offset: i64 },
     /// The mirror cannot reach its end until a transaction on the source has ended.
     WaitingForTransaction { topic: String, partition: u32, offset: i64 },
     /// One topic or group failed and is being retried.
@@ -84,18 +82,13 @@ impl fmt::Display for Event {
             Self::PositionRestored { topic, partition, position } => {
                 write!(
                     f,
-                    "{topic}/{partition}: the restored target has the records before offset {position}; continuing there"
+                    "{topic}/{partition}: the target has the records before offset {position}; continuing there"
                 )
             }
             Self::PartitionShared { topic, partition, target_offset } => write!(
                 f,
                 "the copy of {topic}/{partition} has records from another producer; \
                  group offsets on the target will not advance past offset {target_offset}"
-            ),
-            Self::HeaderKeyReplaced { topic, partition, offset } => write!(
-                f,
-                "{topic}/{partition}: offset {offset} has a header key that is not UTF-8; \
-                 the copies of such keys have U+FFFD in place of the invalid bytes"
             ),
             Self::WaitingForTransaction { topic, partition, offset } => write!(
                 f,
@@ -138,7 +131,7 @@ pub enum LossCause {
     SourceTruncated,
     /// The source topic was deleted and created again.
     SourceRecreated,
-    /// The target lost records that were already copied.
+    /// The target lost records that were already copied, and an earlier release did not copy them again.
     TargetTruncated,
     /// The target topic was deleted.
     TargetRecreated,

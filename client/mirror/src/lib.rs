@@ -29,6 +29,7 @@ mod pacing;
 mod problem;
 mod reader;
 mod restored;
+mod schemas;
 #[doc(hidden)]
 pub mod settings;
 mod source;
@@ -39,6 +40,7 @@ mod suspension;
 mod target;
 mod transfer;
 mod translation;
+mod truncations;
 
 pub use error::{MirrorError, Side};
 pub use event::{Event, Loss, LossCause};
@@ -87,6 +89,7 @@ impl Mirror {
         tokio::select! {
             done = Box::pin(copier::run(&context, topics)) => done,
             never = Box::pin(source::watch(&context, publish)) => match never {},
+            never = Box::pin(restored::truncated::watch(&context)) => match never {},
             never = Box::pin(groups::run(&context)) => match never {},
             () = async { context.stopped().await; sleep(STOP_TIMEOUT).await } => Ok(()),
         }

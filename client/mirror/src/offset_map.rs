@@ -78,11 +78,6 @@ impl OffsetMap {
         Some(span.target + source.saturating_sub(span.source).clamp(0, span.count))
     }
 
-    /// Returns a source offset that is at or before those of all records that were copied to `target` or later.
-    pub(crate) fn source_before(&self, target: i64) -> i64 {
-        self.spans.iter().rev().find(|span| span.target <= target).map_or(0, |span| span.source)
-    }
-
     /// Returns the source and target offsets after the last known copy below the target offset `end`.
     pub(crate) fn last_copy_below(&self, end: i64) -> Option<(i64, i64)> {
         let span = self.spans.iter().rev().find(|span| span.target < end)?;
@@ -133,7 +128,6 @@ mod tests {
         let translated =
             |map: &OffsetMap| [0, 10, 14, 15, 19, 20, 24, 99].map(|at| map.translate(at).unwrap());
         assert_eq!(translated(&map), [0, 0, 4, 5, 5, 6, 10, 11]);
-        assert_eq!([map.source_before(5), map.source_before(7)], [10, 20]);
         map.truncate(13);
         assert_eq!(translated(&map), [0, 0, 3, 3, 3, 3, 3, 3]);
     }

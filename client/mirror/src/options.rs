@@ -49,6 +49,8 @@ pub struct Options {
     /// Whether to copy records again if the mirror cannot find its position in a restored target, or if an earlier release left a gap
     /// there. Otherwise it ends.
     pub accept_repeats: bool,
+    /// Whether to copy records whose schema ids name other schemas in the target's registry. Otherwise their topic stops.
+    pub ignore_schema_ids: bool,
     /// Whether the mirror ends once it has copied the records that existed at its start.
     pub exit_at_end: bool,
 }
@@ -124,6 +126,7 @@ mod tests {
             refresh_interval: Duration::ZERO,
             stop_on_loss: false,
             accept_repeats: false,
+            ignore_schema_ids: false,
             exit_at_end: false,
         }
     }

@@ -27,6 +27,8 @@ pub(crate) struct Route {
     pub(crate) needs_keys: bool,
     /// The source's `delete.retention.ms`.
     pub(crate) tombstone_retention_ms: u64,
+    /// How many elections with a possible loss each partition of the target has had.
+    pub(crate) loss_events: Vec<usize>,
     header: Option<(Arc<str>, Bytes)>,
     target_tag: Bytes,
 }
@@ -45,6 +47,7 @@ impl Route {
             message_bytes_max: settings::value(&target.configs, MESSAGE_BYTES_MAX).unwrap_or(usize::MAX),
             needs_keys: settings::is_compacted(&target.configs),
             tombstone_retention_ms: source.tombstone_retention_ms,
+            loss_events: target.partitions.iter().map(|partition| partition.loss_events.len()).collect(),
             header: adds_header.then(|| (HEADER.into(), tag(&source.id))),
             target_tag: tag(&target.summary.topic_id),
         }
@@ -57,23 +60,16 @@ impl Route {
         last.is_some_and(|header| header.key == HEADER.as_bytes() && header.value.as_ref() == Some(tag))
     }
 
-    /// Returns the copy of a record, or `None` if the record came from the target topic. The flag is set if a header's
-    /// key was not UTF-8.
-    pub(crate) fn copy(&self, record: ConsumedRecord) -> Option<(Record, bool)> {
+    /// Returns the copy of a record, or `None` if the record came from the target topic.
+    pub(crate) fn copy(&self, record: ConsumedRecord) -> Option<Record> {
         let mut copy = Record::to(Arc::clone(&self.target_topic))
             .partition(record.partition)
             .timestamp_ms(record.timestamp_ms);
-        let mut is_key_replaced = false;
         for header in &record.headers {
             if header.key == HEADER.as_bytes() && header.value.as_ref() == Some(&self.target_tag) {
                 return None;
             }
-            let key = String::from_utf8_lossy(&header.key);
-            is_key_replaced |= key.as_bytes() != header.key;
-            copy = match header.value {
-                Some(value) => copy.header(key, value),
-                None => copy.null_header(key),
-            };
+            copy = copy.raw_header(header);
         }
         if let Some((key, value)) = &self.header {
             copy = copy.header(Arc::clone(key), value.clone());
@@ -84,6 +80,6 @@ impl Route {
         if let Some(value) = record.value {
             copy = copy.value(value);
         }
-        Some((copy, is_key_replaced))
+        Some(copy)
     }
 }

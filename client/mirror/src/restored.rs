@@ -6,6 +6,7 @@
 
 mod legacy;
 mod search;
+pub(crate) mod truncated;
 
 use crate::{
     Event, Loss, LossCause, MirrorError,

@@ -56,7 +56,8 @@ pub(crate) async fn reconcile(
         let exists = existing.contains(&context.options.target_name(&topic.name));
         let prepared = async {
             let route = prepare(context, topic, state.topics.get(&*topic.name), exists).await?;
-            let corrections = Box::pin(restored::correct(context, state, topic, &route)).await?;
+            let mut corrections = Box::pin(restored::correct(context, state, topic, &route)).await?;
+            Box::pin(restored::truncated::correct(context, state, topic, &route, &mut corrections)).await?;
             Ok::<_, Interruption>((route, corrections))
         };
         (topic, prepared.await)

@@ -1,13 +1,14 @@
 //! Fills one transaction with records, and works out the checkpoints that belong to it.
 
 use crate::{
-    Event, Loss, LossCause,
+    Loss, LossCause,
     Side::{Source, Target},
     context::{Context, millis, unix_time},
     error::{ClientError as _, Interruption, OnSide as _},
     origin::Route,
     pacing::RateLimiter,
     reader::{self, Item, Reader},
+    schemas::SchemaCheck,
     settings::{self, MESSAGE_BYTES_MAX},
     state::{Changes, PartitionKey, State},
     target::{self, Routes},
@@ -40,8 +41,7 @@ pub(crate) struct Pipeline {
     pub(crate) routes: Routes,
     /// The rest of a run that did not fit in the previous transaction, or the item that starts the next one.
     pub(crate) next: Option<Item>,
-    /// The topics for which a replaced header key has been reported.
-    pub(crate) replaced_keys: BTreeSet<Arc<str>>,
+    pub(crate) schemas: SchemaCheck,
 }
 
 /// Records that have consecutive source offsets and are in one batch for the target.
@@ -161,7 +161,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
             let headers = record.headers.len() + 1;
             let has_key = record.key.is_some();
             position = offset + 1;
-            let Some((copy, is_key_replaced)) = route.copy(record) else {
+            let unchecked = pipeline.schemas.select(&record);
+            let Some(copy) = route.copy(record) else {
                 self.changes.returned_records += 1;
                 continue;
             };
@@ -169,12 +170,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 Box::pin(self.omit_keyless(&key, route, offset)).await.map_err(in_topic)?;
                 continue;
             }
-            if is_key_replaced && pipeline.replaced_keys.insert(Arc::clone(&key.0)) {
-                self.context.report(Event::HeaderKeyReplaced {
-                    topic: key.0.to_string(),
-                    partition: key.1,
-                    offset,
-                });
+            if let Some(record) = unchecked {
+                let check = pipeline.schemas.check(self.context, &record, &route.target_topic);
+                Box::pin(check).await.map_err(in_topic)?;
             }
             let batch_bytes = copy.payload_bytes() + headers * HEADER_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES;
             if batch_bytes > route.message_bytes_max {
@@ -288,9 +286,23 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if let Err(error) = self.transaction.flush().await {
             return Err(self.attribute(&error, None));
         }
-        let mut seen = BTreeSet::new();
+        let mut copies = Vec::new();
+        let mut is_truncated = false;
         for Sent { key, source, first } in std::mem::take(&mut self.sent) {
             let first = offset_of(first).await?;
+            // The abort hides a truncation, so each partition must be checked first.
+            if self.state.checkpoints.get(&key).is_some_and(|checkpoint| first < checkpoint.target_end) {
+                self.context.truncations.suspect(&key);
+                is_truncated = true;
+            }
+            copies.push((key, source, first));
+        }
+        if is_truncated {
+            // The lost records must precede these ones.
+            return Err(Interruption::Reconfigure);
+        }
+        let mut seen = BTreeSet::new();
+        for (key, source, first) in copies {
             if seen.insert(key.clone()) {
                 let route = routes.get(&key.0).ok_or(Interruption::Reconfigure)?;
                 Box::pin(self.check_first_offset(&key, route, first))
@@ -304,8 +316,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(self.changes)
     }
 
-    /// Finds out what happened to a target partition if the transaction's first record is not where the previous
-    /// transaction ended.
+    /// Finds out whether another producer has written to a target partition, if the transaction's first record is not where the
+    /// previous transaction ended.
     async fn check_first_offset(
         &mut self,
         key: &PartitionKey,
@@ -315,20 +327,6 @@ impl<'a, 'b> Transfer<'a, 'b> {
         let context = self.context;
         let topic = &*route.target_topic;
         target::check_id(context, &key.0, route).await?;
-        let checkpoint = self.changes.checkpoint(self.state, key);
-        if first < checkpoint.target_end {
-            let from = checkpoint.map.source_before(first);
-            let to = Some(self.state.position(key));
-            checkpoint.forget_target();
-            let loss = Loss {
-                topic: key.0.to_string(),
-                partition: key.1,
-                cause: LossCause::TargetTruncated,
-                from,
-                to,
-            };
-            self.changes.losses.push(context.accept(loss)?);
-        }
         let checkpoint = self.changes.checkpoint(self.state, key);
         if let Some(offsets) = checkpoint.unexplained_before(first)
             && target::has_records(context, topic, key.1, offsets).await?

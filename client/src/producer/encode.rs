@@ -6,7 +6,7 @@ use crate::{batcher::PendingBatch, config::DECOMPRESSED_BATCH_BYTES_MAX};
 use bytes::Bytes;
 use cairn_proto::record::{
     Batch, BatchBuilder, BatchError, BatchHeader, BatchOptions, DecompressLimit, HEADER_BYTES, Header,
-    HeaderRef, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, crc32c,
+    NO_PRODUCER_EPOCH, NO_PRODUCER_ID, crc32c,
 };
 use std::{mem, sync::Arc, time::Instant};
 
@@ -124,11 +124,8 @@ fn omit_from_batch(bytes: Bytes, omitted: &[i32]) -> Result<BatchBuilder, BatchE
             continue;
         }
         let headers: Vec<Header> = record.headers.iter().collect();
-        let headers: Vec<HeaderRef<'_>> = headers
-            .iter()
-            .map(|header| (header.key_str().unwrap_or_default(), header.value.as_deref()))
-            .collect();
-        rest.append(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers)?;
+        let headers = headers.iter().map(|header| (&*header.key, header.value.as_deref()));
+        rest.append_raw(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), headers)?;
     }
     Ok(rest)
 }

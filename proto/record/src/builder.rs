@@ -12,6 +12,10 @@ use bytes::Bytes;
 /// A borrowed record header: a key and a nullable value.
 pub type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
 
+fn raw(header: HeaderRef<'_>) -> (&[u8], Option<&[u8]>) {
+    (header.0.as_bytes(), header.1)
+}
+
 /// The batch-level settings of a new batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
@@ -90,6 +94,23 @@ impl BatchBuilder {
     where
         H: ExactSizeIterator<Item = HeaderRef<'h>> + Clone,
     {
+        self.append_raw(timestamp_ms, key, value, headers.map(raw))
+    }
+
+    /// Like [`append_with`](Self::append_with), but the header keys need not be UTF-8. Use it to copy a record.
+    ///
+    /// # Errors
+    /// The same as for `append`.
+    pub fn append_raw<'h, H>(
+        &mut self,
+        timestamp_ms: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: H,
+    ) -> Result<i32, BatchError>
+    where
+        H: ExactSizeIterator<Item = (&'h [u8], Option<&'h [u8]>)> + Clone,
+    {
         let layout = self.layout(timestamp_ms, key, value, headers.clone())?;
         if self.record_count == 0 {
             self.base_timestamp_ms = timestamp_ms;
@@ -103,7 +124,7 @@ impl BatchBuilder {
         put_nullable(out, value);
         put_varint(out, layout.header_count);
         for (header_key, header_value) in headers {
-            put_nullable(out, Some(header_key.as_bytes()));
+            put_nullable(out, Some(header_key));
             put_nullable(out, header_value);
         }
         self.max_timestamp_ms = self.max_timestamp_ms.max(timestamp_ms);
@@ -126,6 +147,23 @@ impl BatchBuilder {
     where
         H: ExactSizeIterator<Item = HeaderRef<'h>>,
     {
+        self.bytes_with_raw(timestamp_ms, key, value, headers.map(raw))
+    }
+
+    /// Like [`bytes_with`](Self::bytes_with), for [`append_raw`](Self::append_raw).
+    ///
+    /// # Errors
+    /// Fails if `append_raw` would reject the record.
+    pub fn bytes_with_raw<'h, H>(
+        &self,
+        timestamp_ms: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: H,
+    ) -> Result<usize, BatchError>
+    where
+        H: ExactSizeIterator<Item = (&'h [u8], Option<&'h [u8]>)>,
+    {
         self.layout(timestamp_ms, key, value, headers).map(|layout| layout.batch_bytes)
     }
 
@@ -137,7 +175,7 @@ impl BatchBuilder {
         headers: H,
     ) -> Result<Layout, BatchError>
     where
-        H: ExactSizeIterator<Item = HeaderRef<'h>>,
+        H: ExactSizeIterator<Item = (&'h [u8], Option<&'h [u8]>)>,
     {
         let base_timestamp_ms = if self.record_count == 0 { timestamp_ms } else { self.base_timestamp_ms };
         let timestamp_delta_ms = timestamp_ms
@@ -148,7 +186,7 @@ impl BatchBuilder {
         length = length.saturating_add(nullable_bytes(key)).saturating_add(nullable_bytes(value));
         length = length.saturating_add(length_bytes(header_count));
         for (header_key, header_value) in headers {
-            length = length.saturating_add(nullable_bytes(Some(header_key.as_bytes())));
+            length = length.saturating_add(nullable_bytes(Some(header_key)));
             length = length.saturating_add(nullable_bytes(header_value));
         }
         let batch_bytes = self.buffer.len().saturating_add(length_bytes(length)).saturating_add(length);

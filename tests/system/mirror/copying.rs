@@ -114,7 +114,7 @@ async fn two_mirrors_with_prefixes_create_a_bounded_number_of_topics() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn header_key_that_is_not_utf8_is_replaced_and_reported() -> Result<()> {
+async fn header_key_that_is_not_utf8_is_copied_unchanged() -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     let mut builder = cairn_proto::record::BatchBuilder::new(BatchOptions::default());
     builder.append(1, None, Some(b"value"), &[("k?", None)])?;
@@ -125,10 +125,9 @@ async fn header_key_that_is_not_utf8_is_replaced_and_reported() -> Result<()> {
     let channel = wire::channel(&source.cluster.addresses()[0]).await?;
     wire::produce(&channel, wire::produce_request(1, wire::topic_id(&channel, "t").await?, batch.into()))
         .await?;
-    let mirror = source.copy_to(&target, "t --no-origin-header", 0).await?;
-    assert_eq!(mirror.events("header_key_replaced")[0]["offset"], 0);
+    source.copy_to(&target, "t --no-origin-header", 0).await?;
     let copy = read_all(&target.client, "t").await?;
-    assert_eq!(Vec::from_iter(copy[0].headers.iter().map(|header| header.key)), ["k\u{fffd}"]);
+    assert_eq!(Vec::from_iter(copy[0].headers.iter().map(|header| header.key)), [&b"k\xff"[..]]);
     Ok(())
 }
 

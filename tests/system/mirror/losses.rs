@@ -144,7 +144,25 @@ async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_diverg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn target_that_lost_copied_records_is_reported() -> Result<()> {
+async fn records_that_the_target_lost_are_copied_again_before_newer_ones() -> Result<()> {
+    let (source, target) = lose_copies(None).await?;
+    write(&source.client, "t", 200..210, 10).await?;
+    let mirror = source.copy_to(&target, "t --stop-on-loss", 0).await?;
+    assert_eq!(mirror.events("position_restored")[0]["position"], 100);
+    source.copy_to(&target, "t --stop-on-loss", 0).await?;
+    expect_numbers(&target, &[0..100, 100..210]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_the_target_lost_are_copied_again_although_aborted_ones_have_their_offsets() -> Result<()>
+{
+    let (source, target) = lose_copies(Some(300)).await?;
+    source.copy_to(&target, "t", 0).await?;
+    expect_numbers(&target, &[0..100, 100..200]).await
+}
+
+/// Copies 200 records to a target that then loses the second half, and gets `aborted` other records.
+async fn lose_copies(aborted: Option<u64>) -> Result<(Site, Site)> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;
     source.client.admin().create_topic(NewTopic::named("t")).await?;
@@ -157,9 +175,16 @@ async fn target_that_lost_copied_records_is_reported() -> Result<()> {
     source.copy_to(&target, "t", 0).await?;
     read_all(&target.client, "t").await?;
     elect_unclean(&mut target, leader, follower).await?;
-    write(&source.client, "t", 200..210, 10).await?;
-    assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["target_truncated", 100, 200]]));
-    expect_numbers(&target, &[0..100, 200..210]).await
+    if let Some(count) = aborted {
+        let mut producer = target.client.producer().transactional("other").build().await?;
+        let mut transaction = producer.begin();
+        for number in 0..count {
+            transaction.send(numbered("t", 1000 + number, 10)).await?;
+        }
+        transaction.flush().await?;
+        transaction.abort().await?;
+    }
+    Ok((source, target))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

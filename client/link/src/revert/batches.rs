@@ -45,9 +45,8 @@ pub(super) fn build(at: &Returned, records: &[Record], bytes_max: usize) -> Resu
     });
     for record in records {
         let headers: Vec<_> = record.headers.iter().collect();
-        let keys: Vec<_> = headers.iter().map(|header| String::from_utf8_lossy(&header.key)).collect();
-        let headers = keys.iter().zip(&headers).map(|(key, header)| (&**key, header.value.as_deref()));
-        builder.append_with(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), headers)?;
+        let headers = headers.iter().map(|header| (&*header.key, header.value.as_deref()));
+        builder.append_raw(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), headers)?;
     }
     Batch::parse(builder.finish_smallest()?)
 }

@@ -32,8 +32,8 @@ pub(super) async fn has_copied_since(
     Ok(target_end <= look_up(context, Target, &route.target_topic, key.1, OffsetAt::Latest).await?)
 }
 
-/// Moves back to the restored `end` each group that the earlier release has since moved past it, by an outdated offset map. The
-/// group would skip the records that get those offsets.
+/// Moves back to `end` each group that an outdated offset map has moved past it. The group would skip the records that get those
+/// offsets.
 pub(super) async fn cap_groups(
     context: &Context,
     key: &PartitionKey,

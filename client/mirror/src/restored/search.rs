@@ -51,6 +51,25 @@ impl Search<'_> {
         Ok(tail)
     }
 
+    /// Returns whether the target has a committed copy at this stable offset, or retention or compaction may have removed one.
+    pub(super) async fn has_copy_at(&self, offset: i64) -> Result<bool, Interruption> {
+        if self.look_up(Target, OffsetAt::Earliest).await? > Some(offset) {
+            return Ok(true);
+        }
+        let topic = self.topic(Target);
+        let consumer = self.context.target.consumer().assign(topic, [self.key.1]);
+        let mut consumer =
+            Box::pin(consumer.from(StartAt::Offset(offset)).buffer_bytes(1).build()).await.on(Target)?;
+        let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
+            return Err(Interruption::Retry(format!("target: timed out reading {topic}/{}", self.key.1)));
+        };
+        let mut run = run.on(Target)?;
+        let is_compacted = run.compacted_from().is_some_and(|from| from <= offset);
+        let record = run.next().transpose().on(Target)?;
+        Ok(is_compacted
+            || record.is_some_and(|record| record.offset == offset && self.route.is_copy(&record)))
+    }
+
     /// Returns the source offset of a copy's original, or `None` if the source lacks it or it is ambiguous.
     pub(super) async fn find_original(&self, copy: &ConsumedRecord) -> Result<Option<i64>, Interruption> {
         let is_equal = |record: &ConsumedRecord| {
@@ -101,7 +120,7 @@ impl Search<'_> {
         if side == Source { &self.key.0 } else { &self.route.target_topic }
     }
 
-    async fn look_up(&self, side: Side, at: OffsetAt) -> Result<Option<i64>, Interruption> {
+    pub(super) async fn look_up(&self, side: Side, at: OffsetAt) -> Result<Option<i64>, Interruption> {
         let admin = self.context.client(side).admin();
         let found = Box::pin(admin.list_offsets(self.topic(side), &[self.key.1], at)).await.on(side)?;
         Ok(found.first().and_then(|found| found.offset))

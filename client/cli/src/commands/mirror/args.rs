@@ -78,9 +78,12 @@ pub(crate) struct MirrorArgs {
     /// Exit with code 1 when records were deleted or lost, instead of reporting them and continuing
     #[arg(long)]
     stop_on_loss: bool,
-    /// If the end of a restored target's copy cannot be found on the source, or an earlier release left a gap in it, continue from an earlier position
+    /// If the end of a restored or truncated copy cannot be found on the source, or an earlier release left a gap in it, continue from an earlier position
     #[arg(long)]
     accept_repeats: bool,
+    /// Copy records although their schema ids name other schemas on the target; only if consumers use the source's registry
+    #[arg(long)]
+    ignore_schema_ids: bool,
     /// Exit after copying the records that exist at the start
     #[arg(short, long)]
     exit_at_end: bool,
@@ -184,6 +187,7 @@ impl MirrorArgs {
             refresh_interval: self.refresh_interval.0,
             stop_on_loss: self.stop_on_loss,
             accept_repeats: self.accept_repeats,
+            ignore_schema_ids: self.ignore_schema_ids,
             exit_at_end: self.exit_at_end,
         })
     }
