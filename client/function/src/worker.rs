@@ -33,6 +33,7 @@ mod event;
 mod failure;
 mod function;
 mod health;
+mod history;
 mod monitor;
 mod policy;
 mod probe;

@@ -125,10 +125,24 @@ impl<'a> Transaction<'a> {
         consumer: &GroupConsumer,
         unprocessed: &[&ConsumedRecord],
     ) -> Result<(), TransactionError> {
+        self.commit_offsets_with_metadata(consumer, unprocessed, |_, _| String::new()).await
+    }
+
+    /// Like [`commit_offsets_before`](Self::commit_offsets_before). `metadata` returns the string to store with the offset of a topic's
+    /// partition, of at most 4,096 bytes.
+    ///
+    /// # Errors
+    /// The same as for `commit_offsets`.
+    pub async fn commit_offsets_with_metadata(
+        &mut self,
+        consumer: &GroupConsumer,
+        unprocessed: &[&ConsumedRecord],
+        metadata: impl Fn(&str, u32) -> String,
+    ) -> Result<(), TransactionError> {
         self.check().await?;
         self.failure =
             Some(TransactionError::Aborted { reason: "`commit_offsets` was cancelled".to_owned() });
-        match self.add_offsets(consumer, unprocessed).await {
+        match self.add_offsets(consumer, unprocessed, metadata).await {
             Ok(()) => {
                 self.failure = None;
                 Ok(())
@@ -186,9 +200,14 @@ impl<'a> Transaction<'a> {
         &mut self,
         consumer: &GroupConsumer,
         unprocessed: &[&ConsumedRecord],
+        metadata: impl Fn(&str, u32) -> String,
     ) -> Result<(), TransactionError> {
         let offsets = consumer.consumed_offsets(unprocessed)?;
-        self.send_offsets(offsets.coordinator(), offsets.requests()).await?;
+        let mut requests = offsets.requests();
+        for offset in requests.iter_mut().flat_map(|request| &mut request.offsets) {
+            offset.metadata = metadata(&offset.topic, offset.partition);
+        }
+        self.send_offsets(offsets.coordinator(), requests).await?;
         self.owner.offsets.push(offsets);
         Ok(())
     }

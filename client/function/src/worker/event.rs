@@ -48,7 +48,7 @@ pub enum EventKind {
     Recovered,
     /// Input was deleted before a function read it.
     Loss,
-    /// A function continues at offsets from a restore, which its restored outputs may not match.
+    /// A function continues after a restore, and may repeat outputs.
     Restored,
     /// The worker cannot use one of its pool's topics, and retries.
     Retrying,

@@ -6,7 +6,7 @@ use super::{
     failure::{Cause, Failure},
     statuses::Statuses,
 };
-use cairn_client::Client;
+use cairn_client::{Client, GroupError, GroupOffset};
 use cairn_pool::{DEFINITIONS_PARTITION, Definition, Status, WorkerState, definitions_topic};
 use std::{
     sync::Arc,
@@ -113,6 +113,17 @@ impl Function {
         let described = self.shared.client.admin().describe_topic(&self.definition.spec.input).await;
         let described = described.map_err(|error| Failure::cannot("read the input topic", &error))?;
         Ok(described.summary.topic_id != self.definition.input_topic_id)
+    }
+
+    /// Returns the group's offsets in the input. Fails if the group does not exist.
+    pub(super) async fn stored_offsets(&self) -> Result<Vec<GroupOffset>, Failure> {
+        let mut offsets = match self.shared.client.admin().describe_group(&self.group).await {
+            Ok(group) => group.offsets,
+            Err(GroupError::Unknown { .. }) => return Err(self.offsets_missing()),
+            Err(error) => return Err(Failure::cannot("describe the function's group", &error)),
+        };
+        offsets.retain(|entry| entry.topic == self.definition.spec.input);
+        Ok(offsets)
     }
 
     /// Returns the failure of a function whose position is unknown.

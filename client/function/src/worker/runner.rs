@@ -16,7 +16,7 @@ use super::{
     session::Session,
 };
 use crate::load_module;
-use cairn_client::{GroupConsumer, GroupError, OffsetReset};
+use cairn_client::{GroupConsumer, OffsetReset};
 use cairn_pool::WorkerState;
 use cairn_sandbox::{Sandbox, Spec};
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
@@ -135,7 +135,7 @@ async fn prepare(
     };
     let cluster = function.shared.client.admin().routed_cluster_id();
     if cluster != *checked_cluster {
-        restored::warn(function, &offsets).await?;
+        Box::pin(restored::rewind(function)).await?;
         *checked_cluster = cluster;
     }
     Ok((spec.clone(), join(function).await?))
@@ -145,14 +145,9 @@ async fn prepare(
 ///
 /// Expiry deletes the whole group. A group that exists without offsets for a recreated topic has therefore not read it yet.
 async fn committed_offsets(function: &Function) -> Result<BTreeMap<u32, i64>, Failure> {
-    let admin = function.shared.client.admin();
     let definition = &function.definition;
     let is_recreated = function.is_input_recreated().await?;
-    let offsets = match admin.describe_group(&function.group).await {
-        Ok(group) => group.offsets.into_iter().filter(|entry| entry.topic == definition.spec.input),
-        Err(GroupError::Unknown { .. }) => return Err(function.offsets_missing()),
-        Err(error) => return Err(Failure::cannot("describe the function's group", &error)),
-    };
+    let offsets = function.stored_offsets().await?.into_iter();
     let offsets: BTreeMap<u32, i64> = offsets.map(|entry| (entry.partition, entry.offset)).collect();
     let is_complete = (0..definition.input_partitions).all(|partition| offsets.contains_key(&partition));
     if is_complete || is_recreated { Ok(offsets) } else { Err(function.offsets_missing()) }

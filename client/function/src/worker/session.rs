@@ -197,7 +197,8 @@ impl<'a, 'f> Session<'a, 'f> {
             };
             match event {
                 None | Some(Ok(GroupEvent::Record(_))) => {}
-                Some(Ok(GroupEvent::Assigned(_))) => {
+                Some(Ok(GroupEvent::Assigned(partitions))) => {
+                    self.writer.on_assigned(&partitions).await?;
                     // A stalled worker may have missed a pause, or a deletion and a new function of the same name.
                     self.function.confirm_current().await?;
                     self.report_partitions(&[]);

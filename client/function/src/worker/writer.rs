@@ -1,14 +1,18 @@
-//! Writes outcomes and the offsets of their inputs in one transaction.
+//! Writes outcomes and the offsets of their inputs in one transaction. Each offset carries its partition's [`History`].
 
 use super::{
     failure::Failure,
     function::Function,
     health::Health,
+    history::{Ends, History},
     window::{Inputs, Outcome},
 };
 use crate::records::{Rejection, output_record};
-use cairn_client::{GroupConsumer, TransactionError, TransactionalProducer};
-use std::{sync::Arc, time::Duration};
+use cairn_client::{
+    Delivered, Delivery, GroupConsumer, GroupPartition, TransactionError, TransactionalProducer,
+};
+use futures_util::FutureExt as _;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::yield_now, time::sleep};
 
 /// The writer yields after this many records, so that the caller can keep the sandbox's pipes moving.
@@ -50,13 +54,31 @@ pub(super) struct Writer<'a> {
     outputs: Vec<Arc<str>>,
     dead_letters: Option<Arc<str>>,
     producer: Option<TransactionalProducer>,
+    /// The committed history of each input partition that was assigned.
+    histories: BTreeMap<u32, History>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(function: &'a Function) -> Self {
         let spec = &function.definition.spec;
         let outputs = spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
-        Self { function, outputs, dead_letters: spec.dead_letters().map(Arc::from), producer: None }
+        Self {
+            function,
+            outputs,
+            dead_letters: spec.dead_letters().map(Arc::from),
+            producer: None,
+            histories: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the histories of new partitions. The consumer assigns a partition only once its offset is stable.
+    pub(super) async fn on_assigned(&mut self, partitions: &[GroupPartition]) -> Result<(), Failure> {
+        let offsets = self.function.stored_offsets().await?;
+        for GroupPartition { partition, .. } in partitions {
+            let stored = offsets.iter().find(|entry| entry.partition == *partition);
+            self.histories.insert(*partition, History::decode(stored.map_or("", |entry| &entry.metadata)));
+        }
+        Ok(())
     }
 
     /// Commits `outcomes`, which belong to the first of the `inputs`. Retries until the result is known.
@@ -71,7 +93,9 @@ impl<'a> Writer<'a> {
             Some(producer) => producer,
             None => health.watch(Box::pin(self.start_producer())).await?,
         };
-        let mut result = health.watch(Box::pin(self.write(&mut producer, consumer, inputs, outcomes))).await;
+        let mut changed = BTreeMap::new();
+        let write = self.write(&mut producer, consumer, inputs, outcomes, &mut changed);
+        let mut result = health.watch(Box::pin(write)).await;
         while let Err(TransactionError::OutcomeUnknown { reason }) = &result {
             health.report(Failure::cannot("confirm a commit", reason));
             sleep(COMMIT_RETRY_INTERVAL).await;
@@ -80,7 +104,9 @@ impl<'a> Writer<'a> {
         if !matches!(result, Err(TransactionError::Fenced { .. })) {
             self.producer = Some(producer);
         }
-        Ok(result?)
+        result?;
+        self.histories.extend(changed);
+        Ok(())
     }
 
     /// Stops the producer, after the abort of its last transaction.
@@ -103,15 +129,19 @@ impl<'a> Writer<'a> {
             .await
     }
 
+    /// Puts the histories that the transaction changes into `changed`.
     async fn write(
         &self,
         producer: &mut TransactionalProducer,
         consumer: &GroupConsumer,
         inputs: &Inputs,
         outcomes: &[Outcome],
+        changed: &mut BTreeMap<u32, History>,
     ) -> Result<(), TransactionError> {
         let mut transaction = producer.begin();
         let mut sent = 0_usize;
+        // The first input offset with an output, and the deliveries, of each input partition.
+        let mut spans: BTreeMap<u32, (i64, Vec<Delivery>)> = BTreeMap::new();
         for (input, outcome) in inputs.records().iter().zip(outcomes) {
             let outputs = outcome
                 .iter()
@@ -120,16 +150,49 @@ impl<'a> Writer<'a> {
             let failed = outcome.as_ref().err().zip(self.dead_letters.as_ref());
             let letter = failed.map(|(failed, topic)| failed.dead_letter(topic, input, &self.function.group));
             for record in outputs.chain(letter) {
-                transaction.send(record).await?;
+                let delivery = transaction.send_with_delivery(record).await?;
+                let (_, deliveries) = spans.entry(input.partition).or_insert((input.offset, Vec::new()));
+                deliveries.pop_if(|last| last.shares_batch_with(&delivery));
+                deliveries.push(delivery);
                 sent += 1;
                 if sent.is_multiple_of(RECORDS_PER_YIELD) {
                     yield_now().await;
                 }
             }
         }
-        transaction.commit_offsets_before(consumer, &inputs.first_after(outcomes.len())).await?;
+        transaction.flush().await?;
+        let cluster = self.function.shared.client.admin().routed_cluster_id().unwrap_or_default();
+        let committed = |partition: u32| self.histories.get(&partition).cloned().unwrap_or_default();
+        let mut encoded = BTreeMap::new();
+        for (partition, (from, deliveries)) in spans {
+            let mut history = committed(partition);
+            history.add(from, ends_of(deliveries));
+            encoded.insert(partition, history.encode(&cluster));
+            changed.insert(partition, history);
+        }
+        let metadata = |_: &str, partition: u32| {
+            encoded.get(&partition).cloned().unwrap_or_else(|| committed(partition).encode(&cluster))
+        };
+        transaction
+            .commit_offsets_with_metadata(consumer, &inputs.first_after(outcomes.len()), metadata)
+            .await?;
         transaction.commit().await
     }
+}
+
+/// Returns where these outputs end. A flush must have succeeded since they were sent.
+fn ends_of(deliveries: Vec<Delivery>) -> Ends {
+    let mut last = BTreeMap::new();
+    for delivery in deliveries {
+        if let Some(Ok(Delivered { topic, partition, offset, .. })) = delivery.now_or_never() {
+            last.insert((topic, partition), offset);
+        }
+    }
+    let mut ends = Ends::new();
+    for ((topic, partition), offset) in last {
+        ends.entry(topic.to_string()).or_default().insert(partition, offset + 1);
+    }
+    ends
 }
 
 #[cfg(test)]

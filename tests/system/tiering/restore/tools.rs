@@ -176,6 +176,44 @@ async fn function_without_its_definition_is_deployed_again_at_its_restored_offse
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_its_outputs() -> Result<()> {
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    let directory = lost.fixture.path().to_owned();
+    let run = |on: &Tiered, script: &str| on.script(&directory, &format!("{FUNCTIONS}{script}"));
+    let expect = async |on: &Tiered, outputs: &str| {
+        let poll = async || {
+            let found = run(on, "values behind; values whole; values unsaved")?;
+            ensure!(found == format!("{outputs}\n").repeat(3), "{found}");
+            Ok(Some(()))
+        };
+        eventually(outputs, poll).await
+    };
+    let setup = "cairn topic create in behind whole -p 1 -c remote.storage.enable=true; cairn topic create unsaved -p 1
+        echo 0 | cairn produce in
+        for name in behind whole unsaved; do cairn function deploy $name --from in --to $name --jq . --start end; done
+        seq 2 | cairn produce in";
+    run(&lost, setup)?;
+    let worker = Background::start(&lost.cairn(), "function worker")?;
+    expect(&lost, "1 2").await?;
+    drop(worker);
+    lost.wait_all_stored().await?;
+    // The next worker continues the first one's history.
+    run(&lost, "freeze behind; seq 3 4 | cairn produce in")?;
+    let worker = Background::start(&lost.cairn(), "function worker")?;
+    expect(&lost, "1 2 3 4").await?;
+    drop(worker);
+    let id = lost.lose().await?;
+
+    let new = lost.successor(&id).await?;
+    let worker = Background::start(&new.cairn(), "function worker")?;
+    expect(&new, "1 2 3 4").await?;
+    drop(worker);
+    run(&new, "echo 5 | cairn produce in")?;
+    let _worker = Background::start(&new.cairn(), "function worker")?;
+    expect(&new, "1 2 3 4 5").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn table_continues_at_the_restored_end_once_the_cluster_has_replaced_the_original() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     let lake = tempfile::tempdir()?;

@@ -87,7 +87,7 @@ pub(crate) fn position_note(deployment: &Deployment, deployed: &Deployed) -> Opt
     let group = cairn_pool::group(&deployment.pool, &deployment.name);
     let position = match (deployed.kept_offsets, deployed.has_restored_input) {
         (true, true) => format!(
-            "continues at the offsets of group {group}; if those come from a restore, outputs near them may be missing or repeated"
+            "continues at the offsets of group {group}; if those come from a restore, outputs near them may be repeated"
         ),
         (true, false) => format!("continues at the offsets that group {group} already had"),
         (false, _) => return None,
