@@ -154,7 +154,7 @@ class Drills:
         primary.run("topic create orders invoices --partitions 2 --config retention.ms=-1 --config segment.ms=1000")
         primary.run("topic create jobs archive --partitions 1")
         primary.run("topic create prices --partitions 1 --config cleanup.policy=compact")
-        primary.run("queue config packers --set share.auto.offset.reset=earliest --dead-letter-topic jobs.dead")
+        primary.run("queue config packers --dead-letter-topic jobs.dead")
         primary.run(f"topic alter orders {TIERED}")
         self.deploy_billing(primary)
         module = self.scratch / "copy.wasm"

@@ -15,8 +15,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let group = arguments.next().ok_or(usage)?;
     let count: u64 = arguments.next().map_or(Ok(u64::MAX), |count| count.parse())?;
     let client = Client::connect(address).await?;
-    // Without this setting, a new queue skips the records that already exist.
-    client.admin().alter_queue_settings(&group, &[("share.auto.offset.reset", "earliest")], &[]).await?;
     let mut queue = client.queue(group).topics([topic]).build().await?;
     let mut out = std::io::stdout();
     for _ in 0..count {

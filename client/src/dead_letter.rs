@@ -3,7 +3,7 @@
 
 pub use cairn_proto::dead_letter::{
     Content, Deleted, HEADER_PREFIX, MIRROR_HEADER, Origin, Original, REDRIVE_GROUP_SUFFIX, TrustedCopies,
-    added_name, added_value, belongs_to, is_copied, remove_mirror_headers, unsent_offsets,
+    added_name, added_value, belongs_to, is_copied, remove_mirror_headers,
 };
 
 use crate::{ConsumedRecord, Header, Record, single_record::Stored};

@@ -53,8 +53,6 @@ pub mod dead_letter;
 pub mod epochs;
 mod error;
 mod error_text;
-#[doc(hidden)]
-pub mod group_lock;
 mod hedge;
 pub mod link;
 mod partitioner;
@@ -95,6 +93,7 @@ pub use admin::{
     BalancerStatus, BrokerUsage, Change, GroupSettingsList, PlannedBroker, PlannedMove, RebalancePlan,
     ThrottleRates, Validation,
 };
+pub use admin::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
 pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use admin::{RecordDeletion, SettingsChange};
 pub use admin::{

@@ -66,6 +66,8 @@ instances:
       - queue_oldest_record_seconds
       - queue_record_failures_max
       - queue_dead_records
+      - queue_dead_jobs
+      - queue_full_partitions
       # Process
       - process_cpu_seconds
       - process_resident_memory_bytes

@@ -347,6 +347,8 @@ tests:
       - {series: 'cairn_queue_record_failures_max{job="cairn", cairn_cluster="a", instance="b1", group="restarted", topic="t"}', values: 2x30}
       - {series: 'cairn_queue_dead_records_total{job="cairn", cairn_cluster="a", instance="b1", group="dying", topic="t"}', values: 7x7 8x22}
       - {series: 'cairn_queue_dead_records_total{job="cairn", cairn_cluster="a", instance="b1", group="empty", topic="t"}', values: 7x30}
+      - {series: 'cairn_queue_dead_jobs{job="cairn", cairn_cluster="a", instance="b1", group="dying", topic="t"}', values: 0x7 1x22}
+      - {series: 'cairn_queue_full_partitions{job="cairn", cairn_cluster="a", instance="b1", group="dying", topic="t"}', values: 0x20 1x9}
       - {series: 'cairn_queue_pending_dead_letters{job="cairn", cairn_cluster="a", instance="b1", group="blocked", topic="t"}', values: 1x30}
       - {series: 'cairn_queue_lost_records_total{job="cairn", cairn_cluster="a", instance="b1", group="slow", topic="t"}', values: 0x7 5x22}
     promql_expr_test:
@@ -368,6 +370,8 @@ tests:
           - {labels: '{alertname="CairnRecordFailing", cairn_cluster="a", group="failing", topic="t"}', value: 1}
           - {labels: '{alertname="CairnDeadLettersBlocked", cairn_cluster="a", group="blocked"}', value: 1}
           - {labels: '{alertname="CairnQueueRecordsLost", cairn_cluster="a", group="slow", topic="t"}', value: 1}
+          - {labels: '{alertname="CairnDeadJobs", cairn_cluster="a", group="dying"}', value: 1}
+          - {labels: '{alertname="CairnDeadJobsFull", cairn_cluster="a", group="dying", topic="t"}', value: 1}
 
   - name: continuous rebalances alert, and one deployment does not
     interval: 1m

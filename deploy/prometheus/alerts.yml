@@ -422,6 +422,24 @@ groups:
           summary: "Queue {{ $labels.group }} has given up on records in the last 15 minutes"
           runbook: docs/operate/runbook.md#dead-letters-growing
 
+      - alert: CairnDeadJobs
+        expr: sum by (cairn_cluster, group) (max by (cairn_cluster, group, topic) (cairn_queue_dead_jobs)) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.group }} has {{ $value }} dead jobs, which wait for a redrive"
+          runbook: docs/operate/runbook.md#dead-jobs
+
+      - alert: CairnDeadJobsFull
+        expr: max by (cairn_cluster, group, topic) (cairn_queue_full_partitions) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.group }} has no room for more dead jobs, and delivers no new records of topic {{ $labels.topic }}"
+          runbook: docs/operate/runbook.md#dead-jobs-full
+
       - alert: CairnDeadLettersBlocked
         expr: max by (cairn_cluster, group) (cairn_queue_pending_dead_letters) > 0
         for: 10m

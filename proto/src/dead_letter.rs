@@ -2,12 +2,9 @@
 //!
 //! A letter's headers are those copied from its record, then the added ones, then one from each mirror that it has passed.
 //!
-//! Any writer of the dead-letter topic can make up a letter. If one of them may not write the redrive's target, the redrive
+//! Any writer of the dead-letter topic can make up a letter. If one of them may not write a function's outputs, its redrive
 //! [compares](Content::verify) each copy with its original. Letters have no signature, which another cluster could not verify after a
 //! failover.
-
-mod progress;
-pub mod redrive;
 
 use bytes::Bytes;
 use cairn_record::{Header, Headers};
@@ -17,16 +14,9 @@ use std::{ops::Range, str::FromStr};
 pub const HEADER_PREFIX: &str = "__dlq.errors.";
 /// The header that a mirror appends to each copy.
 pub const MIRROR_HEADER: &str = "cairn-via";
-/// Follows a queue's name in the name of the group that stores its redrives' position. Brokers never let such a group expire.
+/// Ends the name of a group that stores a position in a dead-letter topic: that of a function's redrives, or of a queue's before
+/// feature level 6. Brokers never let such a group expire.
 pub const REDRIVE_GROUP_SUFFIX: &str = ".redrive";
-/// Starts the metadata of that position, if it lists the offsets of letters that could not be sent. Commas separate them.
-pub const UNSENT_PREFIX: &str = "unsent:";
-
-/// Returns the offsets of the unsent letters that the metadata of a queue's redrive position lists.
-pub fn unsent_offsets(metadata: &str) -> impl Iterator<Item = i64> {
-    let offsets = metadata.strip_prefix(UNSENT_PREFIX).unwrap_or_default().split(',');
-    offsets.filter_map(|offset| offset.parse().ok())
-}
 
 /// Offsets of a dead-letter topic that were deleted before a redrive had read them. They may have held only transaction markers, or
 /// the letters of other queues and functions.
@@ -157,12 +147,6 @@ impl Content {
         Err(format!(
             "topic '{topic}' has {contradiction} at its offset, so the letter may be forged; if a mirror or a restore has changed the offsets, run the command with --trust-copies=all"
         ))
-    }
-
-    fn bytes(&self) -> usize {
-        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers: usize = self.headers.iter().map(|(name, value)| name.len() + length(value)).sum();
-        length(&self.key) + length(&self.value) + headers
     }
 }
 

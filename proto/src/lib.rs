@@ -9,8 +9,6 @@ mod arrival;
 pub mod dead_letter;
 pub mod framing;
 pub mod fuzz;
-#[doc(hidden)]
-pub mod group_lock;
 pub mod identity;
 pub mod kafka;
 pub mod keepalive;

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import { Cluster, eventually, launchBrowser } from "./harness.js";
-import { createPage, fillDialog, inspectDialog, inspectPage, MARKUP } from "./inspection.js";
+import { createPage, fillDialog, inspectPage, MARKUP } from "./inspection.js";
 import { startProxy } from "./proxy.js";
 
 const cluster = new Cluster({ brokers: 1 });
@@ -42,7 +42,7 @@ async function receive(queue, topic, count) {
 async function createQueue(queue, topic) {
   await cluster.api("POST topics", { name: topic, partitions: 1 });
   await cluster.api(`POST topics/${topic}/records`, { records: Array.from({ length: 20 }, (_, index) => ({ value: `job-${index}` })) });
-  const set = { "share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": "1h" };
+  const set = { "share.redelivery.backoff.ms": "0", "share.record.lock.duration.ms": "1h" };
   await cluster.api(`PATCH queues/${encodeURIComponent(queue)}/settings`, { set });
 }
 
@@ -107,31 +107,28 @@ test("list, search and delete a queue whose name is markup", async () => {
   assert.deepEqual(await names(), ["thumbnails"]);
 });
 
-test("dead letters show their reason, and a redrive sends them back", async () => {
-  const seeStates = (...states) =>
-    eventually(`the letters are ${states}`, async () => assert.deepEqual(await page.locator("#letters .badge").allTextContents(), states));
-  await cluster.api("POST topics", { name: "failed", partitions: 1, settings: { "errors.deadletterqueue.group.enable": "true" } });
-  await cluster.api("POST topics", { name: "invoices", partitions: 1 });
-  await cluster.api("POST topics/invoices/records", { records: [{ value: "invoice-1" }, { value: MARKUP }] });
-  const set = {
-    "share.auto.offset.reset": "earliest",
-    "errors.deadletterqueue.topic.name": "failed",
-    "errors.deadletterqueue.copy.record.enable": "true",
+test("dead jobs are listed, discarded after a question, and redriven", async () => {
+  const seeJobs = (...offsets) => {
+    const expected = offsets.map((offset) => `invoices/0, offset ${offset}`);
+    const links = page.locator("#list td:first-child > a");
+    return eventually(`the dead jobs are ${offsets}`, async () => assert.deepEqual(await links.allTextContents(), expected));
   };
-  await cluster.api("PATCH queues/billing/settings", { set });
-  await post("billing", "acknowledge", { reject: await receive("billing", "invoices", 2) });
+  const press = (name) => Promise.all([page.waitForEvent("load"), page.getByRole("button", { name, exact: true }).first().click()]);
+  await createQueue("billing", "invoices");
+  await post("billing", "acknowledge", { reject: await receive("billing", "invoices", 3) });
   await open("queue?name=billing");
-  await follow("Dead letters");
-  await seeStates("waiting", "waiting");
-  assert.deepEqual(await page.locator("#reasons td").allTextContents(), ["a member rejected the record", "2"]);
-  await see("<img src=x");
-  await inspect("queue-dead-letters");
-  await inspectDialog(page, "Redrive", "queue-redrive");
-  await submit("Redrive", {});
-  await page.locator("#note.good", { hasText: "Done: the redrive sent back 2 dead letters." }).waitFor();
-  await seeStates("done", "done");
-  await inspect("queue-redriven");
-  await receive("billing", "invoices", 2);
-  await follow("invoices/0, offset 0");
-  assert.match(await page.locator(".record summary").first().textContent(), /invoice-1/);
+  await follow("Dead jobs");
+  await seeJobs(0, 1, 2);
+  await inspect("queue-dead-jobs");
+  const question = new Promise((resolve) => page.once("dialog", (dialog) => dialog.accept().then(() => resolve(dialog.message()))));
+  await press("Discard");
+  assert.equal(await question, "Permanently delete 1 dead job?");
+  await seeJobs(1, 2);
+  await follow("invoices/0, offset 1");
+  assert.match(await page.locator(".record summary").first().textContent(), /job-1/);
+  await open("queue/dead-jobs?name=billing");
+  await press("Redrive all");
+  await see("There are no dead jobs.");
+  await open("queue?name=billing");
+  await eventually("no job is dead", async () => assert.equal(await page.locator("#totals dd").nth(2).textContent(), "0"));
 });

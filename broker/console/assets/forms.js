@@ -131,11 +131,8 @@ async function send(form, consent) {
     return toast(done);
   }
   const note = response.headers.get("cairn-note") ?? "";
-  // A queue's redrive always has a note, which is a warning only if letters were lost.
-  const isSuccess = result?.redriven !== undefined && result.missing + result.discarded + result.deleted_offsets === 0;
   sessionStorage.setItem("toast", done);
-  sessionStorage.setItem("note", note && (isSuccess ? `Done: ${note}.` : `Note: ${note}.`));
-  sessionStorage.setItem("note-tone", isSuccess ? "good" : "warning");
+  sessionStorage.setItem("note", note && `Note: ${note}.`);
   if (next) location.assign(expand(next));
   else location.reload();
 }
@@ -145,7 +142,7 @@ function showNote() {
   const [element, note] = [document.getElementById("note"), sessionStorage.getItem("note")];
   sessionStorage.removeItem("note");
   if (!element || !note) return;
-  element.className = `notice ${sessionStorage.getItem("note-tone")}`;
+  element.className = "notice warning";
   [element.textContent, element.hidden] = [note, false];
 }
 

@@ -29,7 +29,6 @@ macro_rules! methods {
 methods!({
     READ "v1.Records/Read" v1::ReadRecordsRequest => v1::ReadRecordsResponse;
     DECRYPT_TEXTS "v1.PrivateTexts/DecryptTexts" v1::TextsRequest => v1::DecryptTextsResponse;
-    COMPARE_WRITERS "v1.Writers/CompareWriters" v1::CompareWritersRequest => v1::CompareWritersResponse;
     STATUS "v1.Cluster/Status" v1::StatusRequest => v1::StatusResponse;
     CREATE_TOPIC "v1.Admin/CreateTopic" v1::CreateTopicRequest => v1::CreateTopicResponse;
     DELETE_TOPIC "v1.Admin/DeleteTopic" v1::DeleteTopicRequest => v1::DeleteTopicResponse;
@@ -55,13 +54,14 @@ methods!({
     DELETE_GROUP "v1.Groups/DeleteGroup" v1::DeleteGroupRequest => v1::DeleteGroupResponse;
     COMMIT_OFFSETS "v1.Groups/CommitOffsets" v1::CommitOffsetsRequest => v1::CommitOffsetsResponse;
     DELETE_OFFSETS "v1.Groups/DeleteOffsets" v1::DeleteOffsetsRequest => v1::DeleteOffsetsResponse;
-    GROUP_HEARTBEAT "v1.Groups/Heartbeat" v1::GroupHeartbeatRequest => v1::GroupHeartbeatResponse;
-    LEAVE_GROUP "v1.Groups/Leave" v1::LeaveGroupRequest => v1::LeaveGroupResponse;
     QUEUE_HEARTBEAT "v1.Queues/Heartbeat" v1::QueueHeartbeatRequest => v1::QueueHeartbeatResponse;
     TAKE "v1.Queues/Take" v1::TakeRequest => v1::TakeResponse;
     ACKNOWLEDGE "v1.Queues/Acknowledge" v1::AcknowledgeRequest => v1::AcknowledgeResponse;
     LIST_QUEUES "v1.Queues/ListQueues" v1::ListQueuesRequest => v1::ListQueuesResponse;
     DESCRIBE_QUEUE "v1.Queues/DescribeQueue" v1::DescribeQueueRequest => v1::DescribeQueueResponse;
+    LIST_DEAD_JOBS "v1.Queues/ListDeadJobs" v1::ListDeadJobsRequest => v1::ListDeadJobsResponse;
+    REDRIVE_DEAD_JOBS "v1.Queues/RedriveDeadJobs" v1::DeadJobsRequest => v1::DeadJobsResponse;
+    DISCARD_DEAD_JOBS "v1.Queues/DiscardDeadJobs" v1::DeadJobsRequest => v1::DeadJobsResponse;
     DESCRIBE_QUEUE_SETTINGS "v1.Queues/DescribeQueueSettings" v1::DescribeQueueSettingsRequest => v1::DescribeQueueSettingsResponse;
     ALTER_QUEUE_SETTINGS "v1.Queues/AlterQueueSettings" v1::AlterQueueSettingsRequest => v1::AlterQueueSettingsResponse;
     FIND_TRANSACTION "v1.Transactions/FindCoordinator" v1::TransactionalIdRequest => v1::FindCoordinatorResponse;
@@ -83,7 +83,6 @@ methods!({
     ALTER_QUOTAS "v1.Security/AlterQuotas" v1::AlterQuotasRequest => v1::SecurityResponse;
 } {
     SEND "v1.Records/Send" v1::SendRecordsRequest => v1::SendRecordsResponse;
-    READ_UNCHECKED "v1.Records/Read" v1::ReadRecordsRequest => v1::ReadRecordsResponse;
     APPEND "v1.Appends/Append" v1::AppendRequest => v1::AppendResponse;
     LIST_OFFSETS "v1.Log/ListOffsets" v1::ListOffsetsRequest => v1::ListOffsetsResponse;
     LIST_TOPICS "v1.Admin/ListTopics" v1::ListTopicsRequest => v1::ListTopicsResponse;

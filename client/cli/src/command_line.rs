@@ -89,7 +89,7 @@ pub(crate) enum Command {
     /// List, describe and delete consumer groups and queues, and reset or delete their offsets
     #[command(subcommand, arg_required_else_help = true, alias = "groups", after_help = GROUP_EXAMPLES)]
     Group(GroupCommand),
-    /// List and describe queues, change their settings, and send their dead letters back
+    /// List and describe queues, change their settings, and redrive or discard their dead jobs
     #[command(subcommand, arg_required_else_help = true, alias = "queues", after_help = queue::EXAMPLES)]
     Queue(QueueCommand),
     /// List, describe and abort transactions, and show which ones hold back consumers

@@ -13,10 +13,7 @@ use crate::{
     state::State,
     translation::{GroupTopic, Proposal, Translation},
 };
-use cairn_client::{
-    GroupError, GroupOffset,
-    dead_letter::{REDRIVE_GROUP_SUFFIX, unsent_offsets},
-};
+use cairn_client::{GroupError, GroupOffset};
 use futures_util::{StreamExt as _, stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,8 +70,7 @@ async fn sync_group(context: &Context, state: &State, group: &str) -> Result<(),
         described => described.on(Source)?.offsets,
     };
     let mut topics: BTreeMap<String, Vec<(u32, Proposal)>> = BTreeMap::new();
-    for mut committed in offsets {
-        committed.offset = resume_offset(group, committed.offset, &committed.metadata);
+    for committed in offsets {
         if let Some(proposal) = propose(state, &committed) {
             topics.entry(committed.topic).or_default().push((committed.partition, proposal));
         }
@@ -92,15 +88,6 @@ async fn sync_group(context: &Context, state: &State, group: &str) -> Result<(),
         .map(|(topic, proposals)| sync_topic(context, state, (group.to_owned(), topic), proposals, &current));
     let results: Vec<_> = commits.buffered(CONCURRENT_REQUESTS).collect().await;
     results.into_iter().collect()
-}
-
-/// Returns the source offset at which the group continues on the target. The metadata is not translated, so a queue's redrive
-/// must return to the first dead letter that it could not send.
-fn resume_offset(group: &str, offset: i64, metadata: &str) -> i64 {
-    if !group.ends_with(REDRIVE_GROUP_SUFFIX) {
-        return offset;
-    }
-    unsent_offsets(metadata).fold(offset, i64::min)
 }
 
 fn propose(state: &State, committed: &GroupOffset) -> Option<Proposal> {
@@ -163,16 +150,4 @@ async fn sync_topic(
         context.translated.notify_one();
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn redrive_resumes_at_its_first_unsent_letter() {
-        assert_eq!(resume_offset("workers.redrive", 9, "unsent:3,7"), 3);
-        assert_eq!(resume_offset("workers.redrive", 9, ""), 9);
-        assert_eq!(resume_offset("billing", 9, "unsent:3,7"), 9);
-    }
 }

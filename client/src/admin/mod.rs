@@ -6,6 +6,7 @@ mod balancer;
 mod cluster;
 mod configuration;
 pub(crate) mod convert;
+mod dead_jobs;
 mod feature_level;
 mod group_settings;
 mod groups;
@@ -34,6 +35,7 @@ pub use backups::{
 };
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use configuration::{Change, ThrottleRates, Validation};
+pub use dead_jobs::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use group_settings::GroupSettingsList;
 pub(crate) use groups::group_offset;

@@ -49,7 +49,7 @@ pub struct QueuePartition {
     pub topic: String,
     /// The partition number.
     pub partition: u32,
-    /// Every record before this offset is finished.
+    /// Every record before this offset is finished or dead.
     pub start_offset: i64,
     /// The high watermark, if the partition's leader responded.
     pub end_offset: Option<i64>,
@@ -59,6 +59,10 @@ pub struct QueuePartition {
     pub unfinished: u64,
     /// The total of records that were rejected or reached the delivery limit.
     pub dead: u64,
+    /// The records that are dead now. [`Admin::list_dead_jobs`] lists them.
+    pub dead_jobs: u64,
+    /// Whether the partition delivers no new records until dead jobs are redriven or discarded.
+    pub dead_jobs_full: bool,
     /// The total of records that retention deleted before they were finished.
     pub lost: u64,
     /// The offset and the delivery count of the unfinished record with the most deliveries.
@@ -188,8 +192,8 @@ impl Admin {
         Ok(reply.settings.into_iter().map(setting).collect())
     }
 
-    /// Sets and resets a queue's settings atomically. The queue need not exist. For a new queue to start at the oldest record, set
-    /// `share.auto.offset.reset` to `earliest` before its first member joins.
+    /// Sets and resets a queue's settings atomically. The queue need not exist. For a new queue to skip the existing records, set
+    /// `share.auto.offset.reset` to `latest` before its first member joins.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -197,7 +201,7 @@ impl Admin {
     /// # Examples
     /// ```no_run
     /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
-    /// let settings = [("share.auto.offset.reset", "earliest"), ("share.delivery.count.limit", "10")];
+    /// let settings = [("share.auto.offset.reset", "latest"), ("share.delivery.count.limit", "10")];
     /// admin.alter_queue_settings("workers", &settings, &[]).await?;
     /// # Ok(())
     /// # }
@@ -243,6 +247,8 @@ fn partition(entry: v1::QueuePartition) -> QueuePartition {
         waiting: entry.waiting,
         unfinished: entry.unfinished,
         dead: entry.dead,
+        dead_jobs: entry.dead_jobs,
+        dead_jobs_full: entry.dead_jobs_full,
         lost: entry.lost,
         most_delivered: entry.most_delivered_offset.map(|offset| (offset, entry.highest_delivery_count)),
     }

@@ -12,7 +12,7 @@ const PREFETCH_DEFAULT: u32 = 500;
 /// Configures and creates a [`QueueConsumer`].
 ///
 /// The lock duration, the delivery limit and the start of a new queue are the same for all members: see
-/// [`Admin::alter_queue_settings`](crate::Admin::alter_queue_settings). By default a new queue starts after the latest record.
+/// [`Admin::alter_queue_settings`](crate::Admin::alter_queue_settings). By default a new queue starts at the oldest record.
 ///
 /// ```no_run
 /// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {

@@ -81,7 +81,7 @@ impl QueueMessage {
         self.acknowledge(AcknowledgementType::Release, u32::try_from(delay.min(DELAY_MAX).as_millis()).ok())
     }
 
-    /// Gives up on the record. It goes to the queue's dead-letter topic, if there is one.
+    /// Gives up on the record. The queue keeps it as a dead job until it is redriven or discarded.
     pub fn reject(mut self) -> Ack {
         self.acknowledge(AcknowledgementType::Reject, None)
     }

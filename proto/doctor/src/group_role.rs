@@ -1,7 +1,6 @@
 //! Recognizes the consumer groups in which Cairn's own tools keep a position or elect a process. Such a group often has no members,
 //! and looks abandoned.
 
-use cairn_proto::dead_letter::REDRIVE_GROUP_SUFFIX;
 use std::fmt;
 
 const SEALER_PREFIX: &str = "cairn-seal.";
@@ -9,8 +8,6 @@ const SEALER_PREFIX: &str = "cairn-seal.";
 /// What one of Cairn's tools uses a consumer group for. Its text continues the words "it stores".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupRole {
-    /// The position of a queue's redrives in its dead-letter topic.
-    QueueRedrives,
     /// The position of a function in its input.
     Function,
     /// The position of a function's redrives in its dead-letter topic.
@@ -30,10 +27,8 @@ impl GroupRole {
         } else if cairn_pool::is_function_group(name) {
             // Apart from a redrive's, only a table's group has a plus sign.
             Some(if name.contains('+') { Self::Table } else { Self::Function })
-        } else if name.starts_with(SEALER_PREFIX) {
-            Some(Self::Sealer)
         } else {
-            name.ends_with(REDRIVE_GROUP_SUFFIX).then_some(Self::QueueRedrives)
+            name.starts_with(SEALER_PREFIX).then_some(Self::Sealer)
         }
     }
 
@@ -41,7 +36,6 @@ impl GroupRole {
     #[must_use]
     pub fn deletion_cost(self) -> &'static str {
         match self {
-            Self::QueueRedrives => "the next redrive sends all dead letters again, which repeats their jobs",
             Self::Function => {
                 "the function stops until you reset its offsets, and may then skip or repeat input"
             }
@@ -63,7 +57,6 @@ impl GroupRole {
 impl fmt::Display for GroupRole {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::QueueRedrives => "the position of a queue's redrives",
             Self::Function => "the position of a function",
             Self::FunctionRedrives => "the position of a function's redrives",
             Self::Table => "the election of a table's writer",
@@ -79,7 +72,7 @@ mod tests {
     #[test]
     fn each_tool_has_a_role_and_applications_have_none() {
         for (name, role) in [
-            ("workers.redrive".to_owned(), Some(GroupRole::QueueRedrives)),
+            ("workers.redrive".to_owned(), None),
             (cairn_pool::group("eu", "f.redrive"), Some(GroupRole::Function)),
             (cairn_pool::redrive_group("default", "f", "table"), Some(GroupRole::FunctionRedrives)),
             (cairn_pool::table_group("default", "t"), Some(GroupRole::Table)),

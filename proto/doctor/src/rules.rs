@@ -85,6 +85,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     queues::failing_records,
     queues::growing_dead_letters,
     queues::blocked_dead_letters,
+    queues::dead_jobs,
     sealers::stopped,
     sealers::lagging,
     links::unfinished_cutovers,
@@ -176,7 +177,7 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
             Id::SealerStopped | Id::SealerLagging,
             Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
         )
-        | (Id::DeadLettersBlocked, Id::DeadLettersGrowing) => cause.group == symptom.group,
+        | (Id::DeadLettersBlocked | Id::DeadJobsFull, Id::DeadLettersGrowing) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
         | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)
         | (Id::QuorumLost | Id::PartitionsOffline | Id::LatencyRise, Id::TrafficDrop) => true,

@@ -79,7 +79,7 @@ pub const STATES: &[State] = &[
         export: Omitted(""),
         apply: Omitted(""),
         mirror: Omitted(""),
-        link: Moved(MoveStep::Queues, "from the first unfinished record"),
+        link: Moved(MoveStep::Queues, "from the first unfinished record, without dead jobs"),
         trust: trust::GROUPS,
         code: &["STATE_KEY", "STARTED_KEY"],
     },

@@ -67,6 +67,12 @@ async fn queue_without_workers_and_its_dead_letters() -> Result<()> {
         Ok(())
     };
     doctor.resolve("dead-letters-growing", fix_worker).await?;
+    let discard = async {
+        block_in_place(|| scenario.cairn.run_in_shell("cairn queue discard workers --yes"))?
+            .expect_code(0)
+            .map(drop)
+    };
+    doctor.resolve("dead-jobs", discard).await?;
     // The held record has kept a start offset in place for minutes, which in a consumer group would be a stall.
     doctor.finds_nothing().await?;
     ensure!(workers.try_join_next().transpose()?.transpose()?.is_none(), "the worker has stopped");

@@ -5,7 +5,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 from confluent_kafka.admin import (  # type: ignore[attr-defined]
     AdminClient,
     AlterConfigOpType,
@@ -55,12 +61,21 @@ class Trial:
     def create(self, partitions: int, start: str, lock_ms: int = 30_000, topic: dict[str, str] | None = None) -> None:
         # Brokers apply changes in order, so one that has the topic has the group's settings.
         settings = {"share.auto.offset.reset": start, "share.record.lock.duration.ms": str(lock_ms)}
+        self._configure({**settings, "share.isolation.level": "read_uncommitted"})
+        try:
+            self._configure({"share.redelivery.backoff.ms": "0"})
+        except KafkaException as error:
+            # Kafka lacks this setting, and always redelivers at once.
+            if error.args[0].code() not in (KafkaError.INVALID_CONFIG, KafkaError.INVALID_REQUEST):
+                raise
+        self.admin.create_topics([NewTopic(self.name, partitions, 3, config=topic or {})])[self.name].result()
+        self.require("the topic has leaders", lambda: len(self.leaders()) == partitions)
+
+    def _configure(self, settings: dict[str, str]) -> None:
         entries = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in settings.items()]
         group = ConfigResource(ResourceType.GROUP, self.name, incremental_configs=entries)
         for altered in self.admin.incremental_alter_configs([group]).values():
             altered.result()
-        self.admin.create_topics([NewTopic(self.name, partitions, 3, config=topic or {})])[self.name].result()
-        self.require("the topic has leaders", lambda: len(self.leaders()) == partitions)
 
     def add_partition(self) -> None:
         count = len(self.leaders()) + 1

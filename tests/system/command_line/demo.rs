@@ -41,7 +41,11 @@ fn demo_runs_its_workload_and_keeps_a_broker_down_until_signalled() -> Result<()
         let shipment = text(&broker, "consume demo.shipments --decode schema -n 1")?;
         ensure!(shipment.contains("\"quantity\""), "{shipment}");
         run_with_input(&broker, "produce demo.shipments", "no shipment\n")?.expect_code(0)?;
-        ensure!(text(&broker, "consume demo.shipments.dead -n 1")? == "no shipment\n");
+        let produced = Instant::now();
+        while !text(&broker, "queue dead-jobs demo.packers").is_ok_and(|jobs| jobs.contains("rejected")) {
+            ensure!(produced.elapsed() < Duration::from_secs(60), "the demo's queue has no dead job");
+            std::thread::sleep(Duration::from_millis(200));
+        }
         for kind in ["brokers", "workers"] {
             let process = ready[kind][0]["pid"].as_i64().and_then(|id| Pid::from_raw(id.try_into().ok()?));
             kill_process(process.context(line.clone())?, Signal::KILL)?;

@@ -48,7 +48,6 @@ async fn set_up(brokers: &[Http; 3]) -> Result<()> {
         wait_for_topic(brokers, topic).await?;
     }
     let set = json!({
-        "share.auto.offset.reset": "earliest",
         "share.record.lock.duration.ms": "10m",
         "errors.deadletterqueue.topic.name": "dead",
         "errors.deadletterqueue.copy.record.enable": "true",
@@ -101,7 +100,7 @@ async fn check_bad_input(http: &Http) -> Result<()> {
 /// Expects 2 waiting records, 1 dead one, and one at offset 3 of partition 0 that has failed three times.
 async fn check_reports(brokers: &[Http; 3]) -> Result<()> {
     let http = &brokers[0];
-    let records = json!({"waiting": 2, "unfinished": 1, "dead": 1, "lost": 0});
+    let records = json!({"waiting": 2, "unfinished": 1, "dead": 1, "dead_jobs": 1, "lost": 0});
     let queue = eventually("the queue's records", async || {
         let queue = http.ok(&format!("GET {QUEUE}"), "").await?;
         ensure!(queue["records"] == records, "{queue}");
@@ -199,45 +198,66 @@ async fn worker_uses_any_broker_and_operators_see_its_queue() -> Result<()> {
             acknowledge(survivor, json!({"accept": [record["receipt"]]})).await?;
         }
         let records = survivor.ok(&format!("GET {QUEUE}"), "").await?["records"].take();
-        ensure!(records == json!({"waiting": 0, "unfinished": 0, "dead": 1, "lost": 0}), "{records}");
+        ensure!(
+            records == json!({"waiting": 0, "unfinished": 0, "dead": 1, "dead_jobs": 1, "lost": 0}),
+            "{records}"
+        );
         Ok(Some(()))
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redrive_sends_each_letter_once_and_shares_its_position_with_the_command() -> Result<()> {
+async fn dead_jobs_are_listed_redriven_and_discarded_through_any_broker() -> Result<()> {
     let fixture = fixture()?;
-    let (cluster, brokers) = start(&fixture, &[]).await?;
+    let (_cluster, brokers) = start(&fixture, &[]).await?;
     let [first, second, third] = &brokers;
-    set_up(&brokers).await?;
-    let shows = async |state: &str, count: usize| {
-        eventually(state, async || {
-            let text = page(first, "queue/dead-letters?name=%3Cw%22%2F1%3E").await?;
-            ensure!(text.matches(&format!(">{state}</span>")).count() == count, "{text}");
-            ensure!(text.contains("a member rejected the record") && !text.contains(NAME), "{text}");
-            Ok(Some(()))
-        })
-        .await
-    };
-    produce(first, "jobs", 0, &["a", "b"]).await?;
-    for value in ["a", "b"] {
+    create(first, "jobs", 1).await?;
+    wait_for_topic(&brokers, "jobs").await?;
+    produce(first, "jobs", 0, &["a", "b", "c"]).await?;
+    for value in ["a", "b", "c"] {
         confirm(first, json!({"reject": [expect(first, value, 1).await?]})).await?;
     }
-    shows("waiting", 2).await?;
+    let list = format!("GET {QUEUE}/dead-jobs");
+    let listed = second.ok(&format!("{list}?limit=2"), "").await?;
+    assert_eq!(
+        listed["items"][1],
+        json!({"topic": "jobs", "partition": 0, "offset": 1, "delivery_count": 1, "cause": "rejected"})
+    );
+    let rest = third.ok(&format!("{list}?from={}", listed["next"].as_str().context("a cursor")?), "").await?;
+    assert_eq!((column(&rest["items"], "/offset"), &rest["next"]), (json!([2]), &Value::Null));
+    let text = page(first, "queue/dead-jobs?name=%3Cw%22%2F1%3E").await?;
+    assert!(
+        text.contains("jobs/0, offset 2") && text.contains("Discard all") && !text.contains(NAME),
+        "{text}"
+    );
 
     let redrive = format!("POST {QUEUE}/redrive");
-    assert_eq!(second.error(&redrive, r#"{"max_age": "3"}"#).await?, "400 INVALID_REQUEST");
-    assert_eq!(second.ok(&redrive, "{}").await?["redriven"], 2);
-    assert_eq!(third.ok(&redrive, "{}").await?["redriven"], 0);
-    shows("done", 2).await?;
-    confirm(first, json!({"reject": [expect(first, "a", 1).await?]})).await?;
-    shows("waiting", 1).await?;
-    let cairn = CommandLine::new(crate::programs::cairn(), cluster.addresses().join(","));
-    let output = block_in_place(|| cairn.run(["queue", "redrive", NAME, "--output", "json"]))?;
-    assert_eq!(output.expect_code(0)?.json()?["redriven"], 1);
-    assert_eq!(first.ok(&redrive, "{}").await?["redriven"], 0);
-    assert_eq!(read(first, "jobs", "").await?.0, json!(["a", "b", "a", "b", "a"]));
+    let discard = format!("POST {QUEUE}/discard");
+    for (request, body) in [
+        (&redrive, r#"{"topic": "jobs", "partition": 0, "offsets": []}"#),
+        (&redrive, r#"{"offsets": [1]}"#),
+        (&discard, r#"{"topic": "", "allow_data_loss": true}"#),
+        (&format!("{list}?from=jobs"), ""),
+        (&format!("{list}?limit=0"), ""),
+    ] {
+        assert_eq!(second.error(request, body).await?, "400 INVALID_REQUEST", "{request} {body}");
+    }
+    let (status, problem) = second.send(&discard, "{}").await?.json().await?;
+    assert!(
+        status == 409 && problem["detail"].to_string().contains("would delete 3 dead jobs. "),
+        "{problem}"
+    );
+    let one = r#"{"topic": "jobs", "partition": 0, "offsets": [1], "allow_data_loss": true}"#;
+    assert_eq!(third.ok(&discard, one).await?["discarded"], 1);
+    for (http, body, count) in [(first, r#"{"dry_run": true}"#, 2), (second, "{}", 2), (third, "{}", 0)] {
+        assert_eq!(http.ok(&redrive, body).await?["redriven"], count);
+    }
+    for value in ["a", "c"] {
+        confirm(first, json!({"accept": [expect(second, value, 1).await?]})).await?;
+    }
+    assert_eq!(first.ok(&list, "").await?["items"], json!([]));
+    assert_eq!(read(first, "jobs", "").await?.0, json!(["a", "b", "c"]));
     Ok(())
 }
 
@@ -248,6 +268,7 @@ async fn lock_and_membership_of_a_vanished_worker_expire() -> Result<()> {
     create(&http, "jobs", 1).await?;
     wait_for_topic([&http], "jobs").await?;
     let set = json!({
+        "share.auto.offset.reset": "latest",
         "share.record.lock.duration.ms": "1s",
         "share.heartbeat.interval.ms": "100",
         "share.session.timeout.ms": "1s",

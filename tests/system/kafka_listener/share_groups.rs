@@ -25,8 +25,8 @@ use uuid::Uuid;
 const TOPIC: &str = "jobs";
 const GROUP: &str = "workers";
 const LOCK_DURATION: &str = "share.record.lock.duration.ms";
-/// No lock expires during a test.
-const SETTINGS: [(&str, &str); 2] = [("share.auto.offset.reset", "earliest"), (LOCK_DURATION, "600000")];
+/// No lock expires during a test, and a released record is available at once.
+const SETTINGS: [(&str, &str); 2] = [("share.redelivery.backoff.ms", "0"), (LOCK_DURATION, "600000")];
 const SIX_VALUES: [&[u8]; 6] = [b"job"; 6];
 
 /// Sends a request in its newest version, and checks the first error code of the response.

@@ -41,7 +41,8 @@ async fn join(server: &TestServer, member: &ShareMember) -> Result<Vec<i32>> {
 async fn join_stores_the_start_and_members_divide_the_partitions() -> Result<()> {
     let mut server = TestServer::start_with(&["--offsets-topic-partitions", "1"]).await?;
     // No member becomes absent during the test.
-    configure_group(&mut server.kafka, GROUP, &[("share.heartbeat.interval.ms", "30000")]).await?;
+    let settings = [("share.heartbeat.interval.ms", "30000"), ("share.auto.offset.reset", "latest")];
+    configure_group(&mut server.kafka, GROUP, &settings).await?;
     let topic_id = server.kafka.create_topic(TOPIC, 2).await?;
     server.kafka.produce(9, TOPIC, batch(&[b"before"])?).await?;
     let mut a = ShareMember::new(GROUP, "a", topic_id);
@@ -64,7 +65,7 @@ async fn join_stores_the_start_and_members_divide_the_partitions() -> Result<()>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_works_on_any_connection_and_ends_with_its_own() -> Result<()> {
     let mut server = TestServer::start_with(&["--offsets-topic-partitions", "1"]).await?;
-    let settings = [("share.auto.offset.reset", "earliest"), ("share.record.lock.duration.ms", "600000")];
+    let settings = [("share.redelivery.backoff.ms", "0"), ("share.record.lock.duration.ms", "600000")];
     configure_group(&mut server.kafka, GROUP, &settings).await?;
     let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     server.kafka.produce(9, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;

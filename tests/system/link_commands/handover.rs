@@ -215,6 +215,20 @@ async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn dead_jobs_stop_a_move() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    create(&pair, &[TOPIC]).await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC]).await?;
+    let mut queue = pair.source.queue("packers").topics([TOPIC]).build().await?;
+    crate::queues::next(&mut queue).await?.reject().await?;
+    queue.close().await;
+    expect_stop(&pair, "promote old --all", "dead-jobs:packers")?;
+    run(&pair, &on_source(&pair, "queue discard packers --yes"))?;
+    pair.command("promote old --all", 0).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
     const NEWER: &str = r#"{"format": 99}"#;
     let pair = Pair::start(false).await?;

@@ -1,13 +1,17 @@
 //! The commands for queues, and the checker of `cairn verify cluster --queues`.
 
-use super::{GROUP, TOPIC, configure, expect_counts, join, next, produce, start};
+use super::{GROUP, TOPIC, expect_counts, join, next, produce, start};
 use anyhow::{Context as _, Result};
 use cairn_cli::queue_workload::{QueueOptions, QueueWorkload};
-use cairn_client::{Client, Record, group_lock::GroupLock};
-use cairn_tests::command_line::{CommandLine, CommandOutput, finish};
+use cairn_client::{Client, Record};
+use cairn_tests::{
+    command_line::{CommandLine, CommandOutput},
+    doctor::Doctor,
+    http::Http,
+    waiting::eventually,
+};
 use serde_json::{Value, json};
-use std::time::Duration;
-use tokio::{task::block_in_place, time::timeout};
+use tokio::task::block_in_place;
 
 struct Cairn(CommandLine);
 
@@ -24,7 +28,7 @@ impl Cairn {
     }
 }
 
-/// Rejects the queue's next record, and waits for its dead letter.
+/// Rejects the queue's next record, and waits for these counts.
 async fn reject_one(client: &Client, expected: [u64; 3]) -> Result<()> {
     let mut queue = join(client).await?;
     next(&mut queue).await?.reject().await?;
@@ -40,173 +44,171 @@ async fn queue_is_consumed_described_redriven_reset_and_deleted() -> Result<()> 
     produce(&client, 0, &["a", "b", "c", "d", "e"]).await?;
     assert_eq!(cairn.run("consume jobs --queue workers -n 2", 0)?.text()?, "a\nb\n");
     cairn.run("consume jobs --queue workers --from 3", 2)?;
-    cairn.run("queue redrive workers", 4)?;
     cairn.run("queue config workers --set share.delivery.count.limit=0", 1)?;
     cairn.run("queue config workers --reset share.delivery.limit", 1)?;
-    cairn.run("queue config workers --dead-letter-topic dead --set share.record.lock.duration.ms=2m", 0)?;
+    cairn.run("queue config workers --set share.record.lock.duration.ms=2m", 0)?;
     let settings = cairn.fields("queue config workers", &["name", "value", "source"])?;
-    assert!(settings.as_array().unwrap().contains(&json!([
-        "share.record.lock.duration.ms",
-        "120000",
-        "group"
-    ])));
+    let changed: Vec<_> = settings.as_array().unwrap().iter().filter(|row| row[2] == "group").collect();
+    assert_eq!(changed, [&json!(["share.record.lock.duration.ms", "120000", "group"])]);
 
-    // The second dead letter has no copy, so the redrive reads its original.
     reject_one(&client, [2, 0, 1]).await?;
-    cairn.run("queue config workers --reset errors.deadletterqueue.copy.record.enable", 0)?;
     reject_one(&client, [1, 0, 2]).await?;
-    let names = ["kind", "waiting", "unfinished", "dead", "dead_letter_topic"];
-    assert_eq!(cairn.fields("group describe workers", &names)?, json!([["queue", 1, 0, 2, "dead"]]));
-    for command in ["queue describe workers", "queue list"] {
-        assert_eq!(cairn.fields(command, &names)?, json!([["queue", 1, 0, 2, "dead"]]));
+    let names = ["kind", "waiting", "unfinished", "dead", "dead_jobs"];
+    for command in ["group describe workers", "queue describe workers", "queue list"] {
+        assert_eq!(cairn.fields(command, &names)?, json!([["queue", 1, 0, 2, 2]]));
     }
     let listed = cairn.run("queue list", 0)?;
     assert!(listed.text()?.ends_with("  1           0     2\n"), "{}", listed.text()?);
     let described = cairn.run("group describe workers", 0)?;
     assert!(described.text()?.contains("\n1 waiting, 0 unfinished, 2 dead\n"), "{}", described.text()?);
-    for (arguments, count) in [(" --dry-run", 2), ("", 2), ("", 0)] {
-        let counts = cairn.fields(&format!("queue redrive workers{arguments}"), &["redriven", "missing"])?;
-        assert_eq!(counts, json!([[count, 0]]));
+    assert_eq!(
+        cairn.fields("queue dead-jobs workers", &["topic", "offset", "delivery_count", "cause"])?,
+        json!([[TOPIC, 2, 1, "rejected"], [TOPIC, 3, 1, "rejected"]])
+    );
+    assert!(cairn.run("queue dead-jobs workers -n 1", 0)?.errors.contains("raise --count"));
+
+    // A redrive reaches no other reader, and stores nothing in a group.
+    assert_eq!(cairn.run("consume jobs --queue billing -e", 0)?.text()?, "a\nb\nc\nd\ne\n");
+    for (arguments, count) in [(" --dry-run", 2), (" -t jobs -p 0 --offset 3,4", 1), ("", 1), ("", 0)] {
+        assert_eq!(
+            cairn.fields(&format!("queue redrive workers{arguments}"), &["redriven"])?,
+            json!([[count]])
+        );
     }
     assert_eq!(
-        cairn.fields("group list --lag", &["group", "kind", "lag_records", "internal"])?,
-        json!([[GROUP, "queue", 3, false], ["workers.redrive", "native", 0, true]])
+        cairn.fields("group list --lag", &["group", "kind", "lag_records"])?,
+        json!([["billing", "queue", 0], [GROUP, "queue", 3]])
     );
-    assert!(cairn.run("group list", 0)?.text()?.contains("internal: the position of a queue's redrives"));
-    let notes = cairn.run("group delete workers.redrive", 0)?.errors;
-    assert!(notes.contains("repeats their jobs"), "{notes}");
-    for (_, restore) in notes.lines().filter_map(|line| line.split_once("run: cairn ")) {
-        cairn.run(restore, 0)?;
-    }
-    assert_eq!(cairn.fields("queue redrive workers", &["redriven"])?, json!([[0]]));
     assert_eq!(
         cairn.fields(
             "consume jobs --queue workers -e --encoding text",
-            &["value", "headers", "delivery_count"]
+            &["value", "offset", "delivery_count"]
         )?,
-        json!([["e", [], 1], ["c", [], 1], ["d", [], 1]])
+        json!([["c", 2, 1], ["d", 3, 1], ["e", 4, 1]])
     );
-
-    assert!(cairn.run("queue describe workers.redrive", 1)?.errors.contains("cairn group describe"));
-    assert!(cairn.run("queue describe nobody", 4)?.errors.contains("cairn queue list"));
+    assert_eq!(cairn.fields("queue describe workers", &["dead", "dead_jobs"])?, json!([[2, 0]]));
+    cairn.run("group reset-offsets plain --topic jobs --to 0", 0)?;
+    for command in ["describe", "dead-jobs", "redrive", "discard"] {
+        assert!(cairn.run(&format!("queue {command} plain"), 1)?.errors.contains("cairn group describe"));
+        assert!(cairn.run(&format!("queue {command} nobody"), 4)?.errors.contains("cairn queue list"));
+    }
 
     let member = join(&client).await?;
     cairn.run("group reset-offsets workers --all-topics --to -1", 1)?;
     cairn.run("group delete workers", 1)?;
     member.close().await;
     let reset = cairn.fields("group reset-offsets workers --all-topics --to -1", &["topic", "from", "to"])?;
-    assert_eq!(reset, json!([[TOPIC, 7, 6]]));
-    assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "d\n");
+    assert_eq!(reset, json!([[TOPIC, 5, 4]]));
+    assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "e\n");
     cairn.run("group delete workers", 0)?;
     cairn.run("group describe workers", 4)?;
-    cairn.run("group reset-offsets late --queue --topic jobs --to 6", 0)?;
-    assert_eq!(cairn.run("consume jobs --queue late -e", 0)?.text()?, "d\n");
-    Box::pin(redrive_of_unusual_letters(&cairn, &client)).await
-}
-
-async fn redrive_of_unusual_letters(cairn: &Cairn, client: &Client) -> Result<()> {
-    // An expired position cannot show whether an old dead letter was sent before.
-    cairn.run("queue config late --dead-letter-topic dead", 0)?;
-    let letter = |topic: &'static str| {
-        let origin = [("group", "late"), ("topic", topic), ("partition", "0"), ("offset", "0")];
-        let add = |letter: Record, (name, value)| letter.header(format!("__dlq.errors.{name}"), value);
-        origin.into_iter().fold(Record::to("dead").partition(0), add)
-    };
-    cairn.run("topic alter dead -c retention.ms=-1", 0)?;
-    let producer = client.producer().build().await?;
-    producer.send(letter(TOPIC).value("old").timestamp_ms(1)).await?.await?;
-    assert!(cairn.run("queue redrive late", 1)?.errors.contains("--max-age"));
-    assert_eq!(cairn.fields("queue redrive late --dry-run --max-age 3d", &["redriven"])?, json!([[0]]));
-    assert_eq!(cairn.fields("queue redrive late --max-age 99999d", &["redriven"])?, json!([[1]]));
-
-    // A letter that cannot be sent neither blocks nor repeats its neighbours.
-    cairn.run("topic alter jobs -c max.message.bytes=2000", 0)?;
-    cairn.run("topic create secret", 0)?;
-    for (topic, bytes) in [(TOPIC, 1), ("secret", 1), (TOPIC, 5000), (TOPIC, 1)] {
-        producer.send(letter(topic).value(vec![b'x'; bytes])).await?.await?;
-    }
-    let output = cairn.run("queue redrive late", 1)?;
-    let text = output.text()?;
-    assert!(
-        text.starts_with("sent back 2 dead letters") && text.matches("skipped offset").count() == 2,
-        "{text}"
-    );
-    // Later runs try those letters again, until they are sent or given up.
-    cairn.run("topic alter jobs -c max.message.bytes=9000", 0)?;
-    let output = cairn.run("--output json queue redrive late", 1)?.json()?;
-    assert_eq!((&output["redriven"], output["skipped"].as_array().map(Vec::len)), (&json!(1), Some(1)));
-    assert_eq!(cairn.fields("queue redrive late --discard-unsent", &["redriven"])?, json!([[0]]));
-    assert_eq!(cairn.fields("queue redrive late", &["redriven", "skipped"])?, json!([[0, []]]));
-
-    // These letters have no copy, and seem older than their original.
-    let topic_id = client.admin().describe_topic(TOPIC).await?.summary.topic_id;
-    let reference = || letter(TOPIC).timestamp_ms(1);
-    for id in [topic_id, "another topic".to_owned()] {
-        producer.send(reference().header("__dlq.errors.topic.id", id)).await?.await?;
-    }
-    producer.send(reference().header("__dlq.errors.offset", "1000")).await?.await?;
-    producer.send(reference()).await?.await?;
-    let output = cairn.run("--output json queue redrive late", 1)?.json()?;
-    assert_eq!((&output["redriven"], &output["missing"]), (&json!(1), &json!(2)));
-    assert!(output["skipped"][0]["reason"].to_string().contains("--trust-offsets"), "{output}");
-    // The letter is older than the limit, which does not apply to a letter that an earlier run has kept.
-    assert_eq!(
-        cairn.fields("queue redrive late --trust-offsets --max-age 3d", &["redriven", "missing"])?,
-        json!([[1, 0]])
-    );
-    cairn.run("topic create table -c cleanup.policy=compact", 0)?;
-    assert!(cairn.run("queue config late --dead-letter-topic table", 1)?.errors.contains("not compacted"));
+    cairn.run("group reset-offsets late --queue --topic jobs --to 4", 0)?;
+    assert_eq!(cairn.run("consume jobs --queue late --from end -e", 0)?.text()?, "e\n");
+    assert_eq!(cairn.run("consume jobs --queue later --from end -e", 0)?.text()?, "");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redrives_take_turns_and_report_deleted_letters() -> Result<()> {
-    const LETTERS: i64 = 300;
+async fn discard_shows_the_jobs_and_needs_a_confirmation() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 1, 1).await?;
     let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
-    configure(&client, &[]).await?;
-    cairn.run("topic create dead --partitions 2", 0)?;
+    produce(&client, 0, &["a", "b"]).await?;
+    reject_one(&client, [1, 0, 1]).await?;
+    reject_one(&client, [0, 0, 2]).await?;
+    let errors = cairn.run("queue discard workers", 1)?.errors;
+    assert!(errors.contains("discard 2 dead jobs") && errors.contains("jobs/0: at 0, 1\n"), "{errors}");
+    assert_eq!(cairn.fields("queue discard workers --dry-run", &["discarded"])?, json!([[2]]));
+    assert_eq!(
+        cairn.fields("queue discard workers -t jobs -p 0 --offset 0 --yes", &["discarded"])?,
+        json!([[1]])
+    );
+    assert_eq!(cairn.fields("queue dead-jobs workers", &["offset"])?, json!([[1]]));
+    let redrive = async { cairn.run("queue redrive workers", 0).map(drop) };
+    Doctor::new(cairn.0.clone()).resolve("dead-jobs", redrive).await?;
+    assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "b\n");
+    assert_eq!(cairn.fields("queue discard workers", &["discarded"])?, json!([[0]]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_a_partition_that_its_dead_jobs_have_stopped() -> Result<()> {
+    const JOBS: usize = 26_000;
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
+    produce(&client, 0, &vec!["job"; JOBS]).await?;
+    // Each rejected job is a run of its own.
+    eventually("the partition stops", async || {
+        let received =
+            http.ok("POST queues/workers/receive", r#"{"topics": ["jobs"], "limit": 2000}"#).await?;
+        let records = received["records"].as_array().context("records")?;
+        let receipts = |parity| {
+            let chosen =
+                records.iter().filter(|record| record["offset"].as_i64().map(|at| at % 2) == Some(parity));
+            chosen.map(|record| record["receipt"].clone()).collect::<Value>()
+        };
+        if !records.is_empty() {
+            let body = json!({"accept": receipts(0), "reject": receipts(1)});
+            http.ok("POST queues/workers/acknowledge", &body.to_string()).await?;
+        }
+        let queue = http.ok("GET queues/workers", "").await?;
+        Ok((queue["partitions"][0]["dead_jobs_full"] == true).then_some(()))
+    })
+    .await?;
+    assert!(cairn.run("queue describe workers", 0)?.text()?.contains("jobs/0 delivers no new records"));
+    let discard = async { cairn.run("queue discard workers --yes", 0).map(drop) };
+    Doctor::new(cairn.0.clone()).resolve("dead-jobs-full", discard).await?;
+    assert_eq!(cairn.run("consume jobs --queue workers -n 1", 0)?.text()?, "job\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_letters_are_redriven_once_and_only_on_request() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    produce(&client, 0, &["expired", "sent", "also sent", "new", "replaced", "copied"]).await?;
+    client.admin().delete_records(TOPIC, 0, Some(1)).await?;
+    cairn.run("group reset-offsets workers --queue --topic jobs --to end", 0)?;
+    cairn.run("queue redrive workers --from-letters", 4)?;
     cairn.run("queue config workers --dead-letter-topic dead", 0)?;
+    let id = client.admin().describe_topic(TOPIC).await?.summary.topic_id;
     let producer = client.producer().build().await?;
-    let letter = || {
-        let origin = [("group", GROUP), ("topic", TOPIC), ("partition", "0"), ("offset", "0")];
-        let add = |letter: Record, (name, value)| letter.header(format!("__dlq.errors.{name}"), value);
-        origin.into_iter().fold(Record::to("dead").partition(0).value("job"), add)
-    };
-    for _ in 1..LETTERS {
-        drop(producer.send(letter()).await?);
+    for (group, id, offset, copy) in [
+        (GROUP, &*id, "2", "also sent"),
+        (GROUP, &*id, "1", "sent"),
+        (GROUP, &*id, "0", "expired"),
+        (GROUP, "of a link's source", "5", "copied"),
+        (GROUP, "of a deleted topic", "4", "another job"),
+        ("other", &*id, "4", "replaced"),
+        (GROUP, &*id, "3", "new"),
+        (GROUP, &*id, "3", "new"),
+    ] {
+        let origin =
+            [("group", group), ("topic", TOPIC), ("topic.id", id), ("partition", "0"), ("offset", offset)];
+        let add = |letter: Record, (name, value): (&str, &str)| {
+            letter.header(format!("__dlq.errors.{name}"), value.to_owned())
+        };
+        producer
+            .send_and_wait(origin.into_iter().fold(Record::to("dead").partition(0).value(copy), add))
+            .await?;
     }
-    producer.send_and_wait(letter()).await?;
+    assert!(cairn.run("queue redrive workers", 0)?.errors.contains("--from-letters"));
 
-    // A second member takes no partition from the holder, although the coordinator wants to divide them.
-    let try_lock = || GroupLock::try_acquire(&client, "workers.redrive", "dead", 2);
-    let held = try_lock().await?.context("the lock is free")?;
-    assert!(timeout(Duration::from_millis(2500), held.keep()).await.is_err(), "a heartbeat is accepted");
-    assert!(try_lock().await?.is_none());
-    for partition in 0..2 {
-        held.commit(partition, 0, String::new()).await?;
-    }
-    let spawn = || cairn.0.command(["--output", "json", "queue", "redrive", GROUP]).spawn();
-    let runs = [spawn()?, spawn()?];
-    assert_eq!(cairn.fields("queue redrive workers --dry-run", &["redriven"])?, json!([[LETTERS]]));
-    held.release().await;
-    let mut counts = Vec::new();
-    for run in runs {
-        let output = block_in_place(|| finish(run, b"", Duration::from_secs(60)))?;
-        counts.push(output.expect_code(0)?.json()?["redriven"].as_i64());
-    }
-    counts.sort_unstable();
-    assert_eq!(counts, [Some(0), Some(LETTERS)]);
-    expect_counts(&client, [LETTERS.unsigned_abs(), 0, 0]).await?;
-
-    // A run reports the deleted offsets once, also if the partition is now empty.
-    producer.send_and_wait(letter()).await?;
-    client.admin().delete_records("dead", 0, Some(LETTERS + 1)).await?;
-    assert!(cairn.run("queue redrive workers --dry-run", 0)?.errors.contains("of dead/0 were deleted"));
-    for deleted in [json!([{ "partition": 0, "from": LETTERS, "to": LETTERS + 1 }]), json!([])] {
-        assert_eq!(cairn.fields("queue redrive workers", &["redriven", "deleted"])?, json!([[0, deleted]]));
-    }
+    // Without the position of earlier redrives, any of the jobs may have run again already.
+    assert!(cairn.run("queue redrive workers --from-letters", 1)?.errors.contains("jobs/0: at 1, 2, 3, 5\n"));
+    cairn.run("group reset-offsets workers.redrive --topic dead --partition 0 --to 2", 0)?;
+    let report = cairn.run("--output json queue redrive workers --from-letters", 0)?.json()?;
+    let skipped: Vec<_> =
+        report["skipped"].as_array().unwrap().iter().map(|letter| &letter["offset"]).collect();
+    assert_eq!(json!([report["redriven"], skipped]), json!([2, [2, 4]]));
+    assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "new\ncopied\n");
+    cairn.run("group delete workers.redrive", 0)?;
+    assert_eq!(cairn.fields("queue redrive workers --from-letters", &["redriven"])?, json!([[0]]));
+    cairn.run("topic create table -c cleanup.policy=compact", 0)?;
+    assert!(cairn.run("queue config workers --dead-letter-topic table", 1)?.errors.contains("not compacted"));
     Ok(())
 }
 

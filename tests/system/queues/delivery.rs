@@ -17,6 +17,7 @@ use tokio::{sync::mpsc, task::block_in_place, time::timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 const LONG_LOCKS: (&str, &str) = ("share.record.lock.duration.ms", "600000");
+const NO_BACKOFF: (&str, &str) = ("share.redelivery.backoff.ms", "0");
 const DEAD: &str = "dead";
 const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
@@ -65,7 +66,7 @@ async fn transactions_resets_and_retention_decide_what_is_delivered() -> Result<
     let (cluster, client) = start(&fixture, 1, 1).await?;
     let admin = client.admin();
     let worker = Worker::connect(&cluster.addresses()[0]).await?;
-    configure(&client, &[LONG_LOCKS, ("share.isolation.level", "read_committed")]).await?;
+    configure(&client, &[LONG_LOCKS]).await?;
     let mut producer = client.producer().transactional("writer").build().await?;
     for commits in [false, true] {
         let mut transaction = producer.begin();
@@ -155,6 +156,7 @@ async fn dead_letters_wait_for_their_topic_and_follow_a_reassignment() -> Result
     tokio::try_join!(place(&client, DEAD, &[3]), place(&client, TOPIC, &[1]))?;
     let settings = [
         LONG_LOCKS,
+        NO_BACKOFF,
         ("share.delivery.count.limit", "2"),
         ("errors.deadletterqueue.topic.name", DEAD),
         ("errors.deadletterqueue.copy.record.enable", "true"),

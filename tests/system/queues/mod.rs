@@ -1,6 +1,7 @@
 //! Queues on real brokers, and the fixture that their tests share.
 
 mod command_line;
+mod dead_jobs;
 mod delivery;
 mod rust_client;
 mod unary;

@@ -51,7 +51,7 @@ impl Worker {
 async fn receipt_does_not_match_a_record_of_a_recreated_topic() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 1, 1).await?;
-    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
+    configure(&client, &[]).await?;
     let worker = Worker::connect(&cluster.addresses()[0]).await?;
     let take = || eventually("a record arrives", async || Ok(worker.take(1, 20_000).await?.pop()));
     produce(&client, 0, &["old"]).await?;
@@ -101,7 +101,7 @@ async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> 
 async fn calls_that_skip_a_stalled_leader_do_not_close_its_connection() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 3, 3).await?;
-    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
+    configure(&client, &[]).await?;
     let worker = Worker::connect(&cluster.addresses()[0]).await?;
     for partition in 0..3 {
         produce(&client, partition, &["a"]).await?;
@@ -138,7 +138,8 @@ async fn any_broker_takes_and_acknowledges_across_leaders_and_a_failover() -> Re
     const DONE: ErrorCode = ErrorCode::None;
     let fixture = crate::fixture()?;
     let (mut cluster, client) = start(&fixture, 3, 6).await?;
-    configure(&client, &[("share.record.lock.duration.ms", "600000")]).await?;
+    configure(&client, &[("share.record.lock.duration.ms", "600000"), ("share.redelivery.backoff.ms", "0")])
+        .await?;
     let first = Worker::connect(&cluster.addresses()[0]).await?;
     let second = Worker::connect(&cluster.addresses()[1]).await?;
     assert_eq!(first.take(1, 0).await?, []);

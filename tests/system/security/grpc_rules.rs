@@ -273,6 +273,13 @@ fn queue_rules() -> Vec<Rule> {
         ),
         rule("Queues/ListQueues", (), []),
         rule("Queues/DescribeQueue", m!(DescribeQueueRequest { group: QUEUE }), [(Describe, group)]),
+        rule("Queues/ListDeadJobs", m!(ListDeadJobsRequest { group: QUEUE }), [(Describe, group)]),
+        rule("Queues/RedriveDeadJobs", m!(DeadJobsRequest { group: QUEUE, topic: TOPIC }), read),
+        rule(
+            "Queues/DiscardDeadJobs",
+            m!(DeadJobsRequest { group: QUEUE, topic: TOPIC }),
+            [(Delete, group), (Read, topic)],
+        ),
         rule(
             "Queues/DescribeQueueSettings",
             m!(DescribeQueueSettingsRequest { group: QUEUE }),

@@ -33,7 +33,7 @@ fn arguments(operation: &str) -> (&'static str, &'static str) {
         "receive" => ("", r#"{"topics": ["present"]}"#),
         "acknowledge" => ("", r#"{"accept": ["present:0:0:0:1"]}"#),
         "alter_queue_settings" => ("", r#"{"set": {"share.delivery.count.limit": "3"}}"#),
-        "redrive_queue" => ("", "{}"),
+        "redrive_queue" | "discard_dead_jobs" => ("", "{}"),
         "deploy_function" => ("", r#"{"from": "present", "to": ["out"], "jq": ".", "start": "end"}"#),
         "delete_offsets" => ("?topic=present", ""),
         "alter_balancer" => ("", r#"{"continuous": false}"#),

@@ -48,50 +48,26 @@ async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
 }
 
 #[tokio::test]
-async fn manuals_acls_suffice_for_a_redrive() -> Result<()> {
+async fn manuals_acls_suffice_for_a_redrive_and_a_discard() -> Result<()> {
     let secured = Secured::start(&[]).await?;
-    let user = |name: &str, password: &str| {
-        cairn(secured.broker.grpc_address())
-            .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
-            .with_variable("CAIRN_USERNAME", name)
-            .with_variable("CAIRN_PASSWORD", password)
-    };
-    secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;
-    let admin = user("admin", &secured.files.admin_password()?);
-    expect(&admin, "cairn queue config workers --dead-letter-topic dead", 0, "dead")?;
-    let origin = [("group", "workers"), ("topic", TOPIC), ("partition", "0"), ("offset", "0")];
-    let add = |letter: Record, (name, value)| letter.header(format!("__dlq.errors.{name}"), value);
-    let letter = origin.into_iter().fold(Record::to("dead").value("job"), add);
-    secured.client.producer().build().await?.send_and_wait(letter).await?;
-    let needs = [
-        (Operation::Describe, Pattern::group("workers")),
-        (Operation::Read, Pattern::group("workers.redrive")),
-        (Operation::Read, Pattern::topic("dead")),
-        (Operation::Write, Pattern::topic(TOPIC)),
-    ];
-    secured.grant(&needs).await?;
-    for sent in ["sent back 1 dead letter", "sent back 0 dead letters"] {
-        expect(&user(USER, PASSWORD), "cairn queue redrive workers", 0, sent)?;
-    }
-
-    // A denied topic does not make later runs repeat the letters of another topic.
-    expect(&admin, "cairn topic create denied", 0, "denied")?;
-    let mut needs = needs.to_vec();
-    needs.push((Operation::Describe, Pattern::topic("denied")));
-    secured.grant(&needs).await?;
-    secured.admin.reset_queue("workers", [("denied".to_owned(), 0, 0)]).await?;
-    let producer = secured.client.producer().build().await?;
-    for topic in [TOPIC, "denied", TOPIC] {
-        let origin = [("group", "workers"), ("topic", topic), ("partition", "0"), ("offset", "0")];
-        let letter = Record::to("dead").partition(0).value("job");
-        let headers = origin.map(|(name, value)| (format!("__dlq.errors.{name}"), value));
-        let letter = headers.into_iter().fold(letter, |letter, (name, value)| letter.header(name, value));
-        producer.send_and_wait(letter).await?;
-    }
-    for _ in 0..2 {
-        expect(&user(USER, PASSWORD), "cairn queue redrive workers", 1, "not authorized")?;
-    }
-    expect(&admin, "cairn queue redrive workers", 0, "sent back 1 dead letter")?;
+    let user = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+        .with_variable("CAIRN_USERNAME", USER)
+        .with_variable("CAIRN_PASSWORD", PASSWORD);
+    secured.client.producer().build().await?.send_and_wait(Record::to(TOPIC).value("job")).await?;
+    let mut queue = secured.client.queue("workers").topics([TOPIC]).build().await?;
+    next(&mut queue).await?.reject().await?;
+    let on_queue = |operation| (operation, Pattern::group("workers"));
+    let reads_topic = (Operation::Read, Pattern::topic(TOPIC));
+    secured.grant(&[on_queue(Operation::Describe), (Operation::Describe, Pattern::topic(TOPIC))]).await?;
+    expect(&user, "cairn queue dead-jobs workers", 0, "rejected")?;
+    expect(&user, "cairn queue redrive workers", 1, "not authorized")?;
+    secured.grant(&[on_queue(Operation::Read), reads_topic.clone()]).await?;
+    expect(&user, "cairn queue redrive workers", 0, "redrove 1 dead job")?;
+    next(&mut queue).await?.reject().await?;
+    expect(&user, "cairn queue discard workers --yes", 1, "not authorized")?;
+    secured.grant(&[on_queue(Operation::Delete), reads_topic]).await?;
+    expect(&user, "cairn queue discard workers --yes", 0, "discarded 1 dead job")?;
     Ok(())
 }
 

@@ -72,7 +72,7 @@ pub(super) struct Acknowledgements {
     accept: Vec<String>,
     /// Deliver these records again. At the delivery limit, the same as `reject`.
     release: Vec<String>,
-    /// Never deliver these records again. They go to the dead-letter topic, if the queue has one.
+    /// These records become dead jobs, which the queue keeps until they are redriven or discarded.
     reject: Vec<String>,
     /// Restart the locks of these records.
     renew: Vec<String>,
@@ -140,7 +140,7 @@ fn member_id(worker: Option<&str>, sender: &dyn Backend, topics: &[String]) -> S
 /// Receive records from a queue
 ///
 /// Locks and returns some records. Acknowledge each one before its lock ends, or the queue delivers it again. The first request
-/// creates the queue, which starts where its setting `share.auto.offset.reset` says: by default, at the end of the topics.
+/// creates the queue, which starts where its setting `share.auto.offset.reset` says: by default, at the beginning of the topics.
 #[utoipa::path(post, path = "/queues/{queue}/receive", request_body = ReceiveRequest,
     responses((status = 200, description = "The records, possibly none.", body = Deliveries)))]
 pub(super) async fn receive(

@@ -5,6 +5,7 @@ pub(crate) mod balancer;
 pub(crate) mod brokers;
 pub(crate) mod cluster;
 pub(crate) mod consume;
+pub(crate) mod dead_jobs;
 pub(crate) mod deliveries;
 mod deploy;
 mod deploy_check;
@@ -21,7 +22,6 @@ pub(crate) mod produce;
 pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
-pub(crate) mod redrive;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod tables;
@@ -50,7 +50,9 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(queues::list_queue_settings, queues::alter_queue_settings))
         .routes(routes!(deliveries::receive))
         .routes(routes!(deliveries::acknowledge))
-        .routes(routes!(redrive::redrive_queue))
+        .routes(routes!(dead_jobs::list_dead_jobs))
+        .routes(routes!(dead_jobs::redrive_queue))
+        .routes(routes!(dead_jobs::discard_dead_jobs))
         .routes(routes!(cluster::describe_cluster))
         .routes(routes!(cluster::check_health))
         .routes(routes!(cluster::add_voter, cluster::remove_voter))

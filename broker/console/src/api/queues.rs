@@ -40,6 +40,8 @@ pub(crate) struct RecordCounts {
     pub(crate) unfinished: u64,
     /// Rejected or at the delivery limit, in total.
     pub(crate) dead: u64,
+    /// Dead now: neither redriven nor discarded.
+    pub(crate) dead_jobs: u64,
     /// Deleted by retention before they were finished, in total.
     pub(crate) lost: u64,
 }
@@ -69,11 +71,13 @@ pub(crate) struct Queue {
 pub(crate) struct QueuePartition {
     pub(crate) topic: String,
     pub(crate) partition: u32,
-    /// Every record before it is finished.
+    /// Every record before it is finished or dead.
     pub(crate) start_offset: i64,
     /// Null if the partition's leader did not respond.
     pub(crate) end_offset: Option<i64>,
     pub(crate) records: RecordCounts,
+    /// The partition delivers no new records until dead jobs are redriven or discarded.
+    pub(crate) dead_jobs_full: bool,
     /// Among the unfinished records.
     pub(crate) highest_delivery_count: u32,
     /// A record with that count.
@@ -103,9 +107,12 @@ impl RecordCounts {
             waiting: sum.waiting.zip(partition.waiting).map(|(sum, waiting)| sum.saturating_add(waiting)),
             unfinished: sum.unfinished.saturating_add(partition.unfinished),
             dead: sum.dead.saturating_add(partition.dead),
+            dead_jobs: sum.dead_jobs.saturating_add(partition.dead_jobs),
             lost: sum.lost.saturating_add(partition.lost),
         };
-        partitions.into_iter().fold(Self { waiting: Some(0), unfinished: 0, dead: 0, lost: 0 }, add)
+        partitions
+            .into_iter()
+            .fold(Self { waiting: Some(0), unfinished: 0, dead: 0, dead_jobs: 0, lost: 0 }, add)
     }
 }
 
@@ -179,6 +186,7 @@ pub(crate) async fn describe_queue(caller: Caller, Path(name): Path<String>) -> 
         partition: found.partition,
         start_offset: found.start_offset,
         end_offset: found.end_offset,
+        dead_jobs_full: found.dead_jobs_full,
         highest_delivery_count: found.highest_delivery_count,
         most_delivered_offset: found.most_delivered_offset,
     };
@@ -195,7 +203,7 @@ pub(crate) async fn describe_queue(caller: Caller, Path(name): Path<String>) -> 
 
 /// Delete a queue that has no members
 #[utoipa::path(delete, path = "/queues/{queue}",
-    responses((status = 204, description = "The queue and its delivery state were deleted. Its topics remain.")))]
+    responses((status = 204, description = "The queue, its delivery state and its dead jobs were deleted. Its topics remain.")))]
 pub(super) async fn delete_queue(caller: Caller, Path(group): Path<String>) -> Result<StatusCode> {
     // This rejects a consumer group, which the next call would delete too.
     caller.describe_queue(&group).await?;

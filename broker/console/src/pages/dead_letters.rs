@@ -1,10 +1,10 @@
-//! The dead letters of one queue or function, with their reasons, and the button that redrives them.
+//! The dead letters of one function, with their reasons, and the button that redrives them.
 
 use super::{
     View,
     findings::{About, findings},
-    format::{NONE, date_time, escape, function_url, number, queue_link, topic_link},
-    forms::{Action, Kind, field},
+    format::{NONE, date_time, escape, function_url, number, topic_link},
+    forms::Action,
     layout::{Tone, badge, heading, unavailable},
     listing::{
         Column::{Number, Text},
@@ -19,8 +19,6 @@ use crate::{
     api::{
         function_actions::redrive_needs,
         functions::{FunctionRedrive, describe_function},
-        queues::describe_queue,
-        redrive::headers_of,
     },
     caller::Caller,
     codec::Decoder,
@@ -31,8 +29,10 @@ use axum::extract::{Path, Query};
 use cairn_access::Operation;
 use cairn_doctor::excerpt;
 use cairn_pool::{RedriveState, redrive_group};
-use cairn_proto::dead_letter::{
-    Origin, REDRIVE_GROUP_SUFFIX, added_value, belongs_to, redrive::Position, unsent_offsets,
+use cairn_proto::{
+    dead_letter::{Origin, added_value, belongs_to},
+    record::{Header, Headers},
+    v1::{self, ErrorCode},
 };
 use cairn_values::{format::counted, text::printable};
 use maud::{Markup, html};
@@ -48,8 +48,6 @@ const REASONS_SHOWN_MAX: usize = 5;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct LettersQuery {
-    /// The queue.
-    name: String,
     /// Continues with older letters.
     before: Option<String>,
 }
@@ -70,43 +68,8 @@ struct Letters {
     items: Vec<Letter>,
     /// The cursor of the older ones, if the topic has older records.
     before: Option<String>,
-    /// How far the redrives have come, if the caller can know that.
-    positions: Option<Vec<Position>>,
-}
-
-pub(super) async fn of_queue(caller: Caller, Query(query): Query<LettersQuery>) -> Result<View> {
-    let name = &query.name;
-    let described = describe_queue(caller.clone(), Path(name.clone())).await;
-    let queue = described
-        .map_err(|problem| unavailable(problem, &format!("The coordinator of {name} is not available")))?
-        .0;
-    let missing =
-        || Problem::not_found("the queue has no dead-letter topic: name one with cairn queue config");
-    let topic = queue.dead_letter_topic.as_deref().ok_or_else(missing)?;
-    let group = format!("{name}{REDRIVE_GROUP_SUFFIX}");
-    let mut letters = Box::pin(read(&caller, topic, name, query.before.as_deref())).await?;
-    if caller.may(Need::group(Operation::Describe, &group)) {
-        letters.positions = caller.redrive_positions(&group, topic).await.ok();
-    }
-    let may_write =
-        queue.partitions.iter().any(|read| caller.may(Need::topic(Operation::Write, &read.topic)));
-    let fields = html! {
-        p { "The records that no redrive has sent return to their partitions. Every other reader of those topics gets them again too." }
-        (field("Maximum age", "max_age", Kind::Text, "none; 3d gives up older letters"))
-        label.check { input type="checkbox" name="discard_unsent" data-kind="flag"; "Give up the letters that cannot be sent" }
-        label.check { input type="checkbox" name="trust_copies" data-kind="flag"; "Trust copies whose originals have expired" }
-    };
-    let redrive = Action::new("POST", format!("queues/{}/redrive", escape(name)))
-        .needs(&caller, Need::group(Operation::Read, &group))
-        .only_if(may_write)
-        .dialog("Redrive", "Send the dead letters back", fields);
-    let title = format!("Dead letters of {name}");
-    let body = html! {
-        (heading(&title, html! { "Queue " (queue_link(name)) " · topic " (topic_link(topic)) }, redrive))
-        (findings(&caller, About::Group, name))
-        (letters.render(&caller, &format!("?name={}&", escape(name))))
-    };
-    Ok(View::new(title, body))
+    /// How far the redrives have come in each partition, if the caller can know that.
+    positions: Option<BTreeMap<u32, i64>>,
 }
 
 pub(super) async fn of_function(
@@ -125,7 +88,7 @@ pub(super) async fn of_function(
     letters.items.retain(|letter| letter.origin.as_ref().is_some_and(|origin| origin.topic == input));
     let group = redrive_group(&summary.pool, &summary.name, input);
     if caller.may(Need::group(Operation::Describe, &group)) {
-        letters.positions = caller.redrive_positions(&group, topic).await.ok();
+        letters.positions = redrive_positions(&caller, &group, topic).await.ok();
     }
     let fields = html! {
         p { "A worker runs the current version on the letters that no redrive has retried. A letter that fails again is kept." }
@@ -142,7 +105,7 @@ pub(super) async fn of_function(
         (heading(&title, description, redrive))
         (findings(&caller, About::Group, &summary.group))
         div #redrive data-live { @if let Some(redrive) = &function.redrive { (progress(redrive)) } }
-        (letters.render(&caller, "?"))
+        (letters.render(&caller))
     };
     Ok(View::new(title, body))
 }
@@ -180,17 +143,28 @@ async fn read(caller: &Caller, topic: &str, group: &str, before: Option<&str>) -
     Ok(Letters { topic: topic.to_owned(), items, before, positions: None })
 }
 
-/// Whether the next redrive will try the letter at this offset.
-fn is_waiting(positions: &[Position], partition: u32, offset: i64) -> bool {
-    let stored = positions.iter().find(|position| position.partition == partition);
-    stored.is_none_or(|position| {
-        offset >= position.offset || unsent_offsets(&position.metadata).any(|unsent| unsent == offset)
-    })
+async fn redrive_positions(caller: &Caller, group: &str, topic: &str) -> Result<BTreeMap<u32, i64>> {
+    let offsets = match caller.describe_group(group).await {
+        Err(problem) if problem.is(ErrorCode::UnknownGroup) => Vec::new(),
+        described => described?.offsets,
+    };
+    Ok(offsets
+        .iter()
+        .filter(|entry| entry.topic == topic)
+        .map(|entry| (entry.partition, entry.offset))
+        .collect())
+}
+
+fn headers_of(record: &v1::StoredRecord) -> Headers {
+    let header = |header: &v1::RecordHeader| Header {
+        key: if header.raw_key.is_empty() { header.key.clone().into() } else { header.raw_key.clone() },
+        value: header.value.clone(),
+    };
+    record.headers.iter().map(header).collect()
 }
 
 impl Letters {
-    /// `query` starts the links to other pages of the list.
-    fn render(&self, caller: &Caller, query: &str) -> Markup {
+    fn render(&self, caller: &Caller) -> Markup {
         let columns = [Text("Reason"), Text("Record"), Number("Attempts"), Text("Time (UTC)"), Text("State")];
         let rows = html! { @for letter in &self.items { tr { (self.row(caller, letter)) } } };
         html! {
@@ -203,7 +177,7 @@ impl Letters {
                     @else { p.state { "There are no dead letters." } }
                     div.pager {
                         span { "A letter is done once a redrive has retried it or given it up. It stays in the topic." }
-                        @if let Some(before) = &self.before { a.button href={ (query) "before=" (before) } { "Older" } }
+                        @if let Some(before) = &self.before { a.button href={ "?before=" (before) } { "Older" } }
                     }
                 }
             }
@@ -226,8 +200,10 @@ impl Letters {
     }
 
     fn row(&self, caller: &Caller, letter: &Letter) -> Markup {
-        let waiting =
-            self.positions.as_deref().map(|positions| is_waiting(positions, letter.partition, letter.offset));
+        let waiting = self
+            .positions
+            .as_ref()
+            .map(|positions| positions.get(&letter.partition).is_none_or(|next| letter.offset >= *next));
         html! {
             td.wide { (letter.reason) @if let Some(value) = &letter.value { p.muted { code { (value) } } } }
             td.name {
@@ -282,17 +258,5 @@ fn progress(redrive: &FunctionRedrive) -> Markup {
             }
             p { "Requested by " (printable(&redrive.principal)) " at " (date_time(redrive.requested_ms)) ", on worker " (printable(&redrive.worker)) "." }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn letter_waits_until_a_redrive_has_passed_it_without_keeping_it() {
-        let positions = [Position { partition: 0, offset: 5, metadata: "unsent:2".into() }];
-        assert_eq!([1, 2, 4, 5].map(|offset| is_waiting(&positions, 0, offset)), [false, true, false, true]);
-        assert!(is_waiting(&positions, 1, 0));
     }
 }

@@ -42,8 +42,14 @@ const GROUPS: &[Id] = &[
     Id::SealerStopped,
     Id::SealerLagging,
 ];
-const QUEUES: &[Id] =
-    &[Id::QueueWithoutWorkers, Id::RecordFailing, Id::DeadLettersGrowing, Id::DeadLettersBlocked];
+const QUEUES: &[Id] = &[
+    Id::QueueWithoutWorkers,
+    Id::RecordFailing,
+    Id::DeadLettersGrowing,
+    Id::DeadLettersBlocked,
+    Id::DeadJobs,
+    Id::DeadJobsFull,
+];
 const FUNCTIONS: &[Id] = &[
     Id::FunctionNoWorker,
     Id::FunctionFailing,

@@ -6,6 +6,7 @@ mod broker;
 mod brokers;
 mod chart;
 mod condition;
+mod dead_jobs;
 mod dead_letters;
 mod difference;
 mod disk_load;
@@ -90,7 +91,7 @@ pub(crate) fn router() -> Router {
         .route("/console/group", get(group::page))
         .route("/console/queues", get(queues::list))
         .route("/console/queue", get(queue::page))
-        .route("/console/queue/dead-letters", get(dead_letters::of_queue))
+        .route("/console/queue/dead-jobs", get(dead_jobs::page))
         .route("/console/functions", get(functions::list))
         .route("/console/functions/{pool}/{function}", get(function::page))
         .route("/console/functions/{pool}/{function}/dead-letters", get(dead_letters::of_function))

@@ -6,7 +6,7 @@ use super::{
     format::{NONE, escape, known, measured, number, topic_link},
     forms::{Action, Kind, field},
     group::members,
-    layout::{Tone, figures, heading, unavailable},
+    layout::{Tone, badge, figures, heading, unavailable},
     listing::{
         Column::{Extra, Number, Text},
         Listing, table,
@@ -28,7 +28,7 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 pub(super) struct QueueQuery {
-    name: String,
+    pub(super) name: String,
 }
 
 pub(super) async fn page(
@@ -56,12 +56,10 @@ pub(super) async fn page(
             "Delete queue",
             "Delete this queue",
             &name,
-            "It permanently forgets which records are finished.",
+            "It permanently forgets which records are finished, and which are dead.",
         );
-    let letters =
-        queue.dead_letter_topic.as_deref().filter(|topic| caller.may(Need::topic(Operation::Read, topic)));
     let actions = html! {
-        @if letters.is_some() { a.button href={ "/console/queue/dead-letters?name=" (escape(&name)) } { "Dead letters" } }
+        a.button href={ "/console/queue/dead-jobs?name=" (escape(&name)) } { "Dead jobs" }
         (delete)
     };
     let columns = [
@@ -102,14 +100,13 @@ fn totals(queue: &Queue) -> Markup {
         (figures(&[
             ("Waiting", known(records.waiting, number), Tone::Neutral),
             ("Unfinished", number(records.unfinished), Tone::Neutral),
-            ("Dead", number(records.dead), tone(records.dead > 0)),
+            ("Dead", number(records.dead_jobs), tone(records.dead_jobs > 0)),
             ("Workers", number(queue.members.len()), tone(is_unattended(!queue.members.is_empty(), records))),
         ]))
         p.hint {
             "A record is dead when a worker rejects it, or after delivery " (queue.delivery_limit) " fails. "
-            @if let Some(topic) = &queue.dead_letter_topic {
-                "It then goes to " (topic_link(topic)) ", from where a redrive sends it back."
-            } @else { "The queue keeps such records only if its settings name a dead-letter topic." }
+            "The queue keeps it until you redrive or discard it."
+            @if let Some(topic) = &queue.dead_letter_topic { " Its dead letter goes to " (topic_link(topic)) "." }
         }
     }
 }
@@ -124,6 +121,7 @@ fn partition_row(caller: &Caller, found: &QueuePartition, limit: u32) -> Markup 
     html! {
         td.wide {
             (topic_link(&found.topic)) " " span.muted { "/" } " " (found.partition)
+            @if found.dead_jobs_full { " " (badge(Tone::Critical, "stopped by dead jobs")) }
             @if let Some(record) = &most_delivered { p.narrow { (record) } }
         }
         td.number.extra { (number(found.start_offset)) }

@@ -69,7 +69,7 @@ pub(super) fn count_cells(records: &RecordCounts) -> Markup {
     html! {
         td.number { (measured(records.waiting, number)) }
         td.number { (number(records.unfinished)) }
-        td.number { (number(records.dead)) }
+        td.number { (number(records.dead_jobs)) }
     }
 }
 

@@ -173,8 +173,8 @@ impl Coordinator {
                 let write = state.shares.write(&group, partition, token, sequence, snapshot)?;
                 Ok((StateReply::Written, Vec::from_iter(write)))
             }
-            StateCallKind::FindStart { .. } => {
-                Err(StateError::Rejected("only a leader looks up a start".into()))
+            StateCallKind::FindStart { .. } | StateCallKind::Resolve(_) => {
+                Err(StateError::Rejected("only a partition's leader serves this call".into()))
             }
         });
         let coordinator = self.clone();

@@ -1,7 +1,10 @@
-//! The calls with which a partition's leader loads and stores a share group's delivery state, and the one with which the
-//! coordinator gets the group's start from that leader.
+//! The calls with which a partition's leader loads and stores a share group's delivery state, and those with which the
+//! coordinator gets the group's start from that leader, or passes on a redrive or a discard.
 
-use super::{ShareError, Start, delivery::Snapshot};
+use super::{
+    ShareError, Start,
+    delivery::{Resolution, Snapshot},
+};
 use crate::CoordinatorError;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::Isolation;
@@ -51,6 +54,8 @@ pub enum StateCallKind {
         /// The group's isolation level.
         isolation: Isolation,
     },
+    /// From the coordinator: redrives or discards dead jobs.
+    Resolve(Resolution),
 }
 
 /// The response to a [`StateCall`]. What it reports is durable.
@@ -62,6 +67,8 @@ pub enum StateReply {
     Written,
     /// The response to a lookup of the start.
     Found(Start),
+    /// How many dead jobs were redriven or discarded.
+    Resolved(u64),
 }
 
 /// A partition's state, with the right to change it.

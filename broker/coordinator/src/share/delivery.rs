@@ -2,10 +2,11 @@
 //! no I/O and reads no clock.
 //!
 //! ```text
-//! available ─acquire─► acquired ─accept──────────────────────────────────────────────────────► finished
-//!     ▲                 │  │  └──reject, or release at the limit─► archiving ─dead letter──► finished
-//!     ├─────return──────┘  │
-//!     └─durable and due─ released ◄─release, expiry or closed session
+//! available ─acquire─► acquired ─accept─────────────────────────────────────────────────────────────► finished
+//!     ▲                 │  │  └──reject, or release at the limit─► archiving ─dead letter─► dead ─discard─┘
+//!     ├─────return──────┘  │                                                                 │
+//!     ├─durable and due─ released ◄─release, expiry or closed session                        │
+//!     └─durable, and room─ redriven ◄─redrive────────────────────────────────────────────────┘
 //! ```
 //!
 //! After any call that changes the machine, its driver sends [`Delivery::take_write`] to the coordinator, produces
@@ -21,9 +22,12 @@
 mod acknowledge;
 mod acquire;
 mod compaction;
+mod dead_jobs;
 mod dead_letters;
 mod deaths;
 mod narrowing;
+mod redrive;
+mod runs;
 mod snapshot;
 mod spans;
 #[cfg(test)]
@@ -32,9 +36,12 @@ mod tests;
 pub use acknowledge::{Ack, AckError, AckKind};
 pub use acquire::{Acquired, AcquiredRange};
 pub use compaction::{Scan, removed_letters};
+pub use dead_jobs::{DEAD_RUNS_MAX, DeadJobs, Death};
 pub use dead_letters::{DeadLetter, Origin, dead_letter_batch};
 pub use deaths::Deaths;
 pub use narrowing::last_attempt_delay;
+pub use redrive::{DeadJobAction, Resolution, Resolved};
+pub use runs::{Run, Runs};
 pub use snapshot::{Cause, Snapshot, StoredRange, StoredState};
 
 use crate::{CoordinatorBug, Planted};
@@ -46,7 +53,7 @@ use cairn_record::DecompressLimit;
 use cairn_replication::Isolation;
 use deaths::DeadRecords;
 use spans::{Span, Spans, State, Suspicion};
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 /// The longest delay before a redelivery.
 pub const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
@@ -70,6 +77,8 @@ pub struct Settings {
     pub may_renew: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
+    /// Whether the feature level lets the state list dead jobs.
+    pub lists_dead_jobs: bool,
     /// Whether the partition's topic is compacted.
     pub is_compacted: bool,
     /// How long the last attempt waits, if its record may have stopped a worker. See [`last_attempt_delay`].
@@ -142,6 +151,10 @@ pub struct Delivery {
     spans: Spans,
     /// No record from this offset on has been delivered.
     end: Offset,
+    /// `None` until the feature level allows them. Shared with the last snapshot.
+    dead_jobs: Option<Arc<DeadJobs>>,
+    /// The sequence number of the write that stores the last redrive.
+    redrive_write: u64,
     dead: DeadRecords,
     lost: u64,
     /// The latest scan of batches with holes.
@@ -183,11 +196,19 @@ impl Delivery {
             let suspicion = if range.delivery_count > 0 { Suspicion::Raised } else { Suspicion::None };
             spans.push(Span { state, delivery_count: range.delivery_count, suspicion, ..span });
         }
-        let dead = DeadRecords::new(snapshot.dead);
-        let lost = snapshot.lost;
-        let scan = Scan::default();
-        let writes = Writes { is_dirty, ..Writes::default() };
-        let mut delivery = Self { settings, leader_epoch, spans, end, dead, lost, scan, writes, planted };
+        let mut delivery = Self {
+            settings,
+            leader_epoch,
+            spans,
+            end,
+            dead_jobs: snapshot.dead_jobs_before(end),
+            redrive_write: 0,
+            dead: DeadRecords::new(snapshot.dead),
+            lost: snapshot.lost,
+            scan: Scan::default(),
+            writes: Writes { is_dirty, ..Writes::default() },
+            planted,
+        };
         delivery.end_delays(now);
         delivery.configure(settings);
         delivery.on_log_start(log.start);
@@ -198,6 +219,10 @@ impl Delivery {
     /// nothing left to wait for. Existing locks and delays keep their deadlines.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
+        if settings.lists_dead_jobs && self.dead_jobs.is_none() {
+            self.dead_jobs = Some(Arc::new(DeadJobs::after(self.end)));
+        }
+        let ends_archiving = self.dead_jobs.is_some() && !settings.needs_archiving();
         let (spans, mut failures) = self.spans_and_failures();
         for span in &mut spans.0 {
             match span.state {
@@ -206,13 +231,12 @@ impl Delivery {
                 {
                     failures.archive(span, Cause::DeliveryLimit);
                 }
-                State::Archiving { cause, .. } if !settings.needs_archiving() => {
-                    failures.archive(span, cause)
-                }
+                State::Archiving { cause, .. } if ends_archiving => failures.archive(span, cause),
                 _ => {}
             }
         }
         spans.compact();
+        self.admit_redriven();
     }
 
     /// The current settings.
@@ -228,9 +252,10 @@ impl Delivery {
     /// Whether the machine can be dropped without losing a lock, a write or a pending dead letter, and without repeating
     /// the delay of a last attempt. A worker that seldom fetches would otherwise never get that attempt.
     pub fn is_idle(&self) -> bool {
-        let is_busy = |span: &Span| {
-            matches!(span.state, State::Acquired(_) | State::Archiving { .. })
-                || span.suspicion == Suspicion::Delayed
+        let is_busy = |span: &Span| match span.state {
+            State::Acquired(_) => true,
+            State::Archiving { .. } => !self.is_archiving_final(),
+            _ => span.suspicion == Suspicion::Delayed,
         };
         !self.writes.is_dirty && self.writes.sent == self.writes.ended && !self.spans.0.iter().any(is_busy)
     }
@@ -276,6 +301,7 @@ impl Delivery {
         self.writes.durable = sent;
         self.end_delays(now);
         self.spans.compact();
+        self.admit_redriven();
         if self.planted.is(CoordinatorBug::ArchiveBeforeDeadLetter) {
             let is_new = |span: &Span| matches!(span.state, State::Archiving { write, .. } if write == sent);
             self.writes.is_dirty |= self.spans.0.iter().any(is_new);
@@ -332,6 +358,7 @@ impl Delivery {
             end: self.end,
             ranges,
             leader_epoch: Some(self.leader_epoch),
+            dead_jobs: self.dead_jobs.clone(),
             dead: self.dead.total,
             lost: self.lost,
         }

@@ -67,8 +67,8 @@ struct ShareGroup {
     is_deleting: bool,
     writes_in_flight: usize,
     epoch_at_load: i32,
-    /// The number of ranges in the durable states.
-    ranges: usize,
+    /// The estimated memory of the durable states' snapshots.
+    snapshot_bytes: usize,
     /// Wall-clock time since which this coordinator has seen the group without members and topics, in ms.
     unused_since_ms: Option<i64>,
 }
@@ -262,11 +262,12 @@ impl ShareGroup {
 
     fn end_state_write(&mut self, partition: TopicPartition, state: Option<DurableState>, is_durable: bool) {
         let slot = self.partitions.entry(partition).or_default();
-        let ranges =
-            |slot: &Slot<DurableState>| slot.durable.as_ref().map_or(0, |state| state.snapshot.ranges.len());
-        self.ranges -= ranges(slot);
+        let bytes = |slot: &Slot<DurableState>| {
+            slot.durable.as_ref().map_or(0, |state| state.snapshot.memory_bytes())
+        };
+        self.snapshot_bytes -= bytes(slot);
         slot.end_write(state, is_durable);
-        self.ranges += ranges(slot);
+        self.snapshot_bytes += bytes(slot);
         if slot.is_blank() {
             self.partitions.remove(&partition);
         }

@@ -186,7 +186,7 @@ mod tests {
             state: StoredState::Available,
         };
         let ranges = ranges.iter().map(range).collect();
-        Arc::new(Snapshot { end: Offset(end), ranges, leader_epoch, dead: 1, lost: 2 })
+        Arc::new(Snapshot { end: Offset(end), ranges, leader_epoch, dead_jobs: None, dead: 1, lost: 2 })
     }
 
     fn records() -> [ShareRecord; 4] {

@@ -1,6 +1,9 @@
 //! The state that the coordinator stores for one partition of a share group, and the rules for replacing it.
 
-use super::{StateError, Token, delivery::Snapshot};
+use super::{
+    StateError, Token,
+    delivery::{DEAD_RUNS_MAX, Snapshot},
+};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use std::sync::Arc;
 
@@ -23,7 +26,7 @@ pub struct DurableState {
 /// The figures of one partition's durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Every record before this offset is finished.
+    /// Every record before this offset is finished or dead.
     pub start: Offset,
     /// Records that have had a failed delivery and are not finished.
     pub unfinished: u64,
@@ -31,22 +34,37 @@ pub struct Progress {
     pub archiving: u64,
     /// Records that were rejected or reached the delivery limit, in total.
     pub dead: u64,
+    /// Records that are dead now, including the archiving ones.
+    pub dead_jobs: u64,
+    /// Whether the list of dead jobs is full.
+    is_list_full: bool,
     /// Records that retention deleted before they were finished, in total.
     pub lost: u64,
     /// The unfinished record with the highest delivery count, and that count.
     pub most_failed: Option<(Offset, u16)>,
 }
 
-impl From<&Snapshot> for Progress {
-    fn from(snapshot: &Snapshot) -> Self {
+impl Progress {
+    /// Returns the figures of a state. Dead jobs below `log_start` count as lost, which no leader may have stored yet.
+    pub fn of(snapshot: &Snapshot, log_start: Offset) -> Self {
+        let jobs = snapshot.dead_jobs.as_deref();
+        let deleted = jobs.map_or(0, |jobs| jobs.dead.count(Offset::ZERO..log_start));
+        let runs = jobs.map_or(0, |jobs| jobs.dead.within(log_start..snapshot.end).count());
         Self {
             start: snapshot.start(),
             unfinished: snapshot.unfinished(),
             archiving: snapshot.archiving(),
             dead: snapshot.dead,
-            lost: snapshot.lost,
+            dead_jobs: snapshot.dead_job_count(log_start),
+            is_list_full: runs >= DEAD_RUNS_MAX,
+            lost: snapshot.lost + deleted,
             most_failed: snapshot.most_delivered(),
         }
+    }
+
+    /// Whether dead jobs keep the partition from delivering new records, given the group's limit of unfinished records.
+    pub fn is_full_of_dead_jobs(&self, unfinished_max: u32) -> bool {
+        self.is_list_full || self.archiving.min(self.dead_jobs) >= u64::from(unfinished_max)
     }
 }
 
@@ -85,27 +103,21 @@ impl DurableState {
         Ok(Self { leader_epoch, token: Some(token), sequence: 0, snapshot })
     }
 
-    /// Returns the state after a reset. It keeps the totals, which metrics report as counters.
+    /// Returns the state after a reset.
     pub(super) fn reset(current: Option<&Self>, start: Offset) -> Self {
-        let (dead, lost) = current.map_or((0, 0), |current| (current.snapshot.dead, current.snapshot.lost));
+        let snapshot = current.map_or_else(|| Snapshot::at(start), |current| current.snapshot.reset(start));
         Self {
             leader_epoch: current.map(|current| current.leader_epoch).unwrap_or_default(),
             token: None,
             sequence: 0,
-            snapshot: Arc::new(Snapshot { dead, lost, ..Snapshot::at(start) }),
+            snapshot: Arc::new(snapshot),
         }
     }
 
     /// Returns the state for a restored cluster, whose log ends at `end` and has other leader epochs. An opened state keeps a
     /// token that no leader has: in a backup of feature level 3, nothing else shows that the group reads the topic.
     pub(super) fn restored(&self, end: Offset) -> Self {
-        let mut snapshot = Snapshot::clone(&self.snapshot);
-        snapshot.end = snapshot.end.min(end);
-        snapshot.leader_epoch = None;
-        snapshot.ranges.retain(|range| range.first < end);
-        if let Some(range) = snapshot.ranges.last_mut() {
-            range.last = range.last.min(Offset(end.get() - 1));
-        }
+        let snapshot = Snapshot { leader_epoch: None, ..self.snapshot.truncated(end) };
         let token = self.token.and(Some(RESTORED_TOKEN));
         Self { leader_epoch: LeaderEpoch(0), token, sequence: 0, snapshot: Arc::new(snapshot) }
     }

@@ -1,8 +1,9 @@
-//! The `Queues` and `QueueStarts` services. The coordinator serves membership and administration (`admin`). Leaders deliver
-//! records on a stream (`receive`), or through unary calls that any broker forwards to them (`take`, `acknowledge`).
+//! The `Queues` and `QueueStarts` services. The coordinator serves membership and administration (`admin`, `dead_jobs`).
+//! Leaders deliver records on a stream (`receive`), or through unary calls that any broker forwards to them (`take`, `acknowledge`).
 
 mod acknowledge;
 mod admin;
+mod dead_jobs;
 mod deliver;
 mod forward;
 mod receive;
@@ -151,6 +152,9 @@ grpc_service! {
         fn list_queues(v1::ListQueuesRequest) -> v1::ListQueuesResponse;
         fn describe_queue(v1::DescribeQueueRequest) -> v1::DescribeQueueResponse;
         fn reset_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse;
+        fn list_dead_jobs(v1::ListDeadJobsRequest) -> v1::ListDeadJobsResponse;
+        fn redrive_dead_jobs(v1::DeadJobsRequest) -> v1::DeadJobsResponse;
+        fn discard_dead_jobs(v1::DeadJobsRequest) -> v1::DeadJobsResponse;
         fn describe_queue_settings(v1::DescribeQueueSettingsRequest) -> v1::DescribeQueueSettingsResponse;
         fn alter_queue_settings(v1::AlterQueueSettingsRequest) -> v1::AlterQueueSettingsResponse;
     }
@@ -187,6 +191,9 @@ unary_methods! {
     fn describe_queue(v1::DescribeQueueRequest) -> v1::DescribeQueueResponse = admin::describe;
     fn reset_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse = admin::reset;
     fn start_queue(v1::ResetQueueRequest) -> v1::ResetQueueResponse = admin::start;
+    fn list_dead_jobs(v1::ListDeadJobsRequest) -> v1::ListDeadJobsResponse = dead_jobs::list;
+    fn redrive_dead_jobs(v1::DeadJobsRequest) -> v1::DeadJobsResponse = dead_jobs::redrive;
+    fn discard_dead_jobs(v1::DeadJobsRequest) -> v1::DeadJobsResponse = dead_jobs::discard;
     fn describe_queue_settings(v1::DescribeQueueSettingsRequest) -> v1::DescribeQueueSettingsResponse = admin::settings;
     fn alter_queue_settings(v1::AlterQueueSettingsRequest) -> v1::AlterQueueSettingsResponse = admin::alter_settings;
 }

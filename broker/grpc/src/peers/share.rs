@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::share::{
-    Opened, Start, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Snapshot,
+    Opened, Start, StateCall, StateCallKind, StateError, StateReply, Token,
+    delivery::{DeadJobAction, Resolution, Snapshot},
 };
-use cairn_proto::internal_v1::{self as wire, share_call::Call, share_result::Kind};
+use cairn_proto::internal_v1::{self as wire, share_call::Call, share_resolve::Action, share_result::Kind};
 use cairn_replication::Isolation;
 use std::sync::Arc;
 
@@ -20,7 +21,18 @@ pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wi
         StateCallKind::FindStart { since_ms, isolation } => Call::FindStart(wire::ShareFindStart {
             since_ms,
             read_committed: isolation == Isolation::ReadCommitted,
+            resolve: None,
         }),
+        StateCallKind::Resolve(Resolution { action, offsets, is_dry_run }) => {
+            let action = match action {
+                DeadJobAction::Redrive => Action::Redrive,
+                DeadJobAction::RedriveLetters => Action::RedriveLetters,
+                DeadJobAction::Discard => Action::Discard,
+            };
+            let offsets = offsets.into_iter().map(Offset::get).collect();
+            let resolve = Some(wire::ShareResolve { action: action.into(), offsets, dry_run: is_dry_run });
+            Call::FindStart(wire::ShareFindStart { resolve, ..wire::ShareFindStart::default() })
+        }
         StateCallKind::Write { token, sequence, snapshot } => {
             let snapshot = snapshot.as_deref().map(encode_snapshot).unwrap_or_default();
             Call::Write(wire::ShareWrite { token: token.0, sequence, snapshot })
@@ -37,7 +49,16 @@ pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
             start: Offset(open.start_offset),
             is_log_start: open.is_log_start,
         },
-        Call::FindStart(wire::ShareFindStart { since_ms, read_committed }) => {
+        Call::FindStart(wire::ShareFindStart { resolve: Some(resolve), .. }) => {
+            let action = match Action::try_from(resolve.action).ok()? {
+                Action::Redrive => DeadJobAction::Redrive,
+                Action::RedriveLetters => DeadJobAction::RedriveLetters,
+                Action::Discard => DeadJobAction::Discard,
+            };
+            let offsets = resolve.offsets.into_iter().map(Offset).collect();
+            StateCallKind::Resolve(Resolution { action, offsets, is_dry_run: resolve.dry_run })
+        }
+        Call::FindStart(wire::ShareFindStart { since_ms, read_committed, resolve: None }) => {
             let isolation =
                 if read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
             StateCallKind::FindStart { since_ms, isolation }
@@ -65,6 +86,7 @@ pub(crate) fn encode_result(result: Result<StateReply, StateError>) -> wire::Sha
             leader_epoch: start.leader_epoch.map(LeaderEpoch::get),
             ..of(Kind::Found)
         },
+        Ok(StateReply::Resolved(jobs)) => wire::ShareResult { jobs, ..of(Kind::Resolved) },
         Err(StateError::Fenced) => of(Kind::Fenced),
         Err(StateError::IsConsumerGroup) => of(Kind::ConsumerGroup),
         Err(StateError::Rejected(message)) => wire::ShareResult { message, ..of(Kind::Rejected) },
@@ -83,6 +105,7 @@ pub(super) fn decode_result(result: wire::ShareResult) -> Option<Result<StateRep
             offset: Offset(result.start_offset),
             leader_epoch: result.leader_epoch.map(LeaderEpoch),
         })),
+        Kind::Resolved => Ok(StateReply::Resolved(result.jobs)),
         Kind::Fenced => Err(StateError::Fenced),
         Kind::ConsumerGroup => Err(StateError::IsConsumerGroup),
         Kind::Rejected => Err(StateError::Rejected(result.message)),
@@ -111,6 +134,11 @@ mod tests {
             StateCallKind::FindStart { since_ms: Some(8), isolation: Isolation::ReadCommitted },
             StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },
             StateCallKind::Write { token, sequence: 5, snapshot: None },
+            StateCallKind::Resolve(Resolution {
+                action: DeadJobAction::Discard,
+                offsets: vec![Offset(3)],
+                is_dry_run: true,
+            }),
         ] {
             let call = StateCall { group: "g".into(), partition, kind };
             assert_eq!(decode_call(encode_call(call.clone())), Some(call));
@@ -118,6 +146,7 @@ mod tests {
         for result in [
             Ok(StateReply::Opened(Opened { token, snapshot })),
             Ok(StateReply::Written),
+            Ok(StateReply::Resolved(2)),
             Ok(StateReply::Found(Start { offset: Offset(6), leader_epoch: Some(LeaderEpoch(1)) })),
             Err(StateError::Fenced),
             Err(StateError::IsConsumerGroup),

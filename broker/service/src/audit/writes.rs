@@ -1,10 +1,9 @@
-//! Audits the changes that arrive as data traffic: records, commits and the ends of transactions. They get no event, so a broker
+//! Audits the changes that arrive as data traffic: records and the ends of transactions. They get no event, so a broker
 //! without an audit log does no work for them.
 
 use super::{
     IN_TRANSACTION,
     records::{self, Change},
-    text,
 };
 use crate::{
     Base, Context,
@@ -12,8 +11,8 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::TopicPartition;
-use cairn_coordinator::{CommittedOffsets, blocking::run_sized};
-use cairn_proto::{dead_letter::REDRIVE_GROUP_SUFFIX, record::Batch};
+use cairn_coordinator::blocking::run_sized;
+use cairn_proto::record::Batch;
 
 /// A write in flight. Dropping it records its changes.
 #[derive(Debug)]
@@ -61,23 +60,6 @@ impl WriteAudit {
         let resource = format!("pool:{}", cairn_pool::pool_of_topic(id)?);
         let change = Change { action: "commit_definitions", resource, detail: None };
         Some(Self::begin(log, context, vec![change], "succeeded"))
-    }
-
-    /// Begins to audit a member's commit, if it stores the position of a queue's redrive.
-    pub(crate) fn of_redrive(
-        base: &Base,
-        context: &Context,
-        group: &str,
-        offsets: &CommittedOffsets,
-    ) -> Option<Box<Self>> {
-        let log = base.security().audit_log().if_enabled()?;
-        let queue = text::shortened(group.strip_suffix(REDRIVE_GROUP_SUFFIX)?, super::VALUE_CHARACTERS_MAX);
-        let changes = offsets.iter().map(|((topic, index), position)| Change {
-            action: "redrive_queue",
-            resource: format!("group:{queue}"),
-            detail: Some(format!("{topic}/{index} to {}", position.offset)),
-        });
-        Some(Self::begin(log, context, changes.collect(), "succeeded"))
     }
 
     /// Records the write, if it is audited. `is_rejection` says whether an error proves that the write had no effect.

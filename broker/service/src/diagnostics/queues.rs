@@ -129,13 +129,15 @@ impl QueueTracker {
         wall_ms: i64,
     ) -> Option<QueueReport> {
         let queue = self.queues.get(&stats.group)?;
+        let settings = image.share_settings(&stats.group);
         let lags: HashMap<_, _> = stats.partitions.iter().map(|lag| (lag.partition, lag)).collect();
         let partition = |(id, progress): &(TopicPartition, Progress)| {
             let history = queue.partition(*id);
             let lag = lags.get(id);
             let open_records = lag.map_or(progress.unfinished, |lag| lag.records());
             let recently_dead = history.map_or(0, PartitionHistory::recently_dead);
-            let topic = image.topic(id.topic).filter(|_| open_records > 0 || recently_dead > 0)?;
+            let is_reported = open_records > 0 || recently_dead > 0 || progress.dead_jobs > 0;
+            let topic = image.topic(id.topic).filter(|_| is_reported)?;
             let oldest_mark = history.and_then(|history| *history.marks.first()?);
             let position = lag.map(|lag| GroupPartitionReport {
                 topic: topic.name.clone(),
@@ -159,12 +161,16 @@ impl QueueTracker {
                 highest_delivery_count: count.into(),
                 most_delivered_offset: offset.get(),
                 recently_dead,
+                dead_jobs: progress.dead_jobs,
+                dead_jobs_full: progress.is_full_of_dead_jobs(settings.locks_max),
                 pending_dead_letters: progress.archiving,
                 pending_ms: archiving_since.map_or(0, |(_, since)| milliseconds(now.since(since))),
             })
         };
         let partitions: Vec<_> = stats.progress.iter().filter_map(partition).collect();
-        let settings = (!partitions.is_empty()).then(|| image.share_settings(&stats.group))?;
+        if partitions.is_empty() {
+            return None;
+        }
         Some(QueueReport {
             name: stats.group,
             members: u32::try_from(stats.members).unwrap_or(u32::MAX),

@@ -10,7 +10,7 @@ mod stable_offsets;
 
 use crate::{
     Access, AdmissionError, Base, Context, MemoryPermit, ServiceBug, TopicError, Topics,
-    audit::{Audit, CommitAudit, CommitSeries, OutsideCommit, WriteAudit},
+    audit::{Audit, CommitAudit, CommitSeries, OutsideCommit},
     part::part,
     topic_patterns::TopicPatterns,
 };
@@ -237,13 +237,10 @@ impl Groups {
         commit: NativeCommit,
     ) -> Result<BTreeSet<PartitionKey>, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let audit = WriteAudit::of_redrive(&self.base, context, group, &commit.offsets);
         let commit = self.coordinator.native_commit(group, commit);
         let committed =
             self.base.with_timeout(timeout, self.coordinator.prove_rejection(group, commit)).await;
-        let committed = committed.unwrap_or_else(|| Err(timeout_error()));
-        WriteAudit::finish(audit, &committed, |error| !matches!(error, CoordinatorError::OutcomeUnknown(_)));
-        Ok(committed?)
+        Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Returns a group's committed offsets for the `partitions` partitions, or for all partitions if that is `None`.

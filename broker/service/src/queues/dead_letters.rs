@@ -89,6 +89,8 @@ impl DeadLetterSender {
                 .sleep(RETRY_MIN.saturating_mul(2u32.saturating_pow(failures)).min(RETRY_MAX))
                 .await;
         }
+        // The attempt may have found no dead-letter topic. The machine must know that too, or it would expect letters.
+        queue.refresh(&self.queues, &mut queue.state.lock());
         queue.complete(generation, |open| {
             open.is_sending_letters = false;
             open.letter_failures = if sent.is_ok() { 0 } else { failures.saturating_add(1) };

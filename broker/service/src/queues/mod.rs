@@ -8,6 +8,7 @@
 //! Lock order: the table of queues, a queue, then the schedule or a replica.
 
 mod calls;
+mod dead_jobs;
 mod dead_letters;
 mod dormant;
 mod driver;
@@ -32,6 +33,7 @@ mod waiter;
 
 pub use cairn_coordinator::share::delivery::{Ack, AckKind, AcquiredRange, DELAY_MAX};
 pub use calls::{SharePeers, ShareResults};
+pub use dead_jobs::{DeadJobScope, DeadJobsResult};
 pub use dead_letters::DeadLetterPeers;
 pub use durable::Durable;
 pub use error::QueueError;

@@ -1,10 +1,11 @@
 //! What a leader does with its locks. Locks are not stored, so the simulator's checks could not see them otherwise.
 
-use cairn_base::ids::TopicPartition;
+use cairn_base::ids::{Offset, TopicPartition};
 use cairn_coordinator::share::{
     Token,
-    delivery::{Ack, AckError, AcquiredRange, Now, Owner, Snapshot},
+    delivery::{Ack, AckError, AcquiredRange, DeadJobAction, Now, Owner, Snapshot},
 };
+use std::ops::Range;
 
 /// An event of one open queue.
 #[derive(Debug)]
@@ -32,4 +33,6 @@ pub enum QueueEvent {
     Acknowledged(Owner, Vec<Ack>, Option<AckError>),
     /// The owner's session ended.
     Released(Owner),
+    /// The machine redrove or discarded these jobs.
+    Resolved(DeadJobAction, Vec<Range<Offset>>),
 }

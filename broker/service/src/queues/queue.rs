@@ -15,6 +15,7 @@ use crate::Queues;
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, MetadataIndex, Offset, TopicPartition},
+    levels::Feature,
 };
 use cairn_coordinator::share::{
     ShareError, Token,
@@ -172,15 +173,19 @@ impl Queue {
         self.schedule_by(state, AT_ONCE);
     }
 
-    /// Closes the queue if its leader epoch has ended, and otherwise applies any new settings.
+    /// Closes the queue if its leader epoch has ended, and otherwise applies any new settings and the log start.
     pub(super) fn refresh(self: &Arc<Self>, queues: &Queues, state: &mut State) {
         let Some(open) = state.open() else { return };
-        match queues.leadership(self.partition, Some(open.delivery.leader_epoch())) {
-            Ok(_) => {}
+        let log_start = match queues.leadership(self.partition, Some(open.delivery.leader_epoch())) {
+            Ok((_, log_start)) => log_start,
             // This broker leads in a later epoch.
             Err(FetchError::FencedLeaderEpoch { .. }) => return self.close(queues, state, None),
             Err(error) => return self.close(queues, state, Some(error.into())),
+        };
+        if open.delivery.has_dead_jobs_below(log_start) {
+            self.change(state, |open| open.delivery.on_log_start(log_start));
         }
+        let Some(open) = state.open() else { return };
         if open.configured == queues.base.images.borrow().index {
             return;
         }
@@ -218,6 +223,7 @@ impl Queue {
             },
             may_renew: settings.allows_renew,
             has_dead_letters: settings.dead_letter_topic.is_some(),
+            lists_dead_jobs: image.feature_level.allows(Feature::DeadJobs),
             is_compacted: self.is_compacted(image),
             last_attempt_delay: last_attempt_delay(leader_index, settings.lock_duration),
         })

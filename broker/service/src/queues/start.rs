@@ -217,7 +217,7 @@ impl Attempt<'_> {
         };
         match queues.call_broker(leader, call).await.map_err(|error| error.to_string())? {
             StateReply::Found(start) => Ok(start),
-            StateReply::Opened(_) | StateReply::Written => Err("its leader returned no offset".into()),
+            _ => Err("its leader returned no offset".into()),
         }
     }
 }

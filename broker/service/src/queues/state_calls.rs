@@ -1,6 +1,6 @@
 //! Makes and serves the calls about a share group's state. A call to this broker needs no request.
 
-use super::calls::CallResult;
+use super::{calls::CallResult, error::QueueError};
 use crate::{Queues, groups::timeout_error};
 use cairn_base::{
     budget::Client,
@@ -30,9 +30,7 @@ impl Queues {
             .await?
         {
             StateReply::Opened(opened) => Ok(opened),
-            StateReply::Written | StateReply::Found(_) => {
-                Err(StateError::Unavailable("the coordinator returned no state".into()))
-            }
+            _ => Err(StateError::Unavailable("the coordinator returned no state".into())),
         }
     }
 
@@ -79,13 +77,20 @@ impl Queues {
         join_all(calls.into_iter().map(|call| self.serve_share_call(call)).collect::<Vec<_>>()).await
     }
 
-    async fn serve_share_call(&self, call: StateCall) -> CallResult {
+    pub(super) async fn serve_share_call(&self, call: StateCall) -> CallResult {
         let serve = async {
             if let StateCallKind::FindStart { since_ms, isolation } = call.kind {
                 let found = Box::pin(self.find_start(call.partition, since_ms, isolation)).await;
                 return found
                     .map(StateReply::Found)
                     .map_err(|error| StateError::Unavailable(error.to_string()));
+            }
+            if let StateCallKind::Resolve(resolution) = &call.kind {
+                return match Box::pin(self.resolve_here(&call.group, call.partition, resolution)).await {
+                    Ok(jobs) => Ok(StateReply::Resolved(jobs)),
+                    Err(QueueError::Invalid(problem)) => Err(StateError::Rejected(problem)),
+                    Err(error) => Err(StateError::Unavailable(error.to_string())),
+                };
             }
             self.coordinator.ready(&call.group).await?;
             // A worker need not join before it fetches.

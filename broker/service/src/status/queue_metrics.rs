@@ -9,11 +9,16 @@ use std::collections::{BTreeMap, HashMap};
 /// Returns the values of each topic in which the queue has a start offset.
 pub(super) fn queue_by_topic(queue: &GroupStats, image: &ClusterState, now_ms: i64) -> Vec<QueueValues> {
     let lags: HashMap<_, _> = queue.partitions.iter().map(|lag| (lag.partition, lag)).collect();
+    let settings = image.share_settings(&queue.group);
     let mut topics = BTreeMap::<TopicId, QueueValues>::new();
     for (partition, progress) in &queue.progress {
         let values = topics.entry(partition.topic).or_default();
         values.unfinished += progress.unfinished;
-        values.pending_dead_letters += progress.archiving;
+        if settings.dead_letter_topic.is_some() {
+            values.pending_dead_letters += progress.archiving;
+        }
+        values.dead_jobs += progress.dead_jobs;
+        values.full_partitions += u64::from(progress.is_full_of_dead_jobs(settings.locks_max));
         values.dead += progress.dead;
         values.lost += progress.lost;
         let count = progress.most_failed.map_or(0, |(_, count)| count);

@@ -3,9 +3,9 @@
 use super::Status;
 use crate::{Context, GroupCallError, PartitionLag};
 use cairn_access::Operation;
-use cairn_base::ids::{LeaderEpoch, TopicPartition};
-use cairn_coordinator::share::Progress;
-use std::collections::BTreeMap;
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_coordinator::share::{Progress, delivery::Snapshot};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A share group's position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +16,9 @@ pub struct ShareOffset {
     pub partition: TopicPartition,
     /// The epoch of the leader that last wrote the state, or 0.
     pub leader_epoch: LeaderEpoch,
-    /// The figures of the durable state.
+    /// The durable state.
+    pub snapshot: Arc<Snapshot>,
+    /// Its figures.
     pub progress: Progress,
     /// `None` if the partition's leader did not respond.
     pub lag: Option<PartitionLag>,
@@ -41,12 +43,14 @@ impl Status {
         let lags: BTreeMap<_, _> = measured.map(|lag| (lag.partition, lag)).collect();
         let view = self.base.view(context)?;
         let offsets = snapshots.into_iter().filter_map(|(partition, snapshot)| {
+            let lag = lags.get(&partition).copied();
             Some(ShareOffset {
                 topic: view.visible_topic_by_id(partition.topic)?.name.clone(),
                 partition,
                 leader_epoch: snapshot.leader_epoch.unwrap_or_default(),
-                progress: Progress::from(&*snapshot),
-                lag: lags.get(&partition).copied(),
+                progress: Progress::of(&snapshot, lag.map_or(Offset::ZERO, |lag| lag.log_start)),
+                snapshot,
+                lag,
             })
         });
         let mut offsets: Vec<_> = offsets.collect();

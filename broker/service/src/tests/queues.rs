@@ -7,12 +7,19 @@ use super::{
 };
 use crate::{
     Context, NewTopic,
-    queues::{Ack, AckKind, AcquiredRange, FetchLimits, Locks, QueueError, QueueSession},
+    queues::{Ack, AckKind, AcquiredRange, DeadJobScope, FetchLimits, Locks, QueueError, QueueSession},
 };
 use cairn_access::Operation::{Delete, Describe, Read};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_coordinator::share::{ShareHeartbeat, StateCall, StateCallKind, StateError, StateReply};
-use cairn_metadata::{Command, group_config::DEAD_LETTER_TOPIC, topic_config::DEAD_LETTERS_ENABLE};
+use cairn_coordinator::share::{
+    ShareHeartbeat, StateCall, StateCallKind, StateError, StateReply,
+    delivery::{DeadJobAction, Resolution},
+};
+use cairn_metadata::{
+    Command,
+    group_config::{DEAD_LETTER_TOPIC, OFFSET_RESET},
+    topic_config::DEAD_LETTERS_ENABLE,
+};
 use cairn_replication::FetchError;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,6 +42,11 @@ fn first_delivery(first: i64, last: i64) -> Vec<AcquiredRange> {
 
 fn join(topics: &[&str]) -> ShareHeartbeat {
     ShareHeartbeat { member_id: "m".into(), topics: Some(names(topics)), ..ShareHeartbeat::default() }
+}
+
+async fn start_at_the_end(broker: &Fixture) {
+    let latest = set(OFFSET_RESET.name, "latest");
+    broker.admin().alter_group_configs(&broker.root, QUEUE, latest, false).await.unwrap();
 }
 
 /// Returns a session of [`QUEUE`] that starts at offset 0 of each partition.
@@ -69,9 +81,12 @@ async fn calls_need_their_permissions() {
     broker.append(open, &["a", "b"]).await;
     let mut holder = open_session(&broker, &[open]).await;
     acquire(&mut holder, &broker.root, limits(2)).await;
+    let everywhere = DeadJobScope::default();
+    let named = DeadJobScope { topic: Some(SECRET.into()), partition: None };
+    let all = |action| Resolution { action, offsets: Vec::new(), is_dry_run: false };
     // After this write, the queue has nothing more to write in the background.
     holder
-        .acknowledge(&broker.root, open, None, &[ack(0, 0, AckKind::Accept)])
+        .acknowledge(&broker.root, open, None, &[ack(0, 0, AckKind::Reject)])
         .unwrap()
         .wait()
         .await
@@ -97,6 +112,12 @@ async fn calls_need_their_permissions() {
         }),
         call(&[group(Read, "new"), topic(Read, OPEN), topic(Read, SECRET)], async |user| {
             queues.start_share_offsets(user, "new", [(open, Offset(1)), (secret, Offset(0))].into()).await
+        }),
+        call(&[group(Read, QUEUE), topic(Read, SECRET)], async |user| {
+            queues.resolve_dead_jobs(user, QUEUE, &named, &all(DeadJobAction::Redrive)).await
+        }),
+        call(&[group(Delete, QUEUE), topic(Read, OPEN)], async |user| {
+            queues.resolve_dead_jobs(user, QUEUE, &everywhere, &all(DeadJobAction::Discard)).await
         }),
         call(&[group(Delete, "idle"), topic(Read, OPEN), topic(Read, SECRET)], async |user| {
             queues.delete_share_offsets(user, "idle", [open.topic, secret.topic].into()).await
@@ -252,6 +273,7 @@ async fn join_fixes_the_start_and_later_partitions_and_topics_start_at_their_beg
     let root = &broker.root;
     let old = broker.partition(OPEN, 0);
     broker.append(old, &["before"]).await;
+    start_at_the_end(&broker).await;
     broker.queues().share_heartbeat(root, QUEUE, join(&[OPEN, "later"])).await.unwrap();
     broker
         .commit(Command::AlterTopic {
@@ -277,6 +299,7 @@ async fn first_open_fixes_the_start_of_all_partitions() {
     let broker = Fixture::start().await;
     let other = broker.partition(OPEN, 1);
     broker.append(other, &["before"]).await;
+    start_at_the_end(&broker).await;
     let mut session = broker.queues().queue_session(&broker.root, QUEUE, Locks::Detached).unwrap();
     session.add(&broker.root, broker.partition(OPEN, 0)).unwrap();
     assert!(matches!(session.check_prepared(), Err(QueueError::Unavailable(_))));
@@ -293,6 +316,7 @@ async fn first_open_fixes_the_start_of_all_partitions() {
 async fn partition_added_after_a_reset_of_the_whole_topic_starts_at_its_beginning() {
     let broker = Fixture::start().await;
     let all = [broker.partition(OPEN, 0), broker.partition(OPEN, 1)];
+    start_at_the_end(&broker).await;
     let starts = all.map(|partition| (partition, Offset::ZERO)).into();
     broker.queues().reset_share_offsets(&broker.root, QUEUE, starts).await.unwrap();
     broker
@@ -323,8 +347,12 @@ async fn dormant_partitions_wake_for_new_and_released_records() {
     }
     for partition in all {
         assert!(session.fetch(&broker.root, limits(9), Duration::ZERO).await.unwrap().is_empty());
-        let released =
-            session.acknowledge(&broker.root, partition, None, &[ack(0, 0, AckKind::Release(None))]);
+        let released = session.acknowledge(
+            &broker.root,
+            partition,
+            None,
+            &[ack(0, 0, AckKind::Release(Some(Duration::ZERO)))],
+        );
         released.unwrap().wait().await.unwrap();
         assert_eq!(acquire(&mut session, &broker.root, limits(9)).await.0, partition);
     }

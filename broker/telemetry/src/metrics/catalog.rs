@@ -250,6 +250,8 @@ fn queues(out: &mut Writer<'_>, queues: &[GroupValues], topics: &[QueueValues]) 
     out.family("cairn_queue_unknown_partitions", "Partitions that the waiting records and their age leave out, because no leader has reported their offsets", labels, gauges(|queue| Some(queue.unknown_partitions)))?;
     out.family("cairn_queue_record_failures_max", "Most failed deliveries of one unfinished record. Aggregate with max", labels, gauges(|queue| Some(queue.highest_delivery_count)))?;
     out.family("cairn_queue_pending_dead_letters", "Dead records whose dead letter is not written yet", labels, gauges(|queue| Some(queue.pending_dead_letters)))?;
+    out.family("cairn_queue_dead_jobs", "Records that are dead now, and wait for a redrive or a discard", labels, gauges(|queue| Some(queue.dead_jobs)))?;
+    out.family("cairn_queue_full_partitions", "Partitions that deliver no new records until dead jobs are redriven or discarded", labels, gauges(|queue| Some(queue.full_partitions)))?;
     let counters = |read: fn(&QueueValues) -> u64| topics.iter().map(move |queue| ([Text(&queue.group), Text(&queue.topic)], Counter(read(queue))));
     out.family("cairn_queue_dead_records_total", "Records that were rejected or reached the delivery limit", labels, counters(|queue| queue.dead))?;
     out.family("cairn_queue_lost_records_total", "Records that retention deleted before they were finished", labels, counters(|queue| queue.lost))

@@ -226,6 +226,8 @@ pub struct QueueValues {
     pub unfinished: u64,
     pub highest_delivery_count: u64,
     pub pending_dead_letters: u64,
+    pub dead_jobs: u64,
+    pub full_partitions: u64,
     pub dead: u64,
     pub lost: u64,
 }

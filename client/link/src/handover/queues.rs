@@ -1,7 +1,8 @@
 //! Moves queues, and the settings of queues and groups.
 //!
 //! A queue continues at its first unfinished record in each partition. No call sets the acknowledgements after that record or
-//! the delivery counts. A move that would deliver finished records again therefore names them as left behind.
+//! the delivery counts. A move that would deliver finished records again therefore names them as left behind, as it does
+//! dead jobs.
 
 use super::{Handover, Location, Pair, Plan, offsets::NOT_SELECTED, workloads::has_records};
 use crate::{
@@ -233,6 +234,12 @@ async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -
     } else if finished > 0 && queue.members.is_empty() {
         // Running workers finish records out of order all the time, so only the state that they leave counts.
         plan.leave(label, format!("the queue would repeat up to {finished} finished records: let its workers finish the earlier ones"));
+    }
+    let dead_jobs: u64 = queue.partitions.iter().map(|state| state.dead_jobs).sum();
+    if dead_jobs > 0 {
+        let reason =
+            format!("{dead_jobs} would stay on the {}: redrive or discard them first", pair.old.side);
+        plan.leave(format!("dead-jobs:{name}"), reason);
     }
     plan.queues.push(Transfer { name, starts });
     Ok(())

@@ -114,7 +114,6 @@ pub(super) fn with_progress(
 fn advice_without_consumers(group: &GroupReport, advice: &str) -> String {
     let advice = match GroupRole::of(&group.name) {
         None => return format!("{advice} Delete the group if it is no longer used."),
-        Some(GroupRole::QueueRedrives) => "Run `cairn queue redrive`, or raise the topic's retention.",
         Some(GroupRole::FunctionRedrives) => "Run `cairn function redrive`, or raise the topic's retention.",
         Some(_) => advice,
     };
@@ -154,10 +153,7 @@ pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
         let age = ages.get(&group.name).copied().filter(|age| group.members == 0 && GONE_MS.contains(age))?;
         let growing: Vec<_> = group.lagging.iter().filter(is_growing).collect();
         // A redrive is a member only while it runs, and new letters wait for the next one.
-        let is_redrive = matches!(
-            GroupRole::of(&group.name),
-            Some(GroupRole::QueueRedrives | GroupRole::FunctionRedrives)
-        );
+        let is_redrive = GroupRole::of(&group.name) == Some(GroupRole::FunctionRedrives);
         (!growing.is_empty() && !is_redrive).then(|| {
             let finding = Finding::new(
                 FindingId::ConsumerGone,

@@ -1,4 +1,4 @@
-//! Rules for queues: records without workers, a record that keeps failing, and dead letters that accumulate or cannot be written.
+//! Rules for queues: records without workers, a record that keeps failing, dead jobs, and dead letters that cannot be written.
 
 use super::groups::can_judge_progress;
 use crate::{
@@ -83,7 +83,7 @@ pub(super) fn without_workers(snapshot: &Snapshot) -> Vec<Finding> {
 
 pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |queue: &QueueReport| {
-        // A record at the limit is dead, and only waits for its dead letter.
+        // A record at the limit is dead, or waits for its dead letter.
         let is_failing = |found: &&QueuePartitionReport| {
             (FAILURES_MIN..queue.delivery_limit).contains(&found.highest_delivery_count)
         };
@@ -99,10 +99,6 @@ pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
                 found.highest_delivery_count
             )
         };
-        let fate = match queue.dead_letter_topic.as_str() {
-            "" => "the queue skips it, because it has no dead-letter topic".into(),
-            topic => format!("it goes to {topic}"),
-        };
         let read = |found: &QueuePartitionReport| {
             let QueuePartitionReport { topic, partition, most_delivered_offset: offset, .. } = found;
             format!("cairn consume --partition {partition} --from {offset} --count 1 {}", operand(topic))
@@ -110,7 +106,7 @@ pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
         let finding = Finding::new(FindingId::RecordFailing, format!("a record keeps failing in queue {:?}", queue.name))
             .group(&queue.name)
             .evidence(failing.iter().copied().map(line))
-            .impact(format!("after {} failures {fate}", queue.delivery_limit))
+            .impact(format!("after {} failures it becomes a dead job", queue.delivery_limit))
             .remedy(
                 "Read the record, and fix the worker or let it reject the record. If the work outlasts the lock, renew the lock.",
                 joined(failing.iter().copied().take(EVIDENCE_MAX).map(read)),
@@ -125,18 +121,46 @@ pub(super) fn growing_dead_letters(snapshot: &Snapshot) -> Vec<Finding> {
         let (total, lines) = count(queue, "new dead record", |found| found.recently_dead)?;
         let summary =
             format!("queue {:?} gave up on {} in the last minute", queue.name, counted(total, "record"));
-        let finding = Finding::new(FindingId::DeadLettersGrowing, summary).group(&queue.name).evidence(lines);
-        let name = operand(&queue.name);
-        Some(match queue.dead_letter_topic.as_str() {
-            "" => finding.impact("the queue skips these records, because it has no dead-letter topic").remedy(
-                "Find out why its workers reject or fail them: the event queue_records_dead in `cairn cluster events` names them. To keep such records, set a dead-letter topic.",
-                format!("cairn queue config {name}"),
-            ),
-            topic => finding.topic(topic).impact(format!("the records wait in {topic}, and are not processed")).remedy(
-                format!("Find out why its workers reject or fail them. After the fix, run `cairn queue redrive {name}`."),
-                format!("cairn queue redrive --dry-run {name}"),
-            ),
-        })
+        let finding = Finding::new(FindingId::DeadLettersGrowing, summary)
+            .group(&queue.name)
+            .evidence(lines)
+            .impact("these records are not processed until they are redriven")
+            .remedy("Find out why its workers reject or fail them.", list_command(queue));
+        Some(finding)
+    };
+    queues(snapshot).filter_map(finding).collect()
+}
+
+fn list_command(queue: &QueueReport) -> String {
+    format!("cairn queue dead-jobs {}", operand(&queue.name))
+}
+
+pub(super) fn dead_jobs(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |queue: &QueueReport| {
+        let (total, lines) = count(queue, "dead job", |found| found.dead_jobs)?;
+        let name = &queue.name;
+        let jobs = counted(total, "dead job");
+        let stopped =
+            count(queue, "dead job", |found| if found.dead_jobs_full { found.dead_jobs } else { 0 });
+        let finding = match stopped {
+            Some((_, lines)) => {
+                let partitions = counted(lines.len() as u64, "partition");
+                Finding::new(
+                    FindingId::DeadJobsFull,
+                    format!("queue {name:?} has stopped in {partitions}, and has {jobs}"),
+                )
+                .evidence(lines)
+                .impact("a partition with no room for more dead jobs delivers no new records")
+            }
+            None => Finding::new(FindingId::DeadJobs, format!("queue {name:?} has {jobs}"))
+                .evidence(lines)
+                .impact("they are not processed, and retention will delete their records"),
+        };
+        let advice = format!(
+            "Fix the cause of their failure, and run `cairn queue redrive {0}`. To give them up, run `cairn queue discard {0}`.",
+            operand(name)
+        );
+        Some(finding.group(name).remedy(advice, list_command(queue)))
     };
     queues(snapshot).filter_map(finding).collect()
 }

@@ -24,6 +24,8 @@ use uuid::Uuid;
 async fn start_queue(side: &mut Side, name: &str, settings: &[(&str, &str)]) -> Result<ShareMember> {
     configure_group(&mut side.kafka, name, &[settings, &[("share.auto.offset.reset", "earliest")]].concat())
         .await?;
+    // Apache Kafka redelivers at once. It lacks this setting, and rejects it.
+    let _ = configure_group(&mut side.kafka, name, &[("share.redelivery.backoff.ms", "0")]).await;
     // Changes become visible in order, so the settings have been applied once the topic exists.
     let member = ShareMember::new(name, "a", create_filled_topic(side, name, 4).await?);
     join_and_wait(side, &member, name).await?;

@@ -59,27 +59,23 @@ fn is_route_of(route: &str, request: &str) -> bool {
             .all(|(declared, sent)| declared == sent || declared.starts_with('{'))
 }
 
-/// Makes a dead letter in the queue `jobs`, and redrives it.
-async fn redrive_queue(audited: &mut Audited, http: &Http) -> Result<()> {
-    run(
-        &audited.command_line(),
-        "echo job | cairn produce present && cairn queue config jobs --dead-letter-topic dead --set share.auto.offset.reset=earliest",
-    )?;
-    let receipt = eventually("the job is delivered", async || {
-        let received = http.ok("POST queues/jobs/receive", r#"{"topics": ["present"]}"#).await?;
-        Ok(received.pointer("/records/0/receipt").cloned())
-    })
-    .await?;
-    http.ok("POST queues/jobs/acknowledge", &json!({"reject": [receipt]}).to_string()).await?;
-    run(&audited.command_line(), "cairn consume dead --from beginning -n 1")?;
-    let response = http.ok("POST queues/jobs/redrive", "{}").await;
-    audited
-        .check(
-            "POST /api/v1/queues/{queue}/redrive",
-            response,
-            "redrive_queue group:jobs succeeded dead/0 to 1",
-        )
-        .await
+/// Rejects a job in the queue `jobs` twice. Redrives it the first time, and then discards it.
+async fn redrive_and_discard(audited: &mut Audited, http: &Http) -> Result<()> {
+    run(&audited.command_line(), "echo job | cairn produce present")?;
+    for action in ["redrive", "discard"] {
+        let receipt = eventually("the job is delivered", async || {
+            let received = http.ok("POST queues/jobs/receive", r#"{"topics": ["present"]}"#).await?;
+            Ok(received.pointer("/records/0/receipt").cloned())
+        })
+        .await?;
+        http.ok("POST queues/jobs/acknowledge", &json!({"reject": [receipt]}).to_string()).await?;
+        let response = http.ok(&format!("POST queues/jobs/{action}"), r#"{"allow_data_loss": true}"#).await;
+        let route = format!("POST /api/v1/queues/{{queue}}/{action}");
+        audited
+            .check(&route, response, &format!("{action}_dead_jobs group:jobs succeeded present/0"))
+            .await?;
+    }
+    Ok(())
 }
 
 async fn redrive_function(audited: &mut Audited, http: &Http) -> Result<()> {
@@ -123,7 +119,7 @@ pub(super) async fn problems() -> Result<Vec<String>> {
         let route = routes.iter().find(|route| is_route_of(route, request)).context(request.to_owned())?;
         audited.check(route, response, expected.trim()).await?;
     }
-    redrive_queue(&mut audited, &http).await?;
+    redrive_and_discard(&mut audited, &http).await?;
     delete_offsets_in_use(&mut audited, &http).await?;
     redrive_function(&mut audited, &http).await?;
     audited.covered.extend(BROKER_CHANGES.map(|(route, _)| route.replace(' ', " /api/v1/")));

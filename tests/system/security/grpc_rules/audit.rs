@@ -84,6 +84,16 @@ fn group_steps() -> Vec<Step> {
             m!(AlterQueueSettingsRequest { group: "q", set: setting("share.delivery.count.limit", "3") }),
             "alter_group group:q succeeded {share.delivery.count.limit:3}",
         ),
+        step(
+            "Queues/RedriveDeadJobs",
+            m!(DeadJobsRequest { group: "q" }),
+            "redrive_dead_jobs group:q succeeded",
+        ),
+        step(
+            "Queues/DiscardDeadJobs",
+            m!(DeadJobsRequest { group: "q" }),
+            "discard_dead_jobs group:q succeeded",
+        ),
         step("Groups/DeleteGroup", m!(DeleteGroupRequest { group: "q" }), "delete_group group:q succeeded"),
         step(
             "Transactions/Abort",

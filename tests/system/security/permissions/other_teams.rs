@@ -3,7 +3,7 @@
 use crate::function_deploy::{expect, run};
 use crate::security::{PASSWORD, Secured, TOPIC, USER, cairn};
 use anyhow::Result;
-use cairn_client::{AclFilter, Operation, Pattern, Record};
+use cairn_client::{Operation, Pattern, Record};
 use cairn_tests::command_line::CommandLine;
 
 fn login(secured: &Secured, name: &str, password: &str) -> CommandLine {
@@ -29,45 +29,8 @@ async fn write_letters(secured: &Secured, topic: &str, group: &str) -> Result<()
         for (name, text) in [("group", group), ("topic", TOPIC), ("partition", "0"), ("offset", offset)] {
             letter = letter.header(format!("__dlq.errors.{name}"), text.to_owned());
         }
-        if !group.starts_with("cairn-function") {
-            // After a failover, the topic has another id than its letters.
-            letter = letter.header("__dlq.errors.topic.id", "of another cluster");
-        }
         producer.send_and_wait(letter).await?;
     }
-    Ok(())
-}
-
-#[tokio::test]
-async fn queue_redrive_keeps_unconfirmed_copies_until_the_user_trusts_them() -> Result<()> {
-    let secured = Secured::start(&[]).await?;
-    let admin = &login(&secured, "admin", &secured.files.admin_password()?);
-    let [_, _, http] = secured.http()?;
-    let values = || run(admin, "cairn consume present --from beginning --exit-at-end 2>/dev/null");
-    secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;
-    write_originals(admin)?;
-    run(admin, "cairn queue config workers --dead-letter-topic dead")?;
-
-    // The forger loses its ACL before the first redrive.
-    write_letters(&secured, "dead", "workers").await?;
-    secured.admin.delete_acls(AclFilter::default()).await?;
-    expect(admin, "cairn queue redrive workers", 1, "3 dead letters cannot be sent")?;
-    assert_eq!(values()?, "1\n1\n");
-    expect(admin, "cairn queue redrive workers --trust-copies", 1, "2 dead letters cannot be sent")?;
-    assert_eq!(values()?, "1\n1\n2\n");
-    run(admin, "cairn queue redrive workers --trust-copies=all")?;
-    assert_eq!(values()?, "1\n1\n2\n3\n4\n");
-
-    // The forger loses its ACL between two redrives.
-    write_letters(&secured, "dead", "workers").await?;
-    let redrive = "POST queues/workers/redrive";
-    assert!(http.error(redrive, "{}").await?.starts_with("409"));
-    secured.admin.delete_acls(AclFilter::default()).await?;
-    assert!(http.error(redrive, "{}").await?.starts_with("409"));
-    assert_eq!(values()?, "1\n1\n2\n3\n4\n1\n");
-    let done = http.ok(redrive, r#"{"trust_copies": true, "discard_unsent": true}"#).await?;
-    assert_eq!([&done["redriven"], &done["discarded"]], [1, 2]);
-    assert_eq!(values()?, "1\n1\n2\n3\n4\n1\n2\n");
     Ok(())
 }
 

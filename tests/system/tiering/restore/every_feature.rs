@@ -18,7 +18,7 @@ cairn acl allow shop --operation write --topic orders
 cairn quota set --user shop producer_byte_rate=10MiB
 echo '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}]}' >payment.avsc
 cairn schema register payments-value payment.avsc
-cairn queue config workers --dead-letter-topic jobs.dead --set share.auto.offset.reset=earliest
+cairn queue config workers --dead-letter-topic jobs.dead
 cairn function deploy double --from orders --to results --jq '. * 2'
 cairn function deploy copy --from tickets --to copies --wasm copy.wasm
 cairn seal keygen example.com --key key >public
@@ -130,6 +130,11 @@ async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
     expect(&main, outcomes, "2 10 4\nbroken-0 broken-1\nbad-0 bad-1\nticket-0 ticket-1\n").await?;
     for (script, expected) in [
         ("cairn consume events --group readers --count 3 | paste -sd' '", "second-0 first-1 second-1"),
+        ("cairn queue dead-jobs workers | grep -c rejected", "2"),
+        (
+            "cairn queue redrive workers >&2; cairn consume jobs --queue workers -n 2 | paste -sd' '",
+            "bad-0 bad-1",
+        ),
         ("values table", "0 1"),
         ("values tickets", "ticket-0 ticket-1"),
         ("values ledger", "committed-0 committed-1"),

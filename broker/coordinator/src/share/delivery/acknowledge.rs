@@ -1,13 +1,13 @@
 //! The ways in which a lock ends: an acknowledgement, its owner's departure, or expiry.
 
 use super::{
-    Cause, DELAY_MAX, Delivery, Now, Owner, Settings, Writes,
+    Cause, DELAY_MAX, DeadJobs, Death, Delivery, Now, Owner, Settings, Writes,
     deaths::DeadRecords,
     spans::{Due, Span, State, Suspicion},
 };
 use crate::CoordinatorBug;
 use cairn_base::{clock::Monotonic, ids::Offset};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// What a member says about records that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum AckKind {
     Accept,
     /// Deliver them again after this delay, or else after the group's backoff.
     Release(Option<Duration>),
-    /// Never deliver them again.
+    /// Keep them as dead jobs.
     Reject,
     /// Restart their locks.
     Renew,
@@ -55,6 +55,7 @@ pub(super) struct Failures<'a> {
     settings: &'a Settings,
     writes: &'a mut Writes,
     dead: &'a mut DeadRecords,
+    dead_jobs: &'a mut Option<Arc<DeadJobs>>,
 }
 
 impl Failures<'_> {
@@ -70,12 +71,23 @@ impl Failures<'_> {
 
     pub(super) fn archive(&mut self, span: &mut Span, cause: Cause) {
         let write = self.writes.change();
-        if self.settings.needs_archiving() {
-            span.state = State::Archiving { write, cause };
-        } else {
-            self.dead.count(span, cause);
-            span.state = State::Finished;
+        if self.dead_jobs.is_some() && !self.settings.needs_archiving() {
+            return self.keep(span, cause);
         }
+        span.state = State::Archiving { write, cause };
+        if self.dead_jobs.is_none() && !self.settings.has_dead_letters {
+            self.dead.report(span, cause);
+        }
+    }
+
+    /// Moves records to the dead jobs. Below feature level 6 they must have dead letters, and only those remain.
+    pub(super) fn keep(&mut self, span: &mut Span, cause: Cause) {
+        if let Some(jobs) = self.dead_jobs.as_mut().map(Arc::make_mut) {
+            jobs.dead.insert(span.first..span.end, Death { cause, delivery_count: span.delivery_count });
+        }
+        self.dead.total += span.records();
+        self.dead.report(span, cause);
+        span.state = State::Finished;
     }
 }
 
@@ -232,7 +244,7 @@ impl Delivery {
     }
 
     pub(super) fn spans_and_failures(&mut self) -> (&mut super::Spans, Failures<'_>) {
-        let Self { spans, settings, writes, dead, .. } = self;
-        (spans, Failures { settings, writes, dead })
+        let Self { spans, settings, writes, dead, dead_jobs, .. } = self;
+        (spans, Failures { settings, writes, dead, dead_jobs })
     }
 }

@@ -112,12 +112,17 @@ fn prefix(offsets: Range<Offset>, records_max: u64) -> Range<Offset> {
 
 impl Delivery {
     /// Where to read next. Redeliveries go first. Returns `None` while there is none and the limit of unfinished records
-    /// is reached.
+    /// or of dead jobs is reached.
     pub fn next_read(&self) -> Option<Offset> {
         self.next_redelivery().map(|span| span.first).or_else(|| (self.room() > 0).then_some(self.end))
     }
 
+    /// How many new records may be acquired.
     fn room(&self) -> u64 {
+        if self.holds_back_new_records() { 0 } else { self.unfinished_room() }
+    }
+
+    pub(super) fn unfinished_room(&self) -> u64 {
         u64::from(self.settings.unfinished_max).saturating_sub(self.spans.records())
     }
 
@@ -265,13 +270,19 @@ impl Delivery {
     /// Counts the records below the log start as lost. A locked record can still be accepted, and an archiving one still
     /// gets its dead letter. On a tiered topic, pass the start of the tiered prefix.
     pub fn on_log_start(&mut self, log_start: Offset) {
-        if self.spans.0.first().map_or(self.end, |span| span.first) >= log_start {
+        let first = self.spans.0.first().map_or(self.end, |span| span.first);
+        if first >= log_start && !self.has_dead_jobs_below(log_start) {
             return;
         }
-        let mut lost = distance(self.end, log_start);
+        let mut lost = distance(self.end, log_start) + self.drop_deleted_jobs(log_start);
+        let is_archiving_final = self.is_archiving_final();
         self.end = self.end.max(log_start);
         for span in self.spans.within(Offset::ZERO..log_start) {
-            if matches!(span.state, State::Available | State::Released { .. }) {
+            let is_dead = is_archiving_final && matches!(span.state, State::Archiving { .. });
+            if is_dead {
+                self.dead.total += span.records();
+            }
+            if is_dead || matches!(span.state, State::Available | State::Released { .. }) {
                 lost += span.records();
                 span.state = State::Finished;
             }

@@ -36,6 +36,9 @@ pub struct Origin<'a> {
 impl Delivery {
     /// Up to `max` records whose archiving state is durable, in ascending order.
     pub fn dead_letters(&self, max: usize) -> Vec<DeadLetter> {
+        if self.is_archiving_final() {
+            return Vec::new();
+        }
         let due = self.spans.0.iter().filter_map(|span| match span.state {
             State::Archiving { write, cause } if self.is_durable(write) => Some((span, cause)),
             _ => None,
@@ -51,7 +54,7 @@ impl Delivery {
         letters.take(max).collect()
     }
 
-    /// Finishes archiving records as dead. If the group has a dead-letter topic, their letters must be durable.
+    /// Makes archiving records dead jobs. If the group has a dead-letter topic, their letters must be durable.
     pub fn on_archived(&mut self, letters: &[DeadLetter]) {
         self.finish_archiving(letters, true);
     }
@@ -62,18 +65,27 @@ impl Delivery {
     }
 
     fn finish_archiving(&mut self, letters: &[DeadLetter], are_dead: bool) {
+        if self.is_archiving_final() {
+            return;
+        }
+        let durable = self.writes.durable;
+        let mut has_changed = false;
+        let (spans, mut failures) = self.spans_and_failures();
         for letter in letters {
-            if let [span] = self.spans.within(letter.offset..letter.offset.next())
-                && matches!(span.state, State::Archiving { .. })
+            // After a redrive, the record may be archiving again.
+            if let [span] = spans.within(letter.offset..letter.offset.next())
+                && let State::Archiving { write, cause } = span.state
+                && write <= durable
             {
+                has_changed = true;
                 span.state = State::Finished;
-                self.writes.is_dirty = true;
                 if are_dead {
-                    self.dead.count(span, letter.cause);
+                    failures.keep(span, cause);
                 }
             }
         }
-        self.spans.compact();
+        spans.compact();
+        self.writes.is_dirty |= has_changed;
     }
 }
 

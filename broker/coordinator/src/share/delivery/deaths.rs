@@ -39,8 +39,8 @@ impl DeadRecords {
         Self { total, ..Self::default() }
     }
 
-    pub(super) fn count(&mut self, span: &Span, cause: Cause) {
-        self.total += span.records();
+    /// Adds records to the next event.
+    pub(super) fn report(&mut self, span: &Span, cause: Cause) {
         match cause {
             Cause::Rejected => self.unsent.rejected += span.records(),
             Cause::DeliveryLimit => self.unsent.at_limit += span.records(),

@@ -27,7 +27,7 @@ pub(super) enum State {
         write: u64,
         cause: Cause,
     },
-    /// Acknowledged or archived. [`Spans::compact`] removes it.
+    /// Accepted, skipped, or moved to the dead jobs. [`Spans::compact`] removes it.
     Finished,
 }
 
@@ -99,6 +99,14 @@ impl Spans {
         if !self.0.last_mut().is_some_and(|last| last.absorb(&span)) {
             self.0.push(span);
         }
+    }
+
+    /// Adds spans whose offsets are not tracked.
+    pub(super) fn insert(&mut self, spans: impl Iterator<Item = Span>) {
+        self.0.extend(spans);
+        self.0.sort_by_key(|span| span.first);
+        assert!(self.0.is_sorted_by(|a, b| a.end <= b.first), "Q1: a redriven job is tracked twice");
+        self.compact();
     }
 
     /// The spans that end after `offset`.

@@ -1,5 +1,6 @@
 //! Tests of single transitions. `model` compares long random runs with a model that tracks each record.
 
+mod dead_jobs;
 mod holes;
 mod model;
 mod narrowing;
@@ -22,6 +23,7 @@ const SETTINGS: Settings = Settings {
     isolation: Isolation::ReadUncommitted,
     may_renew: true,
     has_dead_letters: false,
+    lists_dead_jobs: true,
     is_compacted: false,
     last_attempt_delay: Duration::ZERO,
 };
@@ -319,7 +321,8 @@ fn snapshot_has_a_fixed_encoding_and_rejects_malformed_ranges() {
         state,
     };
     let encoded = |ranges| {
-        let snapshot = Snapshot { end: Offset(9), ranges, leader_epoch: Some(EPOCH), dead: 4, lost: 5 };
+        let snapshot =
+            Snapshot { end: Offset(9), ranges, leader_epoch: Some(EPOCH), dead_jobs: None, dead: 4, lost: 5 };
         let mut bytes = Vec::new();
         snapshot.encode(&mut bytes);
         (snapshot, bytes)

@@ -1,13 +1,10 @@
 //! Estimates the memory of share groups, and what a request would add.
 
 use super::ShareGroups;
-use crate::{
-    memory::{group_bytes, member_growth},
-    share::delivery::StoredRange,
-};
+use crate::memory::{group_bytes, member_growth};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 
-/// The state in a partition, without its ranges.
+/// The state in a partition, without its ranges and dead jobs.
 const PARTITION_BYTES: usize = 256;
 /// The record that a topic is started.
 const TOPIC_BYTES: usize = 64;
@@ -16,7 +13,7 @@ impl ShareGroups {
     /// The estimated memory of a group, or 0 if it does not exist.
     pub(crate) fn memory_bytes(&self, name: &str) -> usize {
         self.groups.get(name).map_or(0, |group| {
-            let states = group.partitions.len() * PARTITION_BYTES + group.ranges * size_of::<StoredRange>();
+            let states = group.partitions.len() * PARTITION_BYTES + group.snapshot_bytes;
             group_bytes(name) + group.membership.memory_bytes() + group.started.len() * TOPIC_BYTES + states
         })
     }

@@ -100,7 +100,7 @@ pub(super) async fn describe(
                 ..describe_member(member)
             })
             .collect(),
-        partitions: offsets.into_iter().map(describe_partition).collect(),
+        partitions: offsets.into_iter().map(|state| describe_partition(state, settings.locks_max)).collect(),
         dead_letter_topic: dead_letter_topic.unwrap_or_default(),
         delivery_limit: settings.delivery_limit.into(),
         ..v1::DescribeQueueResponse::default()
@@ -127,6 +127,7 @@ fn describe_member(member: ShareMemberDescription) -> v1::GroupMember {
 
 fn describe_partition(
     ShareOffset { topic, partition, progress, lag, .. }: ShareOffset,
+    unfinished_max: u32,
 ) -> v1::QueuePartition {
     v1::QueuePartition {
         topic,
@@ -136,6 +137,8 @@ fn describe_partition(
         waiting: lag.map(|lag| lag.records().saturating_sub(progress.unfinished)),
         unfinished: progress.unfinished,
         dead: progress.dead,
+        dead_jobs: progress.dead_jobs,
+        dead_jobs_full: progress.is_full_of_dead_jobs(unfinished_max),
         lost: progress.lost,
         highest_delivery_count: progress.most_failed.map_or(0, |(_, count)| count.into()),
         most_delivered_offset: progress.most_failed.map(|(offset, _)| offset.get()),

@@ -15,7 +15,7 @@ const OFFSET_RESET_BYTES_MAX: usize = 64;
 pub struct ShareSettings {
     /// How long a lock lasts, from a delivery and from each renewal.
     pub lock_duration: Duration,
-    /// The number of deliveries after which a released record counts as rejected.
+    /// The number of deliveries after which a released record becomes a dead job.
     pub delivery_limit: u16,
     /// The maximum number of unfinished records in one partition.
     pub locks_max: u32,
@@ -55,7 +55,7 @@ impl ShareSettings {
             lock_duration: LOCK_DURATION.duration(values),
             delivery_limit: u16::try_from(DELIVERY_LIMIT.number(values)).unwrap_or(u16::MAX),
             locks_max: LOCKS_MAX.number(values),
-            offset_reset: OffsetReset::parse(OFFSET_RESET.text(values)).unwrap_or(OffsetReset::Latest),
+            offset_reset: OffsetReset::parse(OFFSET_RESET.text(values)).unwrap_or(OffsetReset::Earliest),
             read_committed: ISOLATION_LEVEL.text(values) == "read_committed",
             allows_renew: RENEW_ENABLE.text(values) == "true",
             redelivery_backoff: REDELIVERY_BACKOFF.duration(values),

@@ -80,7 +80,7 @@ const ASSIGNOR_OFFLOAD: GroupSetting = share(
 pub const OFFSET_RESET: GroupSetting = share(
     "share.auto.offset.reset",
     Kind::OffsetReset,
-    "latest",
+    "earliest",
     "Where the group starts in a partition that it has never read: earliest, latest, or by_duration: with an ISO 8601 duration.",
 );
 
@@ -89,7 +89,7 @@ pub const DELIVERY_LIMIT: GroupSetting = share(
     "share.delivery.count.limit",
     Kind::Number(1, 1000),
     "5",
-    "How many times a record is delivered before it counts as rejected.",
+    "How many times a record is delivered before it becomes a dead job.",
 );
 
 /// `share.heartbeat.interval.ms`.
@@ -104,7 +104,7 @@ pub const SHARE_HEARTBEAT_INTERVAL: GroupSetting = share(
 pub const ISOLATION_LEVEL: GroupSetting = share(
     "share.isolation.level",
     Kind::Choice(&["read_uncommitted", "read_committed"]),
-    "read_uncommitted",
+    "read_committed",
     "Whether the records of open and aborted transactions are delivered (read_uncommitted) or not (read_committed).",
 );
 
@@ -128,7 +128,7 @@ pub const LOCK_DURATION: GroupSetting = share(
 pub const REDELIVERY_BACKOFF: GroupSetting = share(
     "share.redelivery.backoff.ms",
     Kind::Number(0, 900_000),
-    "0",
+    "1000",
     "The delay before a record's second delivery, in milliseconds; it doubles for each later one, up to 15 minutes.",
 );
 

@@ -99,7 +99,7 @@ fn log(group: &str, dead_letter_topic: Option<&str>, tally: &Tally) {
             rejected,
             at_delivery_limit,
             examples,
-            "a queue gave up on records and skips them: set a dead-letter topic to keep such records"
+            "a queue gave up on records and keeps them as dead jobs: redrive or discard them"
         ),
     }
 }

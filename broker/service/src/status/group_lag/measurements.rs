@@ -210,8 +210,10 @@ impl Measurements {
                     let index = queue.binary_search_by_key(&partition, |(id, _)| *id).ok()?;
                     Some(&*queue.get(index)?.1)
                 });
-                progress.extend(snapshot.map(|snapshot| (partition, Progress::from(snapshot))));
-                match self.recent(&(Arc::clone(&name), partition), now) {
+                let lag = self.recent(&(Arc::clone(&name), partition), now);
+                let log_start = lag.map_or(Offset::ZERO, |lag| lag.log_start);
+                progress.extend(snapshot.map(|snapshot| (partition, Progress::of(snapshot, log_start))));
+                match lag {
                     Some(lag) => {
                         partitions.push(snapshot.map_or(lag, |snapshot| lag.without_finished(snapshot)))
                     }

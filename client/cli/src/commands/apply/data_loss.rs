@@ -36,7 +36,7 @@ pub(super) fn warning(plan: &Plan) -> String {
     let topics = plan.data_loss.len() as u64 - queues;
     let effects = [
         (topics > 0).then(|| format!("permanently delete the records of {}", counted(topics, "topic"))),
-        (queues > 0).then(|| format!("make {} discard failed records", counted(queues, "queue"))),
+        (queues > 0).then(|| format!("make {} stop writing dead letters", counted(queues, "queue"))),
     ];
     format!("the changes can {}", effects.into_iter().flatten().collect::<Vec<_>>().join(", and "))
 }

@@ -87,7 +87,7 @@ fn pruning_a_backup_or_a_dead_letter_topic_needs_consent() {
     assert_eq!(pruned.data_loss, ["jobs", "group:jobs"]);
     assert_eq!(
         super::data_loss::warning(&pruned),
-        "the changes can permanently delete the records of 1 topic, and make 1 queue discard failed records"
+        "the changes can permanently delete the records of 1 topic, and make 1 queue stop writing dead letters"
     );
     let dead_letters = "topics = [{name = 'jobs', config = {errors.deadletterqueue.group.enable = true}}]";
     assert_eq!(planned(declared, dead_letters, true).data_loss, ["jobs"]);

@@ -161,9 +161,6 @@ async fn serve(
         let security = secured.map(|secured| secured.admin.clone()).unwrap_or_default();
         let client = Client::builder(addresses).client_id("cairn-demo").security(security).build().await?;
         demo::create_topics(&client).await?;
-        if let Err(error) = demo::configure_queue(&client).await {
-            output.print_note(&format!("cannot configure the sample queue: {error}"));
-        }
         // On a reused data directory, the user's own functions may conflict with this one.
         if args.workers > 0
             && let Err(error) = demo::deploy_function(&client).await

@@ -62,7 +62,7 @@ pub(crate) struct ConsumeArgs {
     /// Start position in each partition: beginning (earliest), end (latest), an offset, -N for the last N records, an age
     /// such as 2h, a date or time such as 2026-01-31T09:30 (UTC unless it has an offset), or @UNIX_MILLISECONDS. With
     /// --group or --queue, only beginning and end are allowed, and they apply to partitions without a committed offset or to
-    /// a new queue
+    /// topics that the queue does not read yet
     #[arg(
         short = 'o',
         long,
@@ -120,7 +120,7 @@ impl ConsumeArgs {
         }
         if self.queue.is_some() && !matches!(self.from, Position::Beginning | Position::End) {
             return Err(Failure::usage(
-                "with --queue, --from must be beginning or end; it applies to a new queue",
+                "with --queue, --from must be beginning or end; it applies to topics that the queue does not read yet",
             )
             .advise("to change a queue's offsets, use: cairn group reset-offsets"));
         }

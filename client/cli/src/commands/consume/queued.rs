@@ -7,13 +7,12 @@ use super::{
     render::Renderer,
 };
 use crate::support::{closed_pipe, exit::Exit, failure::Failure, session::Session, table::counted};
-use cairn_client::{Ack, AckError, ConsumeError, GroupError, OffsetAt, QueueConsumer, QueueMessage};
+use cairn_client::{Ack, AckError, ConsumeError, OffsetAt, QueueConsumer, QueueMessage};
 use cairn_values::Position;
 use std::{collections::VecDeque, time::Duration};
 
 /// How often an idle member checks whether the queue is empty.
 const END_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-const OFFSET_RESET: &str = "share.auto.offset.reset";
 
 /// Prints records until a stop condition is met, then leaves the queue.
 pub(super) async fn run(
@@ -23,8 +22,8 @@ pub(super) async fn run(
     session: &Session,
 ) -> Result<(), Failure> {
     let join = async {
-        if args.from == Position::Beginning {
-            start_at_beginning(group, selection, session).await?;
+        if args.from == Position::End {
+            start_at_end(group, selection, session).await?;
         }
         Ok(session.client.queue(group).topics(selection.keys().map(|topic| &**topic)).build().await?)
     };
@@ -48,42 +47,15 @@ pub(super) async fn run(
     written.and(printed).and(printer.acks.finish().await)
 }
 
-/// Makes a new queue start at the oldest records, unless its settings name another start.
-async fn start_at_beginning(group: &str, selection: &Selection, session: &Session) -> Result<(), Failure> {
+/// Skips the existing records of the topics that the queue does not read yet.
+async fn start_at_end(group: &str, selection: &Selection, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
-    match admin.describe_queue(group).await {
-        Err(GroupError::Unknown { .. }) => {}
-        described => return Ok(described.map(drop)?),
-    }
-    // A member need not have the permissions for settings. The start below needs only its own.
-    let settings = admin.queue_settings(group).await.unwrap_or_default();
-    if settings.iter().any(|setting| setting.name == OFFSET_RESET && !setting.is_default) {
-        return Ok(());
-    }
-    if let Err(error) = admin.alter_queue_settings(group, &[(OFFSET_RESET, "earliest")], &[]).await {
-        let warning = format!("warning: the queue will start at the end of other topics: {error}");
-        session.output.print_note(&warning);
-    }
     let mut starts = Vec::new();
     for (topic, partitions) in selection {
-        let found = admin.list_offsets(topic, partitions, OffsetAt::Earliest).await?.into_iter();
+        let found = admin.list_offsets(topic, partitions, OffsetAt::Latest).await?.into_iter();
         starts.extend(found.map(|found| (topic.to_string(), found.partition, found.offset.unwrap_or(0))));
     }
-    // Another worker may have created the queue meanwhile, and accepted records.
-    match admin.start_queue(group, starts.clone()).await {
-        Err(GroupError::Refused { .. }) => {}
-        started => return Ok(started?),
-    }
-    // An older broker can only reset the queue.
-    match admin.describe_queue(group).await {
-        Err(GroupError::Unknown { .. }) => {}
-        described => return Ok(described.map(drop)?),
-    }
-    match admin.reset_queue(group, starts).await {
-        // Another member has just created the queue.
-        Ok(()) | Err(GroupError::NotEmpty { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(admin.start_queue(group, starts).await?)
 }
 
 /// Returns whether every selected partition is known to have no waiting or unfinished record.

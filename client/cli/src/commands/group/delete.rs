@@ -34,9 +34,7 @@ pub(super) async fn run(name: &str, session: &Session) -> Result<(), Failure> {
 }
 
 fn restore_note(group: &str, entry: &GroupOffset) -> String {
-    let GroupOffset { topic, partition, offset, metadata, .. } = entry;
-    // A reset cannot store the list of unsent letters, so it must not pass them.
-    let offset = cairn_proto::dead_letter::unsent_offsets(metadata).fold(*offset, i64::min);
+    let GroupOffset { topic, partition, offset, .. } = entry;
     let options = format!("--topic={} --partition {partition} --to {offset}", shell_word(topic));
     format!("to restore its offset, run: cairn group reset-offsets {}", operand_with(group, &options))
 }

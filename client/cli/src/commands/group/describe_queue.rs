@@ -49,7 +49,7 @@ pub(crate) fn text(queue: &QueueDescription) -> String {
     if queue.partitions.is_empty() {
         return text + "no member has fetched from a partition yet\n";
     }
-    let dead = total(queue, |partition| partition.dead);
+    let dead = total(queue, |partition| partition.dead_jobs);
     let lost = total(queue, |partition| partition.lost);
     text += &format!(
         "{}\n{} waiting, {} unfinished, {dead} dead\n",
@@ -61,13 +61,21 @@ pub(crate) fn text(queue: &QueueDescription) -> String {
         text += &format!("lost to retention before they were finished: {}\n", table::counted(lost, "record"));
     }
     let name = operand(&summary.name);
-    match &queue.dead_letter_topic {
-        _ if dead == 0 => text,
-        Some(topic) => {
-            text + &format!("dead records go to '{topic}'; send them back with: cairn queue redrive {name}\n")
-        }
-        None => text + "dead records are dropped; to keep them, see: cairn queue config --help\n",
+    for QueuePartition { topic, partition, .. } in
+        queue.partitions.iter().filter(|state| state.dead_jobs_full)
+    {
+        text += &format!(
+            "{topic}/{partition} delivers no new records until dead jobs are redriven or discarded\n"
+        );
     }
+    if dead > 0 {
+        text += &format!("list the dead jobs with: cairn queue dead-jobs {name}\n");
+        text += &format!("deliver them again with: cairn queue redrive {name}\n");
+    }
+    if let Some(topic) = &queue.dead_letter_topic {
+        text += &format!("dead letters go to '{topic}'\n");
+    }
+    text
 }
 
 fn partitions(queue: &QueueDescription) -> String {
@@ -86,7 +94,7 @@ fn partitions(queue: &QueueDescription) -> String {
             partition.end_offset.map_or_else(none, |offset| offset.to_string()),
             partition.waiting.map_or_else(none, |records| records.to_string()),
             partition.unfinished.to_string(),
-            partition.dead.to_string(),
+            partition.dead_jobs.to_string(),
             partition.most_delivered.map_or_else(none, most_delivered),
         ]);
     }
@@ -103,6 +111,8 @@ pub(crate) fn json(queue: &QueueDescription) -> Value {
             "waiting": partition.waiting,
             "unfinished": partition.unfinished,
             "dead": partition.dead,
+            "dead_jobs": partition.dead_jobs,
+            "dead_jobs_full": partition.dead_jobs_full,
             "lost": partition.lost,
             "most_delivered": partition.most_delivered.map(|(offset, count)| json!({ "offset": offset, "deliveries": count })),
         })
@@ -115,6 +125,7 @@ pub(crate) fn json(queue: &QueueDescription) -> Value {
         "waiting": waiting(queue),
         "unfinished": total(queue, |partition| partition.unfinished),
         "dead": total(queue, |partition| partition.dead),
+        "dead_jobs": total(queue, |partition| partition.dead_jobs),
         "delivery_limit": queue.delivery_limit,
         "dead_letter_topic": queue.dead_letter_topic,
     });

@@ -11,10 +11,10 @@ use crate::{
 use cairn_client::{AdminError, NewTopic, TopicAlteration};
 use serde_json::{Value, json};
 
-pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-pub(crate) const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
 /// The topic setting that allows dead letters.
-pub(crate) const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// Arguments of `queue config`.
 #[derive(Debug, clap::Args)]
@@ -23,7 +23,7 @@ pub(crate) struct ConfigArgs {
     name: String,
     #[command(flatten)]
     change: ChangeArgs,
-    /// Copy rejected records, and those at the delivery limit, to this topic; creates it or allows dead letters in it
+    /// Also copy each job that dies to this topic; creates it or allows dead letters in it
     #[arg(long, value_name = "TOPIC")]
     dead_letter_topic: Option<String>,
 }

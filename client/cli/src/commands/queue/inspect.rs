@@ -29,7 +29,7 @@ pub(super) async fn list(session: &Session) -> Result<(), Failure> {
             queue.summary.members.to_string(),
             describe_queue::waiting(&queue).map_or_else(|| "-".to_owned(), |records| records.to_string()),
             describe_queue::total(&queue, |partition| partition.unfinished).to_string(),
-            describe_queue::total(&queue, |partition| partition.dead).to_string(),
+            describe_queue::total(&queue, |partition| partition.dead_jobs).to_string(),
         ]);
         rows.push(describe_queue::json(&queue));
     }
@@ -46,7 +46,7 @@ pub(super) async fn describe(name: &str, session: &Session) -> Result<(), Failur
 }
 
 /// Replaces the advice for groups, and the broker's advice to delete a consumer group.
-fn explain(name: &str, error: GroupError) -> Failure {
+pub(super) fn explain(name: &str, error: GroupError) -> Failure {
     match error {
         GroupError::Unknown { .. } => Failure::new(Exit::NotFound, format!("queue '{name}' does not exist"))
             .advise("list queues with: cairn queue list")

@@ -187,14 +187,14 @@ fn slow_and_departed_consumers_are_not_called_stalled() {
 #[test]
 fn group_of_a_redrive_is_not_reported_as_abandoned() {
     let findings = check(&["retention-risk"], |cluster| {
-        let name = "workers.redrive".to_owned();
+        let name = cairn_pool::redrive_group("default", "f", "orders");
         cluster.lag(|lag| lag.oldest_unread_age_ms = Some(3_000_000));
         cluster.report(2).groups[0].members = 0;
         cluster.report(2).groups[0].name.clone_from(&name);
         cluster.health(2).groups =
             vec![v1::GroupPresence { name, last_member_age_ms: Some(40_000), ..Default::default() }];
     });
-    assert_eq!(findings[0].advice, "Run `cairn queue redrive`, or raise the topic's retention.");
+    assert_eq!(findings[0].advice, "Run `cairn function redrive`, or raise the topic's retention.");
     assert!(findings[0].evidence.iter().any(|line| line.contains("the group is internal")));
 }
 

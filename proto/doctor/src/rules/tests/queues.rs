@@ -76,13 +76,22 @@ fn record_is_failing_from_its_third_failure_until_it_is_dead() {
 }
 
 #[test]
-fn one_skipped_record_is_a_finding_without_a_dead_letter_topic() {
-    let findings = check_queue(&["dead-letters-growing"], |queue, partition| {
-        queue.dead_letter_topic.clear();
-        partition.open_records = 0;
-        partition.recently_dead = 1;
-    });
-    assert_eq!(findings[0].command, "cairn queue config -- '-q $x'");
+fn dead_jobs_are_reported_until_they_are_gone_and_a_stopped_partition_comes_first() {
+    for (recently_dead, is_full, expected) in [
+        (0, false, &["dead-jobs"][..]),
+        (1, false, &["dead-letters-growing", "dead-jobs"]),
+        (1, true, &["dead-jobs-full"]),
+    ] {
+        let findings = check_queue(expected, |_, partition| {
+            partition.recently_dead = recently_dead;
+            partition.dead_jobs = 7;
+            partition.dead_jobs_full = is_full;
+        });
+        let last = findings.last().unwrap();
+        assert!(last.summary.ends_with("has 7 dead jobs"), "{}", last.summary);
+        assert!(last.advice.contains("`cairn queue redrive -- '-q $x'`"), "{}", last.advice);
+        assert_eq!(last.command, "cairn queue dead-jobs -- '-q $x'");
+    }
 }
 
 #[test]
@@ -92,7 +101,7 @@ fn blocked_dead_letters_hide_their_growth() {
         partition.pending_dead_letters = 1;
         partition.pending_ms = 29_000;
     });
-    assert_eq!(findings[0].command, "cairn queue redrive --dry-run -- '-q $x'");
+    assert_eq!(findings[0].command, "cairn queue dead-jobs -- '-q $x'");
     check_queue(&["dead-letters-blocked"], |queue, partition| {
         queue.members = 0;
         partition.recently_dead = 3;

@@ -13,6 +13,12 @@ pub struct QueueCounts {
     pub dead_letters: u64,
     /// Records that were waiting for their dead letter when a leader loaded them.
     pub archiving_resumed: u64,
+    /// Listed dead jobs that a leader loaded from the coordinator.
+    pub dead_jobs_resumed: u64,
+    /// Dead jobs that a leader redrove.
+    pub redriven: u64,
+    /// Dead jobs that a leader discarded.
+    pub discarded: u64,
     /// Aborted records that a leader skipped.
     pub aborted: u64,
     /// Records that a leader skipped because compaction had removed them.
@@ -40,6 +46,9 @@ impl QueueCounts {
             delays_resumed: self.delays_resumed + other.delays_resumed,
             dead_letters: self.dead_letters + other.dead_letters,
             archiving_resumed: self.archiving_resumed + other.archiving_resumed,
+            dead_jobs_resumed: self.dead_jobs_resumed + other.dead_jobs_resumed,
+            redriven: self.redriven + other.redriven,
+            discarded: self.discarded + other.discarded,
             aborted: self.aborted + other.aborted,
             compacted: self.compacted + other.compacted,
             lost: self.lost + other.lost,

@@ -18,7 +18,7 @@ use cairn_base::{
 };
 use cairn_coordinator::share::{
     DurableState, Token, decode_state_record,
-    delivery::{Ack, AckError, AckKind, AcquiredRange, Now, Owner, Snapshot, StoredState},
+    delivery::{Ack, AckError, AckKind, AcquiredRange, DeadJobAction, Now, Owner, Snapshot, StoredState},
 };
 use cairn_metadata::{ClusterState, group_config::ShareSettings};
 use cairn_record::{Batch, Record};
@@ -26,7 +26,7 @@ use cairn_service::queues::{Observation, QueueEvent};
 use locks::Locks;
 use log::{Kind, Log, records};
 use pass::Pass;
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+use std::{cell::RefCell, collections::BTreeMap, ops::Range, rc::Rc};
 
 pub(in crate::simulator) type SharedHistory = Rc<RefCell<History>>;
 
@@ -79,6 +79,10 @@ impl Queue {
 
 fn queue_of(queues: &mut BTreeMap<TopicPartition, Queue>, partition: TopicPartition) -> Result<&mut Queue> {
     queues.get_mut(&partition).with_context(|| format!("{partition} is not a queue"))
+}
+
+fn each_offset(ranges: &[Range<Offset>]) -> impl Iterator<Item = Offset> {
+    ranges.iter().flat_map(|range| offsets(range.start, range.end.advance(-1)))
 }
 
 /// Facts from the committed logs.
@@ -139,10 +143,11 @@ impl History {
             (Some(state), Some(pass)) if had_state && token.is_some() => {
                 pass.on_stored(state.snapshot, &queue.log, &self.settings, &mut self.counts)?;
             }
-            (Some(state), _) => {
+            (Some(state), previous) => {
                 let start = state.snapshot.start();
                 ensure!(token.is_none() || start <= queue.log.start, "Q3: the group starts at {start}");
-                queue.passes.push(Pass::new(state.snapshot));
+                let pass = Pass::new(state.snapshot, previous.filter(|_| had_state).as_deref(), &queue.log)?;
+                queue.passes.push(pass);
             }
             (None, _) => {}
         }
@@ -235,7 +240,8 @@ impl History {
         let position = self.next_position();
         let (pass, _) = queue_of(&mut self.queues, partition)?.under(confirmed.token)?;
         for &(offset, kind, count) in &confirmed.applied {
-            pass.on_confirmed(offset, kind, count, position).with_context(|| format!("queue {partition}"))?;
+            pass.on_confirmed(offset, kind, count, confirmed.position, position)
+                .with_context(|| format!("queue {partition}"))?;
             self.counts.accepted += u64::from(kind == AckKind::Accept);
         }
         Ok(())
@@ -267,12 +273,47 @@ impl History {
                 }
                 QueueEvent::Acknowledged(owner, acks, error) => {
                     let applied = self.on_acknowledged(opening, owner, &acks, error.as_ref(), now.monotonic);
-                    confirmed = Some(Confirmed { token, applied });
+                    confirmed = Some(Confirmed { token, position: self.next_position(), applied });
                 }
                 QueueEvent::Released(owner) => self.on_closed(opening, owner, now.monotonic),
+                QueueEvent::Resolved(action, ranges) => self.on_resolved(opening, action, &ranges),
             }
         }
         confirmed
+    }
+
+    /// Takes an observation from the event in which its broker crashed. A redrive or a discard may have been stored.
+    pub(super) fn on_unsurvived(&mut self, observation: &Observation) {
+        let Observation { partition, token, event, .. } = observation;
+        let position = self.next_position();
+        if let QueueEvent::Resolved(action, ranges) = event
+            && let Ok((pass, _)) =
+                queue_of(&mut self.queues, *partition).and_then(|queue| queue.under(*token))
+        {
+            each_offset(ranges).for_each(|offset| pass.on_resolved(offset, *action, position));
+        }
+    }
+
+    /// Q11: a redrive or a discard applies only to dead jobs.
+    fn on_resolved(&mut self, opening: Opening, action: DeadJobAction, ranges: &[Range<Offset>]) {
+        let position = self.next_position();
+        let is_discard = action == DeadJobAction::Discard;
+        for offset in each_offset(ranges) {
+            self.counts.discarded += u64::from(is_discard);
+            self.counts.redriven += u64::from(!is_discard);
+            self.record(opening, |pass, locks, _| {
+                let may_be_dead = pass.fates.get(&offset).is_some_and(|fate| fate.may_be_dead);
+                ensure!(
+                    may_be_dead,
+                    "Q11: {action:?} applies to {offset}, which was not rejected or at its limit"
+                );
+                pass.on_resolved(offset, action, position);
+                if !is_discard {
+                    locks.redrive(offset);
+                }
+                Ok(())
+            });
+        }
     }
 
     pub(super) fn next_position(&mut self) -> u64 {
@@ -299,6 +340,7 @@ impl History {
             self.counts.delays_resumed += u64::from(matches!(range.state, StoredState::Delayed { .. }));
             self.counts.archiving_resumed += u64::from(matches!(range.state, StoredState::Archiving(_)));
         }
+        self.counts.dead_jobs_resumed += snapshot.dead_job_count(Offset::ZERO) - snapshot.archiving();
         self.record(opening, |_, locks, _| {
             *locks = Locks::load(snapshot, now);
             Ok(())

@@ -15,7 +15,8 @@ use cairn_metadata::{Command, group_config::OFFSET_RESET};
 use cairn_service::{
     Context, Groups, Queues, Topics,
     queues::{
-        Durable, FetchLimits, Fetched, Locks, Observation, QueueEvent, QueueOptions, QueueSession,
+        DeadJobScope, Durable, FetchLimits, Fetched, Locks, Observation, QueueEvent, QueueOptions,
+        QueueSession,
         member_sessions::{Member, OPEN, SessionError, ShareSessions},
     },
 };
@@ -98,8 +99,13 @@ impl QueueListener {
                 let deleted = queues.delete_share_offsets(context, GROUP, [partition.topic].into());
                 deleted.await.ok().map(|_| Response::Done)
             }
-            Request::StartAtBeginning(_, group) => {
-                let set = [(OFFSET_RESET.name.to_owned(), "earliest".to_owned())].into();
+            Request::Resolve(topic, resolution) => {
+                let scope = DeadJobScope { topic: topic.map(str::to_owned), partition: None };
+                let resolved = queues.resolve_dead_jobs(context, GROUP, &scope, &resolution).await;
+                resolved.ok().map(|_| Response::Done)
+            }
+            Request::StartAtEnd(_, group) => {
+                let set = [(OFFSET_RESET.name.to_owned(), "latest".to_owned())].into();
                 let altered = self.listener.topics.base.host.propose(Command::AlterGroup {
                     group,
                     set,
@@ -211,6 +217,15 @@ impl QueueListener {
         let confirmed = self.history.borrow_mut().take_observations();
         durable?.wait().await.ok()?;
         confirmed.map(Response::Confirmed)
+    }
+}
+
+/// A crash discards the observations of its event, but that event's write may have reached the disk.
+impl Drop for QueueListener {
+    fn drop(&mut self) {
+        while let Ok(observation) = self.observations.get_mut().try_recv() {
+            self.history.borrow_mut().on_unsurvived(&observation);
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The queue workload. Workers of one share group consume two topics, while producers write plain batches and transactions.
 //! Brokers run the real `Queues`.
 //!
-//! `history` checks Q1 to Q5 and Q7, `starts` Q6 and Q8, and `faults` Q9 and Q10. The clients and the brokers' coordinators are those of the
+//! `history` checks Q1 to Q5, Q7 and Q11, `starts` Q6 and Q8, and `faults` Q9 and Q10. The clients and the brokers' coordinators are those of the
 //! transactional workload.
 
 mod counts;
@@ -104,6 +104,12 @@ impl World {
         if skips_ahead || self.env.random.random_bool(0.25) {
             self.spawn(2, &Rc::default(), |port| {
                 Box::pin(operator::run_resets(port, layout, Rc::clone(&history), skips_ahead))
+            });
+        }
+        for client in [7, 10] {
+            let history = Rc::clone(&history);
+            self.spawn(client, &Rc::default(), |port| {
+                Box::pin(operator::run_redrives(port, layout, history))
             });
         }
         for client in 3..self.env.random.random_range(5..=7) {

@@ -1,4 +1,5 @@
-//! The operator of the queue workload. It creates the topics, configures the group, and in some runs resets it.
+//! The operator of the queue workload. It creates the topics, configures the group, redrives and discards its dead jobs, and in
+//! some runs resets it.
 
 use super::{
     DEAD_LETTERS, GROUP, JOBS, Layout, QueueFault, SharedHistory,
@@ -8,7 +9,11 @@ use super::{
 use crate::simulator::{transactions::Port, world::World};
 use anyhow::Result;
 use cairn_base::{ids::Offset, levels::FeatureLevel};
-use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
+use cairn_coordinator::{
+    OFFSETS_TOPIC,
+    share::delivery::{DeadJobAction, Resolution},
+    transaction::TRANSACTION_TOPIC,
+};
 use cairn_metadata::{Command, group_config, topic_config};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -78,11 +83,10 @@ impl World {
 /// Returns limits so low that every run reaches them.
 fn sample_settings(random: &mut ChaCha8Rng) -> BTreeMap<String, String> {
     let isolation = if random.random_bool(0.7) { "read_committed" } else { "read_uncommitted" };
-    let dead_letters = if random.random_bool(0.8) { DEAD_LETTERS } else { "" };
+    let dead_letters = if random.random_bool(0.6) { DEAD_LETTERS } else { "" };
     let backoff_ms = if random.random_bool(0.5) { 0 } else { random.random_range(1..200_u32) };
     let locks_max = if random.random_bool(0.5) { random.random_range(3..10_u32) } else { 100 };
     let settings = [
-        (group_config::OFFSET_RESET.name, "earliest".to_string()),
         (group_config::LOCK_DURATION.name, "1000".to_string()),
         (group_config::DELIVERY_LIMIT.name, random.random_range(1..=4_u8).to_string()),
         (group_config::LOCKS_MAX.name, locks_max.to_string()),
@@ -94,6 +98,27 @@ fn sample_settings(random: &mut ChaCha8Rng) -> BTreeMap<String, String> {
         (group_config::SHARE_HEARTBEAT_INTERVAL.name, "1000".to_string()),
     ];
     settings.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
+}
+
+/// Redrives and discards all dead jobs or chosen offsets, which need not be dead, until the faults are over.
+pub(super) async fn run_redrives(port: Port, layout: Layout, history: SharedHistory) -> Result<()> {
+    loop {
+        port.sleep_ms(500..5_000).await;
+        if port.history().is_ending() {
+            return Ok(());
+        }
+        let action = if port.chance(0.7) { DeadJobAction::Redrive } else { DeadJobAction::Discard };
+        let mut resolution = Resolution { action, offsets: Vec::new(), is_dry_run: port.chance(0.1) };
+        let mut topic = None;
+        if port.chance(0.5) {
+            let partition = layout.any_queue(&port);
+            let end = history.borrow_mut().log_end(partition)?.get();
+            resolution.offsets = (0..=end).filter(|_| port.chance(0.4)).map(Offset).collect();
+            topic =
+                JOBS.into_iter().zip(layout.queues).find(|(_, id)| *id == partition).map(|(name, _)| name);
+        }
+        Request::Resolve(topic, resolution).send(&port).await;
+    }
 }
 
 /// Now and then stops the workers, and moves the group to a committed offset or deletes its state in one topic. With

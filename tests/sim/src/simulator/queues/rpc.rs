@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_coordinator::share::{
     ShareHeartbeat, ShareUpdate, Token,
-    delivery::{Ack, AckKind, AcquiredRange},
+    delivery::{Ack, AckKind, AcquiredRange, Resolution},
 };
 use std::{fmt, time::Duration};
 
@@ -34,8 +34,10 @@ pub(in crate::simulator) enum Request {
     Close(Session),
     /// Moves the group to an offset, or else deletes its state.
     Reset(TopicPartition, Option<Offset>),
-    /// Has the partition's leader set a new group to `earliest`.
-    StartAtBeginning(TopicPartition, String),
+    /// Redrives or discards dead jobs, in one topic or in all.
+    Resolve(Option<&'static str>, Resolution),
+    /// Has the partition's leader set a new group to `latest`.
+    StartAtEnd(TopicPartition, String),
     /// Joins a new group as a Kafka member with this id.
     Join(String, &'static str),
     /// Opens a new group's state in a partition, as its first fetch does.
@@ -111,6 +113,8 @@ impl fmt::Debug for Delivered {
 #[derive(Clone, Debug)]
 pub(in crate::simulator) struct Confirmed {
     pub(super) token: Token,
+    /// When the leader applied them, as a position in the history.
+    pub(super) position: u64,
     pub(super) applied: Vec<(Offset, AckKind, u16)>,
 }
 
@@ -123,8 +127,8 @@ impl Request {
                 Some(session.partition)
             }
             Self::MemberFetch(call) | Self::MemberAcknowledge(call, _) => Some(call.partition),
-            Self::StartAtBeginning(partition, _) | Self::Open(partition, _) => Some(*partition),
-            Self::Heartbeat(_) | Self::Reset(..) | Self::Join(..) => None,
+            Self::StartAtEnd(partition, _) | Self::Open(partition, _) => Some(*partition),
+            Self::Heartbeat(_) | Self::Reset(..) | Self::Resolve(..) | Self::Join(..) => None,
         }
     }
 

@@ -89,8 +89,8 @@ impl NewQueue<'_> {
         let old = self.partition(u32::try_from(self.port.pick(0..self.partitions().into()))?);
         let before = self.send_job(old).await?;
         let is_earliest = self.port.chance(0.5);
-        if is_earliest {
-            self.repeat(Request::StartAtBeginning(old, group.clone())).await;
+        if !is_earliest {
+            self.repeat(Request::StartAtEnd(old, group.clone())).await;
         }
         let join_began = self.port.now();
         self.repeat(Request::Join(group.clone(), "first")).await;
@@ -99,7 +99,7 @@ impl NewQueue<'_> {
         match is_earliest {
             true => ensure!(
                 start == Offset::ZERO,
-                "Q6: {group} was set to `earliest`, but starts {old} at {start}"
+                "Q6: {group} has the default settings, but starts {old} at {start}"
             ),
             false => ensure!(
                 start > before,

@@ -57,6 +57,9 @@ fn queues_keep_their_invariants() {
             lost,
             resets,
             fenced_writes,
+            counts.dead_jobs_resumed,
+            counts.redriven,
+            counts.discarded,
         ]
     });
 }
@@ -207,7 +210,7 @@ fn finds_dead_letters_that_did_not_fit_into_their_batch() {
 
 #[test]
 fn finds_a_start_by_stale_settings() {
-    assert_found(new_queues(), in_service(ServiceBug::StartByStaleSettings), "was set to `earliest`");
+    assert_found(new_queues(), in_service(ServiceBug::StartByStaleSettings), "is older than its join");
 }
 
 #[test]

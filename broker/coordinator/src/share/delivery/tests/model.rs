@@ -14,6 +14,7 @@ enum Stage {
     Locked { owner: Owner, until_ms: u32 },
     Waiting { due_ms: u32, write: u64 },
     Archiving { write: u64 },
+    Dead,
     Done,
 }
 
@@ -125,7 +126,8 @@ impl Run {
         let now_ms = self.now_ms;
         let redeliveries = self.redeliveries();
         let is_alone = redeliveries.first().is_some_and(|index| self.is_alone(*index));
-        let is_unfinished = |(stage, _): &&(Stage, u16)| !matches!(stage, Stage::New | Stage::Done);
+        let is_unfinished =
+            |(stage, _): &&(Stage, u16)| !matches!(stage, Stage::New | Stage::Dead | Stage::Done);
         let unfinished = self.model.records.iter().filter(is_unfinished).count();
         let mut room = self.settings.unfinished_max as usize - unfinished;
         let mut expected = Vec::new();
@@ -176,7 +178,7 @@ impl Run {
             _ if self.settings.has_dead_letters => Stage::Archiving { write },
             _ => {
                 self.model.dead += 1;
-                Stage::Done
+                Stage::Dead
             }
         };
     }
@@ -245,7 +247,7 @@ impl Run {
         let letters = self.delivery.dead_letters(3);
         let mut expected = Vec::new();
         for (offset, (stage, count)) in (0..).zip(&mut self.model.records).filter(is_due).take(3) {
-            *stage = Stage::Done;
+            *stage = Stage::Dead;
             self.model.dead += 1;
             expected.push((offset, *count));
         }
@@ -257,7 +259,7 @@ impl Run {
         self.log_start = log_start;
         self.delivery.on_log_start(log_start);
         for (_, (stage, _)) in (0..log_start.get()).zip(&mut self.model.records) {
-            if matches!(stage, Stage::New | Stage::Waiting { .. }) {
+            if matches!(stage, Stage::New | Stage::Waiting { .. } | Stage::Dead) {
                 *stage = Stage::Done;
                 self.model.lost += 1;
             }
@@ -276,7 +278,7 @@ impl Run {
                     *count -= 1;
                 }
                 Stage::Waiting { write, .. } | Stage::Archiving { write } => *write = 0,
-                Stage::New | Stage::Done => {}
+                Stage::New | Stage::Dead | Stage::Done => {}
             }
         }
         let suspicion =
@@ -319,6 +321,7 @@ impl Run {
     fn drain(&mut self) {
         for _ in 0..2 * RECORDS {
             self.pass_time(LOCK_MS);
+            self.delete_before(self.log_start);
             (0..2).for_each(|_| self.write(true));
             self.send_dead_letters();
             self.acquire(A, 100);
@@ -329,7 +332,13 @@ impl Run {
             }
         }
         let snapshot = &self.stored.0;
-        assert!(self.delivery.is_idle() && self.model.records.iter().all(|(stage, _)| *stage == Stage::Done));
+        assert!(self.delivery.is_idle());
+        let listed = snapshot.dead_runs(Offset::ZERO);
+        for (offset, (stage, count)) in (0..).zip(&self.model.records) {
+            let run = listed.iter().find(|run| run.offsets.contains(&Offset(offset)));
+            let stored = run.map_or((Stage::Done, *count), |run| (Stage::Dead, run.value.delivery_count));
+            assert_eq!(stored, (*stage, *count), "offset {offset}");
+        }
         assert_eq!(
             (snapshot.start(), snapshot.dead, snapshot.lost),
             (Offset(RECORDS), self.model.dead, self.model.lost)

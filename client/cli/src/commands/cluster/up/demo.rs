@@ -1,10 +1,7 @@
 //! The workload of `cluster up --demo`: a small shop. Its clients start again after any error, because the user may kill
 //! brokers and delete topics.
 
-use crate::{
-    commands::queue::config::{COPY_RECORDS, DEAD_LETTER_TOPIC, DEAD_LETTERS_ENABLE},
-    support::{failure::Failure, values::now_ms},
-};
+use crate::support::{failure::Failure, values::now_ms};
 use cairn_client::{AdminError, Client, NewTopic, OffsetReset, Record};
 use cairn_function::{Deployment, PoolError};
 use cairn_pool::{Code, DEFAULT_POOL, Jq, Spec};
@@ -20,7 +17,6 @@ const PAGE_VIEWS: &str = "demo.page-views";
 const STOCK: &str = "demo.stock";
 /// Its values are Avro.
 const SHIPMENTS: &str = "demo.shipments";
-const DEAD_SHIPMENTS: &str = "demo.shipments.dead";
 /// The queue that reads the shipments.
 const PACKERS: &str = "demo.packers";
 /// The name of the function, and of its output topic.
@@ -28,14 +24,13 @@ const LARGE_ORDERS: &str = "demo.large-orders";
 const BILLING: &str = "demo.billing";
 const ANALYTICS: &str = "demo.analytics";
 /// Each topic's name, partition count and cleanup policy.
-const TOPICS: [(&str, u32, &str); 7] = [
+const TOPICS: [(&str, u32, &str); 6] = [
     (ORDERS, 6, "delete"),
     (LARGE_ORDERS, 3, "delete"),
     (PAYMENTS, 3, "delete"),
     (PAGE_VIEWS, 3, "delete"),
     (STOCK, 3, "compact"),
     (SHIPMENTS, 3, "delete"),
-    (DEAD_SHIPMENTS, 1, "delete"),
 ];
 const SHIPMENT_SCHEMA: &str = r#"{"type":"record","name":"Shipment","namespace":"demo","fields":[
 {"name":"customer","type":"string"},{"name":"product","type":"string"},{"name":"quantity","type":"int"}]}"#;
@@ -60,10 +55,7 @@ pub(super) fn suggestions() -> String {
 /// Creates the topics that do not exist. They keep an hour of records.
 pub(super) async fn create_topics(client: &Client) -> Result<(), Failure> {
     for (name, partitions, policy) in TOPICS {
-        let mut topic = NewTopic::named(name).partitions(partitions).config("cleanup.policy", policy);
-        if name == DEAD_SHIPMENTS {
-            topic = topic.config(DEAD_LETTERS_ENABLE, "true");
-        }
+        let topic = NewTopic::named(name).partitions(partitions).config("cleanup.policy", policy);
         match client
             .admin()
             .create_topic(topic.config("retention.ms", "3600000").config("segment.ms", "600000"))
@@ -74,16 +66,6 @@ pub(super) async fn create_topics(client: &Client) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Makes the queue start at the oldest shipment, and keep its dead letters.
-pub(super) async fn configure_queue(client: &Client) -> Result<(), AdminError> {
-    let settings = [
-        ("share.auto.offset.reset", "earliest"),
-        (DEAD_LETTER_TOPIC, DEAD_SHIPMENTS),
-        (COPY_RECORDS, "true"),
-    ];
-    Box::pin(client.admin().alter_queue_settings(PACKERS, &settings, &[])).await
 }
 
 /// Deploys the function that selects the large orders.
@@ -167,7 +149,7 @@ async fn ship(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Runs one worker of the queue. It rejects a record without a schema id, so the user can cause a dead letter by producing text.
+/// Runs one worker of the queue. It rejects a record without a schema id, so the user can cause a dead job by producing text.
 async fn pack(client: &Client) -> Result<(), Failure> {
     let mut queue = client.queue(PACKERS).topics([SHIPMENTS]).build().await?;
     while let Some(message) = queue.next_message().await {

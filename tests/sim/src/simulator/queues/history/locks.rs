@@ -39,7 +39,16 @@ impl Locks {
                 offsets(range.first, range.last).map(|offset| (offset, (state, range.delivery_count))),
             );
         }
+        for run in snapshot.dead_runs(Offset::ZERO) {
+            let dead = offsets(run.offsets.start, run.offsets.end.advance(-1));
+            records.extend(dead.map(|offset| (offset, (State::Ended, run.value.delivery_count))));
+        }
         Self(records)
+    }
+
+    /// Starts a record's deliveries again.
+    pub(super) fn redrive(&mut self, offset: Offset) {
+        self.0.remove(&offset);
     }
 
     /// Checks a new lock. Returns whether it follows one that expired.

@@ -1,10 +1,10 @@
 //! The committed log of one queue, and the reasons why a leader may skip an offset in it.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, DecompressLimit, Record};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What an offset holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +32,7 @@ pub(super) struct Log {
     pub(super) start: Offset,
     pub(super) end: Offset,
     entries: BTreeMap<Offset, Entry>,
+    values: BTreeSet<Option<Bytes>>,
 }
 
 pub(super) fn records(batch: &Batch) -> Result<Vec<Record>> {
@@ -52,6 +53,8 @@ impl Log {
         } else {
             let kind = if header.is_transactional() { undecided } else { Kind::Committed };
             for Record { offset, key, value, .. } in records(batch)? {
+                // The producers send each value once.
+                ensure!(self.values.insert(value.clone()), "Q11: {value:?} is appended again at {offset}");
                 self.entries.insert(Offset(offset), Entry { kind, key, value });
             }
         }

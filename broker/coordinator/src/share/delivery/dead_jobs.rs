@@ -1,0 +1,160 @@
+//! The dead jobs of one partition, which its state keeps from feature level 6 until an operator redrives or discards them.
+//!
+//! Every write of the state includes them, so that one record stays the whole state. They are therefore kept apart from the
+//! unfinished records, which each acknowledgement scans, and a run takes about three bytes:
+//!
+//! ```text
+//! first unlisted offset  number of unlisted offsets  dead runs  redriven runs
+//! runs: their number, then for each: distance from the previous run's end or from 0, length, tag
+//! tag:  twice the delivery count, plus 1 at the delivery limit; 0 for a redriven run
+//! ```
+//!
+//! All numbers are unsigned LEB128.
+
+use super::{
+    Cause,
+    runs::{Run, Runs},
+    spans::distance,
+};
+use bytes::Buf as _;
+use cairn_base::ids::Offset;
+use std::ops::Range;
+
+/// A partition with this many runs of dead jobs delivers no new records.
+pub const DEAD_RUNS_MAX: usize = 10_000;
+
+/// All offsets.
+pub(super) const ALL: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
+
+/// How a job died.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Death {
+    /// Why it is dead.
+    pub cause: Cause,
+    /// How often it was delivered.
+    pub delivery_count: u16,
+}
+
+/// The dead and the redriven jobs. No offset is in both, or among the unfinished records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadJobs {
+    /// The jobs that wait for an operator.
+    pub dead: Runs<Death>,
+    /// The redriven jobs that wait for room among the unfinished records.
+    pub redriven: Runs<()>,
+    /// The offsets that may have died without being kept, and that no redrive from dead letters has passed yet.
+    pub unlisted: Range<Offset>,
+}
+
+impl DeadJobs {
+    /// Begins to keep the dead jobs of a queue that has passed all offsets below `end`.
+    pub(super) fn after(end: Offset) -> Self {
+        Self { dead: Runs::default(), redriven: Runs::default(), unlisted: Offset::ZERO..end }
+    }
+
+    /// Whether the partition must deliver no new records.
+    pub fn is_full(&self) -> bool {
+        self.dead.runs().len() >= DEAD_RUNS_MAX
+    }
+
+    /// The number of dead and redriven runs.
+    pub(super) fn run_count(&self) -> usize {
+        self.dead.runs().len() + self.redriven.runs().len()
+    }
+
+    /// The estimated memory of the runs.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.run_count() * size_of::<Run<Death>>()
+    }
+
+    /// Forgets the offsets from `end` on.
+    pub(super) fn truncate(&mut self, end: Offset) {
+        self.dead.remove(end..ALL.end);
+        self.redriven.remove(end..ALL.end);
+        self.unlisted = self.unlisted.start.min(end)..self.unlisted.end.min(end);
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_range(out, Offset::ZERO, &self.unlisted);
+        put_runs(out, &self.dead, |death| {
+            2 * u64::from(death.delivery_count) + u64::from(death.cause == Cause::DeliveryLimit)
+        });
+        put_runs(out, &self.redriven, |()| 0);
+    }
+
+    /// Decodes a prefix of `bytes`. Returns `None` if it is malformed, or names an offset from `end` on.
+    pub(super) fn decode(bytes: &mut &[u8], end: Offset) -> Option<Self> {
+        let unlisted = take_range(bytes, Offset::ZERO, end)?;
+        let dead = take_runs(bytes, end, |tag| {
+            let cause = if tag % 2 == 0 { Cause::Rejected } else { Cause::DeliveryLimit };
+            Some(Death { cause, delivery_count: u16::try_from(tag / 2).ok()? })
+        })?;
+        let redriven = take_runs(bytes, end, |tag| (tag == 0).then_some(()))?;
+        let overlaps = redriven.runs().iter().any(|run| dead.count(run.offsets.clone()) > 0);
+        (!overlaps).then_some(Self { dead, redriven, unlisted })
+    }
+
+    /// Whether any of these offsets is dead or redriven.
+    pub(super) fn overlaps(&self, offsets: Range<Offset>) -> bool {
+        self.dead.within(offsets.clone()).next().is_some() || self.redriven.within(offsets).next().is_some()
+    }
+}
+
+fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        let [low, ..] = number.to_le_bytes();
+        out.push(low | 0x80);
+        number >>= 7;
+    }
+    let [low, ..] = number.to_le_bytes();
+    out.push(low);
+}
+
+/// Takes a number of at most 63 bits.
+fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..63).step_by(7) {
+        let byte = bytes.try_get_u8().ok()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+fn put_range(out: &mut Vec<u8>, previous_end: Offset, offsets: &Range<Offset>) {
+    put_number(out, distance(previous_end, offsets.start));
+    put_number(out, distance(offsets.start, offsets.end));
+}
+
+fn take_range(bytes: &mut &[u8], previous_end: Offset, end_max: Offset) -> Option<Range<Offset>> {
+    let first = previous_end.get().checked_add_unsigned(take_number(bytes)?)?;
+    let end = first.checked_add_unsigned(take_number(bytes)?)?;
+    (end <= end_max.get()).then_some(Offset(first)..Offset(end))
+}
+
+fn put_runs<T: Copy + Eq>(out: &mut Vec<u8>, runs: &Runs<T>, tag: impl Fn(T) -> u64) {
+    put_number(out, runs.runs().len() as u64);
+    let mut previous_end = Offset::ZERO;
+    for run in runs.runs() {
+        put_range(out, previous_end, &run.offsets);
+        put_number(out, tag(run.value));
+        previous_end = run.offsets.end;
+    }
+}
+
+fn take_runs<T: Copy + Eq>(
+    bytes: &mut &[u8],
+    end: Offset,
+    value: impl Fn(u64) -> Option<T>,
+) -> Option<Runs<T>> {
+    let mut runs = Runs::default();
+    let mut previous_end = Offset::ZERO;
+    for _ in 0..take_number(bytes)? {
+        let offsets = take_range(bytes, previous_end, end).filter(|offsets| !offsets.is_empty())?;
+        previous_end = offsets.end;
+        runs.insert(offsets, value(take_number(bytes)?)?);
+    }
+    Some(runs)
+}
