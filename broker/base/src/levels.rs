@@ -104,8 +104,6 @@ pub enum Feature {
     MetadataFormat7,
     /// A queue's state holds its dead jobs until they are redriven or discarded.
     DeadJobs,
-    /// Replicas and tiered objects record when their records arrived.
-    ArrivalTimes,
     /// A checksum covers the base offsets of a segment with gaps.
     OffsetChecksums,
     /// A new replica receives the state of every producer.
@@ -157,11 +155,7 @@ impl Feature {
             | Self::KafkaBatchSize
             | Self::BackupCatchUp
             | Self::BoundedClaims => 5,
-            Self::MetadataFormat7
-            | Self::DeadJobs
-            | Self::ArrivalTimes
-            | Self::OffsetChecksums
-            | Self::AllProducersSent => 6,
+            Self::MetadataFormat7 | Self::DeadJobs | Self::OffsetChecksums | Self::AllProducersSent => 6,
         })
     }
 }
