@@ -108,7 +108,7 @@ jobs:
       - name: Publish the release
         env:
           GH_TOKEN: ${{ github.token }}
-          NOTES: Read ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/docs/operate/upgrades.md before you upgrade.
+          NOTES: Read ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/CHANGELOG.md before you upgrade.
         run: >-
           gh release create "$GITHUB_REF_NAME" release/* --repo "$GITHUB_REPOSITORY" --verify-tag
           --title "Cairn ${GITHUB_REF_NAME#v}" --notes "$NOTES" --prerelease=${{ contains(github.ref_name, '-') }}
