@@ -260,6 +260,7 @@ impl AuditLog {
 }
 
 /// Opens the file for each write, so that it can be rotated by renaming it.
+#[expect(clippy::disallowed_methods, reason = "the audit log is not broker data")]
 fn append(path: &Path, lines: &[Line], must_sync: bool) -> io::Result<()> {
     let mut text = Vec::new();
     for line in lines {
@@ -299,6 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the audit log is not broker data")]
     async fn call_that_makes_a_change_ends_only_after_its_line_is_written() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit.jsonl");

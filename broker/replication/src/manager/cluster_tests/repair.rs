@@ -138,7 +138,7 @@ fn corrupt_leader_with_stopped_followers(
     segments: &[&str],
 ) -> (Cluster, TopicPartition, Vec<u32>) {
     let mut cluster = Cluster::start(3);
-    let brokers = cluster.state.registrations().collect();
+    let brokers = cluster.state.brokers.iter().map(|(id, record)| (*id, record.epoch)).collect();
     cluster.propose(Command::RaiseLevel { level: FeatureLevel::LATEST, brokers }).expect("raised");
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "1"), ("segment.ms", "1")]);
     let leader = cluster.leader(partition);

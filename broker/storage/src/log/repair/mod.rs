@@ -47,7 +47,7 @@ pub struct MissingRange {
 /// The part of the log that is rewritten.
 enum RepairTarget {
     /// A segment and, in a compacted log, the compacted segments after it.
-    Segments(SegmentCopier),
+    Segments(Box<SegmentCopier>),
     /// Offsets between two segments for which no file is left.
     Gap(MissingRange),
 }
@@ -114,7 +114,7 @@ impl Log {
                 // Append nothing more to a segment that is being replaced.
                 state.roll_due |= at.is_some_and(|at| at + 1 == state.segments.len());
                 let replaced = replaced_by(&copier, segment_bytes_max);
-                (RepairTarget::Segments(copier), replaced)
+                (RepairTarget::Segments(Box::new(copier)), replaced)
             }
             None => {
                 let first = SegmentId::original(range.from);

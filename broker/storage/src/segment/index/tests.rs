@@ -91,8 +91,14 @@ fn unordered_or_out_of_range_entries_are_rejected_despite_a_valid_checksum() {
         vec![entry(5, 100, 100)],
         vec![entry(5, 1_000, 1)],
     ] {
-        let index =
-            Index { base: BASE, interval_bytes: INTERVAL, entries, max_timestamp_ms: 9, last_append_ms: 9 };
+        let index = Index {
+            base: BASE,
+            interval_bytes: INTERVAL,
+            entries,
+            max_timestamp_ms: 9,
+            last_append_ms: 9,
+            gaps: None,
+        };
         assert!(Index::decode_file(&index.encode_file(1_000), BASE, INTERVAL).is_err(), "{index:?}");
     }
 }
