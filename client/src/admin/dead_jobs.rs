@@ -39,7 +39,7 @@ impl DeadJobSelection {
         Self { offsets: Some(offsets.into_iter().collect()), ..Self::partition(topic, partition) }
     }
 
-    /// For a redrive: selects up to 10,000 records that dead letters name, and that died before the queue kept its dead jobs.
+    /// For a redrive: selects up to 10,000 records that dead letters name, and that the queue does not list.
     /// The queue ignores every offset up to the highest that it has reopened in this way, so pass a partition's offsets in
     /// ascending order over all calls. Needs feature level 6.
     #[must_use]

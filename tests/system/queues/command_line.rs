@@ -200,7 +200,8 @@ async fn earlier_letters_are_redriven_once_and_only_on_request() -> Result<()> {
     // Without the position of earlier redrives, any of the jobs may have run again already.
     assert!(cairn.run("queue redrive workers --from-letters", 1)?.errors.contains("jobs/0: at 1, 2, 3, 5\n"));
     cairn.run("group reset-offsets workers.redrive --topic dead --partition 0 --to 2", 0)?;
-    let report = cairn.run("--output json queue redrive workers --from-letters", 0)?.json()?;
+    assert!(cairn.run("queue redrive workers --from-letters", 1)?.errors.contains("jobs/0: at 3, 5\n"));
+    let report = cairn.run("--output json queue redrive workers --from-letters --yes", 0)?.json()?;
     let skipped: Vec<_> =
         report["skipped"].as_array().unwrap().iter().map(|letter| &letter["offset"]).collect();
     assert_eq!(json!([report["redriven"], skipped]), json!([2, [2, 4]]));

@@ -147,7 +147,8 @@ async fn level_5_stops_a_partition_instead_of_dropping_its_dead_jobs() -> Result
 
     block_in_place(|| cluster.kill(1).and_then(|()| cluster.start_one(1)))?;
     expect_listed(&client, &[(0, 0), (0, 2)]).await?;
-    assert!(admin.describe_queue(GROUP).await?.partitions[0].dead_jobs_full);
+    let state = admin.describe_queue(GROUP).await?.partitions.remove(0);
+    assert_eq!((state.dead_jobs_full, state.unfinished), (true, 0));
     let letters = admin.redrive_dead_jobs(GROUP, &DeadJobSelection::from_letters(TOPIC, 0, [1])).await?;
     assert!(letters[0].error.as_ref().is_some_and(|error| error.contains("level 6")), "{letters:?}");
     assert_eq!(total(&admin.redrive_dead_jobs(GROUP, &DeadJobSelection::all()).await?)?, 2);

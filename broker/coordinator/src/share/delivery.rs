@@ -236,6 +236,7 @@ impl Delivery {
             }
         }
         spans.compact();
+        self.make_room_for_dead_jobs();
         self.admit_redriven();
     }
 

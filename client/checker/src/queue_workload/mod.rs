@@ -9,8 +9,7 @@ pub use history::{Action, DELIVERY_LIMIT, Delivery, History, Input, Outcome};
 
 use crate::{stopwatch::Stopwatch, workload::WorkloadError};
 use cairn_client::{
-    AckError, Client, ConsumeError, ConsumedRecord, DeadJobSelection, Error, NewTopic, Producer,
-    QueueMessage, Record, StartAt,
+    AckError, Client, ConsumeError, ConsumedRecord, Error, NewTopic, Producer, QueueMessage, Record, StartAt,
 };
 use parking_lot::Mutex;
 use std::{
@@ -33,7 +32,6 @@ const TICK: Duration = Duration::from_millis(50);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A member leaves and rejoins after at most this time.
 const MEMBERSHIP_MAX: Duration = Duration::from_secs(10);
-const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parameters of a queue workload.
 #[derive(Clone, Debug)]
@@ -213,7 +211,6 @@ impl QueueWorkload {
         for _ in 0..shared.options.members {
             members.spawn(run_member(Arc::clone(&shared)));
         }
-        members.spawn(discard_dead_jobs(Arc::clone(&shared)));
         Ok(Self { shared, producers, members })
     }
 
@@ -271,19 +268,6 @@ async fn send_inputs(shared: Arc<Shared>, producer: Producer) {
                 Ok(_) => shared.history.lock().inputs.entry(number).or_default().is_acknowledged = true,
                 Err(error) => shared.record_error(&error),
             }
-        }
-    }
-}
-
-/// Keeps a long run below the queue's bound of dead jobs. The queue discards a job only once its dead letter is written.
-async fn discard_dead_jobs(shared: Arc<Shared>) {
-    let all = DeadJobSelection::all();
-    while !shared.stop_members.load(Ordering::Relaxed) {
-        sleep(DISCARD_INTERVAL).await;
-        if let Err(error) =
-            Box::pin(shared.client.admin().discard_dead_jobs(&shared.options.name, &all)).await
-        {
-            shared.record_error(&error);
         }
     }
 }

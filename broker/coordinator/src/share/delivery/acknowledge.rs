@@ -80,10 +80,13 @@ impl Failures<'_> {
         }
     }
 
-    /// Moves records to the dead jobs. Below feature level 6 they must have dead letters, and only those remain.
+    /// Moves records to the dead jobs. With a dead-letter topic, their letters must be durable. Below feature level 6 only
+    /// the letters remain.
     pub(super) fn keep(&mut self, span: &mut Span, cause: Cause) {
         if let Some(jobs) = self.dead_jobs.as_mut().map(Arc::make_mut) {
-            jobs.dead.insert(span.first..span.end, Death { cause, delivery_count: span.delivery_count });
+            let has_letter = self.settings.has_dead_letters;
+            let death = Death { cause, delivery_count: span.delivery_count, has_letter };
+            jobs.dead.insert(span.first..span.end, death);
         }
         self.dead.total += span.records();
         self.dead.report(span, cause);

@@ -270,6 +270,7 @@ impl Delivery {
     /// Counts the records below the log start as lost. A locked record can still be accepted, and an archiving one still
     /// gets its dead letter. On a tiered topic, pass the start of the tiered prefix.
     pub fn on_log_start(&mut self, log_start: Offset) {
+        self.drop_deleted_unlisted(log_start);
         let first = self.spans.0.first().map_or(self.end, |span| span.first);
         if first >= log_start && !self.has_dead_jobs_below(log_start) {
             return;

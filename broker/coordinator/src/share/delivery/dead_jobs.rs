@@ -6,7 +6,7 @@
 //! ```text
 //! first unlisted offset  number of unlisted offsets  dead runs  redriven runs
 //! runs: their number, then for each: distance from the previous run's end or from 0, length, tag
-//! tag:  twice the delivery count, plus 1 at the delivery limit; 0 for a redriven run
+//! tag:  four times the delivery count, plus 2 with a dead letter, plus 1 at the delivery limit; 0 for a redriven run
 //! ```
 //!
 //! All numbers are unsigned LEB128.
@@ -20,7 +20,7 @@ use bytes::Buf as _;
 use cairn_base::ids::Offset;
 use std::ops::Range;
 
-/// A partition with this many runs of dead jobs delivers no new records.
+/// A partition with this many runs of dead jobs delivers no new records, unless it can leave some to its dead-letter topic.
 pub const DEAD_RUNS_MAX: usize = 10_000;
 
 /// All offsets.
@@ -33,6 +33,8 @@ pub struct Death {
     pub cause: Cause,
     /// How often it was delivered.
     pub delivery_count: u16,
+    /// Whether its dead letter is durable.
+    pub has_letter: bool,
 }
 
 /// The dead and the redriven jobs. No offset is in both, or among the unfinished records.
@@ -42,7 +44,7 @@ pub struct DeadJobs {
     pub dead: Runs<Death>,
     /// The redriven jobs that wait for room among the unfinished records.
     pub redriven: Runs<()>,
-    /// The offsets that may have died without being kept, and that no redrive from dead letters has passed yet.
+    /// The offsets whose dead jobs may have only their letters, and that no redrive from letters has passed yet.
     pub unlisted: Range<Offset>,
 }
 
@@ -55,6 +57,21 @@ impl DeadJobs {
     /// Whether the partition must deliver no new records.
     pub fn is_full(&self) -> bool {
         self.dead.runs().len() >= DEAD_RUNS_MAX
+    }
+
+    /// Moves the oldest jobs that have dead letters to the unlisted offsets, until the list is not full.
+    pub(super) fn unlist_oldest(&mut self) {
+        let excess = (self.dead.runs().len() + 1).saturating_sub(DEAD_RUNS_MAX);
+        let with_letters = self.dead.runs().iter().filter(|run| run.value.has_letter);
+        let oldest: Vec<_> = with_letters.take(excess).map(|run| run.offsets.clone()).collect();
+        for offsets in oldest.into_iter().rev() {
+            self.dead.remove(offsets.clone());
+            self.unlisted = if self.unlisted.is_empty() {
+                offsets
+            } else {
+                self.unlisted.start.min(offsets.start)..self.unlisted.end.max(offsets.end)
+            };
+        }
     }
 
     /// The number of dead and redriven runs.
@@ -77,7 +94,8 @@ impl DeadJobs {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_range(out, Offset::ZERO, &self.unlisted);
         put_runs(out, &self.dead, |death| {
-            2 * u64::from(death.delivery_count) + u64::from(death.cause == Cause::DeliveryLimit)
+            let flags = 2 * u64::from(death.has_letter) + u64::from(death.cause == Cause::DeliveryLimit);
+            4 * u64::from(death.delivery_count) + flags
         });
         put_runs(out, &self.redriven, |()| 0);
     }
@@ -87,7 +105,7 @@ impl DeadJobs {
         let unlisted = take_range(bytes, Offset::ZERO, end)?;
         let dead = take_runs(bytes, end, |tag| {
             let cause = if tag % 2 == 0 { Cause::Rejected } else { Cause::DeliveryLimit };
-            Some(Death { cause, delivery_count: u16::try_from(tag / 2).ok()? })
+            Some(Death { cause, delivery_count: u16::try_from(tag / 4).ok()?, has_letter: tag & 2 != 0 })
         })?;
         let redriven = take_runs(bytes, end, |tag| (tag == 0).then_some(()))?;
         let overlaps = redriven.runs().iter().any(|run| dead.count(run.offsets.clone()) > 0);

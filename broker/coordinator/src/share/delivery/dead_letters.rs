@@ -86,6 +86,7 @@ impl Delivery {
         }
         spans.compact();
         self.writes.is_dirty |= has_changed;
+        self.make_room_for_dead_jobs();
     }
 }
 

@@ -1,4 +1,4 @@
-//! The ways in which a job stops being dead: a redrive, a discard, or retention.
+//! The ways in which a job leaves the dead jobs: a redrive, a discard, retention, or a full list if it has a dead letter.
 //!
 //! A redrive may reopen any number of jobs. They enter the unfinished records only as far as the limit of those allows, so
 //! the cost of an acknowledgement does not grow with them.
@@ -24,7 +24,7 @@ const REQUEST_RUNS_MAX: usize = 4 * DEAD_RUNS_MAX;
 pub enum DeadJobAction {
     /// Delivers them again, with new delivery counts.
     Redrive,
-    /// Delivers finished records again that are among [`DeadJobs::unlisted`], each at most once.
+    /// Delivers finished records again that are among [`DeadJobs::unlisted`]. Repeating the request changes nothing.
     RedriveLetters,
     /// Finishes them, unless they wait for their dead letters.
     Discard,
@@ -86,6 +86,7 @@ impl Delivery {
         if !resolution.is_dry_run && (!offsets.is_empty() || changed.dead_jobs != self.dead_jobs) {
             *self = changed;
             self.spans.compact();
+            self.make_room_for_dead_jobs();
             self.redrive_write = self.writes.change();
         }
         // Even an empty result may come from a state that a reset or another leader has replaced.
@@ -154,6 +155,20 @@ impl Delivery {
         self.spans.insert(admitted.into_iter().map(|run| Span::available(run.offsets)));
     }
 
+    /// Keeps a queue with a dead-letter topic below the bound. Its users may handle the letters themselves, as on Kafka, and
+    /// never redrive or discard a job.
+    pub(super) fn make_room_for_dead_jobs(&mut self) {
+        let may_unlist = |jobs: &&mut Arc<DeadJobs>| {
+            jobs.is_full() && jobs.dead.runs().iter().any(|run| run.value.has_letter)
+        };
+        if self.settings.has_dead_letters
+            && let Some(jobs) = self.dead_jobs.as_mut().filter(may_unlist)
+        {
+            Arc::make_mut(jobs).unlist_oldest();
+            self.writes.is_dirty = true;
+        }
+    }
+
     /// Whether new records must wait: for redriven jobs, or because there are too many dead ones.
     pub(super) fn holds_back_new_records(&self) -> bool {
         self.dead_jobs.as_ref().is_some_and(|jobs| jobs.is_full() || jobs.redriven.first().is_some())
@@ -171,6 +186,15 @@ impl Delivery {
         }
         let mut deleted = self.spans.0.iter().take_while(|span| span.first < log_start);
         self.is_archiving_final() && deleted.any(|span| matches!(span.state, State::Archiving { .. }))
+    }
+
+    /// Forgets the unlisted offsets once the log has none of them, so that later ones do not extend them over finished jobs.
+    pub(super) fn drop_deleted_unlisted(&mut self, log_start: Offset) {
+        let is_deleted =
+            |jobs: &&mut Arc<DeadJobs>| !jobs.unlisted.is_empty() && jobs.unlisted.end <= log_start;
+        if let Some(jobs) = self.dead_jobs.as_mut().filter(is_deleted) {
+            Arc::make_mut(jobs).unlisted = Offset::ZERO..Offset::ZERO;
+        }
     }
 
     /// Forgets the listed and redriven jobs below the log start, and returns their number.

@@ -131,7 +131,7 @@ impl Snapshot {
     pub fn dead_runs(&self, from: Offset) -> Vec<Run<Death>> {
         let archiving = self.ranges.iter().filter_map(|range| {
             let StoredState::Archiving(cause) = range.state else { return None };
-            let value = Death { cause, delivery_count: range.delivery_count };
+            let value = Death { cause, delivery_count: range.delivery_count, has_letter: false };
             (range.last >= from).then(|| Run { offsets: range.first.max(from)..range.last.next(), value })
         });
         let listed = self.dead_jobs.iter().flat_map(|jobs| jobs.dead.within(from..ALL.end));

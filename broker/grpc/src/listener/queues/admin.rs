@@ -10,6 +10,7 @@ use cairn_coordinator::{
     groups::DeleteGroupError,
     share::{ShareHeartbeat, ShareMemberDescription},
 };
+use cairn_metadata::group_config::ShareSettings;
 use cairn_proto::v1::{self, ErrorCode};
 use cairn_service::{Access, ConfigChange, ConfigChanges, ConfigSource, Context, ShareOffset};
 use std::collections::BTreeMap;
@@ -83,6 +84,7 @@ pub(super) async fn describe(
     let settings = view.share_settings(&group);
     let dead_letter_topic = settings
         .dead_letter_topic
+        .clone()
         .filter(|name| view.permissions.allows(Access::topic(Operation::Describe, name)));
     Ok(v1::DescribeQueueResponse {
         summary: Some(v1::QueueSummary {
@@ -100,7 +102,7 @@ pub(super) async fn describe(
                 ..describe_member(member)
             })
             .collect(),
-        partitions: offsets.into_iter().map(|state| describe_partition(state, settings.locks_max)).collect(),
+        partitions: offsets.into_iter().map(|state| describe_partition(state, &settings)).collect(),
         dead_letter_topic: dead_letter_topic.unwrap_or_default(),
         delivery_limit: settings.delivery_limit.into(),
         ..v1::DescribeQueueResponse::default()
@@ -127,18 +129,20 @@ fn describe_member(member: ShareMemberDescription) -> v1::GroupMember {
 
 fn describe_partition(
     ShareOffset { topic, partition, progress, lag, .. }: ShareOffset,
-    unfinished_max: u32,
+    settings: &ShareSettings,
 ) -> v1::QueuePartition {
+    // Without a dead-letter topic, an archiving record is a dead job that no worker will finish.
+    let dead = if settings.dead_letter_topic.is_none() { progress.archiving } else { 0 };
     v1::QueuePartition {
         topic,
         partition: partition.partition.get(),
         start_offset: progress.start.get(),
         end_offset: lag.map(|lag| lag.high_watermark.get()),
         waiting: lag.map(|lag| lag.records().saturating_sub(progress.unfinished)),
-        unfinished: progress.unfinished,
+        unfinished: progress.unfinished.saturating_sub(dead),
         dead: progress.dead,
         dead_jobs: progress.dead_jobs,
-        dead_jobs_full: progress.is_full_of_dead_jobs(unfinished_max),
+        dead_jobs_full: progress.is_full_of_dead_jobs(settings.locks_max),
         lost: progress.lost,
         highest_delivery_count: progress.most_failed.map_or(0, |(_, count)| count.into()),
         most_delivered_offset: progress.most_failed.map(|(offset, _)| offset.get()),

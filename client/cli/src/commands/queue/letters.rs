@@ -26,8 +26,6 @@ const RECORD_IS_GONE: &str = "its topic no longer has the record";
 pub(super) struct Letters {
     /// The records that they name.
     pub(super) offsets: Offsets,
-    /// Whether an earlier redrive has stored its position. Otherwise none has run, or its group was deleted.
-    pub(super) has_position: bool,
     /// The partition and offset of each letter whose record cannot be reopened, and the reason.
     skipped: Vec<(u32, i64, String)>,
 }
@@ -79,7 +77,7 @@ pub(super) async fn read(
     let partitions = Vec::from_iter(0..admin.describe_topic(topic).await?.summary.partitions);
     let starts = admin.list_offsets(topic, &partitions, OffsetAt::Earliest).await?;
     let ends = admin.last_stable_offsets(topic, &partitions).await?;
-    let mut letters = Letters { has_position: !positions.is_empty(), ..Letters::default() };
+    let mut letters = Letters::default();
     let no_position = Position::default();
     for (start, end) in starts.iter().zip(&ends) {
         let partition = start.partition;

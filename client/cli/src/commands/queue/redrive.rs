@@ -17,7 +17,7 @@ pub(crate) struct RedriveArgs {
     /// Count the jobs without redriving them
     #[arg(long)]
     dry_run: bool,
-    /// Redrive the jobs that only the dead-letter topic names, because they died before feature level 6 or in a linked cluster
+    /// Redrive the jobs that only the dead-letter topic names, because they died before feature level 6, in a linked cluster, or when the queue's list was full
     // The queue would afterwards ignore the letters before a selected offset.
     #[arg(long, conflicts_with = "offset")]
     from_letters: bool,
@@ -40,9 +40,9 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     outcome.add(admin.redrive_dead_jobs(name, &args.jobs.selection().dry_run(args.dry_run)).await?);
     let value = outcome.json(name, "redriven", args.dry_run);
     session.output.print(&value, || outcome.text(verb(args), "dead job"))?;
-    if outcome.total() == 0 && queue.dead_letter_topic.is_some() {
+    if queue.dead_letter_topic.is_some() {
         session.output.print_note(&format!(
-            "jobs that died before feature level 6 have only their dead letters; count them with: cairn queue redrive {}",
+            "older jobs may have only their dead letters; count those with: cairn queue redrive {}",
             operand_with(name, "--from-letters --dry-run")
         ));
     }
@@ -68,12 +68,10 @@ async fn redrive_letters(
     let selections = calls(&found.offsets, |topic, partition, part| {
         DeadJobSelection::from_letters(topic, partition, part)
     });
-    let asks = !found.has_position && !args.yes && !args.dry_run;
+    let asks = !args.yes && !args.dry_run;
     let mut outcome = send(name, &selections, args.dry_run || asks, session).await?;
     if asks && outcome.total() > 0 {
-        session.output.print_note(&format!(
-            "warning: the group '{name}.redrive' does not exist; if it was deleted, an earlier redrive may have run these jobs"
-        ));
+        session.output.print_note("warning: a letter does not show whether its job has run since");
         confirm(&found.offsets, "run again up to", "job", session).await?;
         outcome = send(name, &selections, false, session).await?;
     }

@@ -112,6 +112,27 @@ fn partition_stops_at_the_bound_and_drops_nothing() {
 }
 
 #[test]
+fn full_list_leaves_its_oldest_jobs_to_their_dead_letters() {
+    let log: Vec<_> = (0..22).map(|index| batch(index * 1000..(index + 1) * 1000, None)).collect();
+    let is_even = |offset| offset % 2 == 0;
+    let without_letters = Settings { unfinished_max: 1000, ..SETTINGS };
+    let with_letters = Settings { has_dead_letters: true, ..without_letters };
+    let mut delivery = fresh(without_letters);
+    work(&mut delivery, &log[..1], is_even);
+    delivery.configure(with_letters);
+    for batches in 2..=log.len() {
+        assert_eq!(work(&mut delivery, &log[..batches], is_even).len(), 1000);
+        delivery.on_archived(&delivery.dead_letters(1000));
+    }
+    // The first 500 jobs have no letters, so they stay.
+    let mut delivery = fail_over(delivery, with_letters);
+    let kept = (0..1000).chain(3002..22_000).step_by(2);
+    assert!(listed(&delivery.snapshot()).into_iter().eq(kept));
+    assert_eq!(resolve(&mut delivery, RedriveLetters, &[998, 1000, 3000, 3002]), 2);
+    assert_eq!(work(&mut delivery, &log, |_| false), [1000, 3000]);
+}
+
+#[test]
 fn level_5_keeps_dead_jobs_in_the_old_format_until_the_level_rises() {
     let settings = Settings { unfinished_max: 3, ..LEVEL_5 };
     let log = [batch(0..6, None)];
@@ -179,7 +200,7 @@ fn dead_jobs_have_a_fixed_encoding_and_reject_malformed_runs() {
     resolve(&mut delivery, Redrive, &[160]);
     let bytes = encoded(&delivery.snapshot());
     let (head, jobs) = bytes.split_at(29);
-    assert_eq!((head[0], jobs), (1, &[0, 2, 2, 3, 2, 2, 0x91, 1, 1, 2, 1, 0xa0, 1, 1, 0][..]));
+    assert_eq!((head[0], jobs), (1, &[0, 2, 2, 3, 2, 4, 0x91, 1, 1, 4, 1, 0xa0, 1, 1, 0][..]));
     assert_eq!(Snapshot::decode(&bytes), Some(delivery.snapshot()));
     assert!((0..bytes.len()).all(|length| Snapshot::decode(&bytes[..length]).is_none()));
     // An empty run, one beyond the end, an offset that is dead and redriven, and a number that is too long.
