@@ -242,9 +242,13 @@ def queue_rows() -> Rows:
             graph("Workers", "short", {"{{group}}": f"max by (group) (cairn_queue_workers{chosen})"}),
         ],
         "Failures": [
-            by_topic("Unfinished records", "short", "unfinished_records"),
-            by_topic("Most failures of one record", "short", "record_failures_max"),
+            by_topic("Unfinished records", "short", "unfinished_records").span(12),
+            by_topic("Most failures of one record", "short", "record_failures_max").span(12),
+        ],
+        "Dead jobs": [
+            by_topic("Dead jobs", "short", "dead_jobs"),
             graph("Dead records in ten minutes", "short", {"{{group}}": dead}),
+            by_topic("Partitions that dead jobs have stopped", "short", "full_partitions"),
         ],
     }
 
