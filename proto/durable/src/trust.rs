@@ -44,7 +44,7 @@ pub(crate) const GROUP_SETTINGS: Trust = Trust {
 pub(crate) const DEAD_LETTERS: Trust = Trust {
     writers: "`write` on their topic",
     actors: "the user or worker that redrives",
-    limit: "If a writer may not write the destination, each copy must [equal its original](permissions.md#redrives).",
+    limit: "A queue's can only repeat a job. A function's are [checked](permissions.md#redrives).",
 };
 
 pub(crate) const TRANSACTIONS: Trust = Trust {

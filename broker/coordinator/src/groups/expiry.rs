@@ -113,8 +113,8 @@ impl Entry {
     }
 }
 
-/// The group `QUEUE.redrive` never expires: weeks may pass between two runs of `cairn queue redrive`, and only that group records
-/// which dead letters were sent.
+/// A redrive's group never expires: weeks may pass between two redrives, and only that group records which dead letters were
+/// retried.
 fn is_permanent(group: &str) -> bool {
     group.ends_with(".redrive")
 }
