@@ -70,6 +70,7 @@ pub(crate) async fn run(
             topics: &mut topics,
             announced: BTreeMap::new(),
             suspensions: Suspensions::default(),
+            schemas: SchemaCheck::new(context),
             is_first_start: true,
             size_limit: SizeLimit::new(context.options.buffer_bytes),
             limiter: RateLimiter::new(context.options.bytes_per_second_max, now),
@@ -107,6 +108,7 @@ struct Copier<'a> {
     /// The topics and partition counts that events have reported as being copied.
     announced: BTreeMap<Arc<str>, u32>,
     suspensions: Suspensions,
+    schemas: SchemaCheck,
     is_first_start: bool,
     size_limit: SizeLimit,
     limiter: RateLimiter,
@@ -196,7 +198,7 @@ impl Copier<'_> {
                     return Err(Interruption::Reconfigure);
                 }
                 () = next => {
-                    pipeline.schemas.expire(Instant::now());
+                    self.schemas.expire(Instant::now());
                     let changes = self.refresh_if_due(&pipeline.routes, &pipeline.reader, steady_at).await?;
                     Box::pin(self.transfer(&mut pipeline, changes)).await?;
                 }
@@ -276,7 +278,7 @@ impl Copier<'_> {
             goal = Some(found);
         }
         let reader = Reader::start(context, &self.store.state, &routes).await?;
-        let pipeline = Pipeline { reader, routes, next: None, schemas: SchemaCheck::new(context) };
+        let pipeline = Pipeline { reader, routes, next: None };
         Ok(Start { topics: listing.topics, pipeline, goal })
     }
 
@@ -368,7 +370,14 @@ impl Copier<'_> {
         let started = Instant::now();
         let mut transaction = self.producer.begin();
         let topics = Topics::default();
-        let mut transfer = Transfer::new(self.context, &self.store.state, changes, &mut transaction, &topics);
+        let mut transfer = Transfer::new(
+            self.context,
+            &self.store.state,
+            changes,
+            &mut transaction,
+            &topics,
+            &mut self.schemas,
+        );
         let sent = async {
             transfer.fill(pipeline, &mut self.limiter, self.size_limit.bytes()).await?;
             Ok::<_, Interruption>((

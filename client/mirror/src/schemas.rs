@@ -1,4 +1,4 @@
-//! Stops a topic before it copies a record whose schema id names another schema in the target's registry.
+//! Stops a topic before it copies a record whose schema id names another schema in the target's registry, or can later.
 //!
 //! Any bytes that start with a zero look like an id. The mirror takes them for one if the topic's own subject has that id on the
 //! source, or if the source's schema decodes the rest. Once a topic's keys or values have proved to be raw, only the first rule
@@ -24,6 +24,9 @@ use tokio::time::{Instant, timeout};
 
 /// A slower registry fails only the topic, so that the others continue.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Responses are kept this many times as long as their lookups took. The copy waits for lookups, and a source may be distant and
+/// have thousands of topics.
+const LIFETIME_PER_LOOKUP_TIME: u32 = 20;
 /// Decoding stops, and counts as a success, after this much JSON.
 const DECODED_BYTES_MAX: usize = 64 << 10;
 
@@ -34,7 +37,7 @@ struct Known {
     is_raw: bool,
     /// The ids of the topic's subject on the source, once they were needed.
     own_ids: Option<BTreeSet<i32>>,
-    /// Ids of the source that the target lacks, or has for the same schema.
+    /// Ids of the source that the target has for the same schema, or neither has nor assigns.
     harmless_ids: BTreeSet<i32>,
 }
 
@@ -45,12 +48,25 @@ impl Known {
     }
 }
 
+/// What an id of the source means on the target, if not the same schema.
+#[derive(Clone, Copy, Debug)]
+enum Conflict {
+    OtherSchema,
+    Denied,
+    /// The target lacks the id, and would assign it to one of its own schemas.
+    Unassigned,
+}
+
 /// Compares the two registries for the ids that records carry.
 #[derive(Debug)]
 pub(crate) struct SchemaCheck {
     is_enabled: bool,
     known: BTreeMap<(Arc<str>, Part), Known>,
-    lifetime: Duration,
+    /// Whether the target's registry assigns ids, once that was needed.
+    target_assigns_ids: Option<bool>,
+    lifetime_min: Duration,
+    /// The time spent on lookups since `expired_at`.
+    lookup_time: Duration,
     expired_at: Instant,
 }
 
@@ -59,15 +75,20 @@ impl SchemaCheck {
         Self {
             is_enabled: !context.options.ignore_schema_ids,
             known: BTreeMap::new(),
-            lifetime: context.options.refresh_interval,
+            target_assigns_ids: None,
+            lifetime_min: context.options.refresh_interval,
+            lookup_time: Duration::ZERO,
             expired_at: Instant::now(),
         }
     }
 
-    /// Forgets the registries' responses once per refresh interval, because either may have assigned more ids.
+    /// Forgets the registries' responses at most once per refresh interval, because either may have assigned more ids.
     pub(crate) fn expire(&mut self, now: Instant) {
-        if now.duration_since(self.expired_at) >= self.lifetime {
+        let lifetime = self.lifetime_min.max(self.lookup_time.saturating_mul(LIFETIME_PER_LOOKUP_TIME));
+        if now.duration_since(self.expired_at) >= lifetime {
             self.expired_at = now;
+            self.lookup_time = Duration::ZERO;
+            self.target_assigns_ids = None;
             self.known
                 .values_mut()
                 .for_each(|known| *known = Known { is_raw: known.is_raw, ..Known::default() });
@@ -94,37 +115,69 @@ impl SchemaCheck {
         target_topic: &str,
     ) -> Result<(), Interruption> {
         for part in [Part::Key, Part::Value] {
-            let Some(id) = self.unsettled_id(record, part) else { continue };
-            let known = self.known.entry((Arc::clone(&record.topic), part)).or_default();
-            let subject = part.subject(&record.topic);
-            let source = context.source.schemas();
-            if known.own_ids.is_none() {
-                let versions = look_up(Source, source.versions(&subject, true)).await?.unwrap_or_default();
-                known.own_ids = Some(versions.iter().map(|version| version.id).collect());
-            }
-            if known.is_settled(id) {
-                continue;
-            }
-            let Ok(original) = look_up(Source, source.schema_for(id, &subject)).await? else {
-                known.is_raw = true;
-                continue;
-            };
-            let target_subject = part.subject(target_topic);
-            let target = context.target.schemas();
-            let found = look_up(Target, target.schema_for(id, &target_subject)).await?;
-            let is_denied = matches!(found, Err(code::DENIED));
-            if !is_denied && found.ok().is_none_or(|found| definition(&found) == definition(&original)) {
-                known.harmless_ids.insert(id);
-            } else if known.own_ids.as_ref().is_some_and(|own| own.contains(&id))
-                || decodes(original, record, part)
-            {
-                return Err(conflict(record, id, &target_subject, is_denied));
-            } else {
-                known.is_raw = true;
-            }
+            let started = Instant::now();
+            self.check_part(context, record, part, target_topic).await?;
+            self.lookup_time += started.elapsed();
         }
         Ok(())
     }
+
+    async fn check_part(
+        &mut self,
+        context: &Context,
+        record: &ConsumedRecord,
+        part: Part,
+        target_topic: &str,
+    ) -> Result<(), Interruption> {
+        let Some(id) = self.unsettled_id(record, part) else { return Ok(()) };
+        let known = self.known.entry((Arc::clone(&record.topic), part)).or_default();
+        let subject = part.subject(&record.topic);
+        let source = context.source.schemas();
+        if known.own_ids.is_none() {
+            let versions = look_up(Source, source.versions(&subject, true)).await?.unwrap_or_default();
+            known.own_ids = Some(versions.iter().map(|version| version.id).collect());
+        }
+        if known.is_settled(id) {
+            return Ok(());
+        }
+        let Ok(original) = look_up(Source, source.schema_for(id, &subject)).await? else {
+            known.is_raw = true;
+            return Ok(());
+        };
+        let target_subject = part.subject(target_topic);
+        let conflict = match look_up(Target, context.target.schemas().schema_for(id, &target_subject)).await?
+        {
+            Ok(found) => (definition(&found) != definition(&original)).then_some(Conflict::OtherSchema),
+            Err(code::DENIED) => Some(Conflict::Denied),
+            Err(_) => {
+                if self.target_assigns_ids.is_none() {
+                    self.target_assigns_ids = Some(target_assigns_ids(context).await?);
+                }
+                (self.target_assigns_ids == Some(true)).then_some(Conflict::Unassigned)
+            }
+        };
+        let Some(conflict) = conflict else {
+            known.harmless_ids.insert(id);
+            return Ok(());
+        };
+        if known.own_ids.as_ref().is_some_and(|own| own.contains(&id)) || decodes(original, record, part) {
+            return Err(rejection(record, id, &target_subject, conflict));
+        }
+        known.is_raw = true;
+        Ok(())
+    }
+}
+
+/// Returns whether the target has a registry of its own with any schema. A copy of another registry assigns no ids, and a record
+/// may arrive there before its schema.
+async fn target_assigns_ids(context: &Context) -> Result<bool, Interruption> {
+    let target = context.target.schemas();
+    if look_up(Target, target.settings(None)).await?.is_ok_and(|settings| settings.external) {
+        return Ok(false);
+    }
+    // The list omits the subjects that the mirror may not read, but a denial shows that an id exists.
+    Ok(matches!(look_up(Target, target.schema(1)).await?, Ok(_) | Err(code::DENIED))
+        || look_up(Target, target.subjects(true)).await?.is_ok_and(|subjects| !subjects.is_empty()))
 }
 
 fn with_frame<T>(record: &ConsumedRecord, part: Part, read: impl FnOnce(Framed<'_>) -> T) -> Option<T> {
@@ -165,15 +218,19 @@ fn decodes(schema: ResolvedSchema, record: &ConsumedRecord, part: Part) -> bool 
         == Some(true)
 }
 
-fn conflict(record: &ConsumedRecord, id: i32, subject: &str, is_denied: bool) -> Interruption {
-    let meaning = match is_denied {
-        true => {
-            "a schema that the mirror may not read; if that is the source's schema, allow the mirror to read its subject's topic, and otherwise"
+fn rejection(record: &ConsumedRecord, id: i32, subject: &str, conflict: Conflict) -> Interruption {
+    let meaning = match conflict {
+        Conflict::OtherSchema => "names another schema, so consumers would misread the copy;",
+        Conflict::Denied => {
+            "names a schema that the mirror may not read; if that is the source's schema, allow the mirror to describe its \
+             subject's topic, and otherwise"
         }
-        false => "another schema, so consumers would misread the copy;",
+        Conflict::Unassigned => {
+            "is unknown, and consumers would misread the copy once the registry assigns it to another schema;"
+        }
     };
     let reason = format!(
-        "partition {}, source offset {}: the record's schema id {id} names {meaning} import the source's schemas with their ids into a \
+        "partition {}, source offset {}: the record's schema id {id} {meaning} import the source's schemas with their ids into a \
          context, and run `cairn schema config {subject} --alias :.CONTEXT:SUBJECT`; if consumers use the source's registry, add \
          --ignore-schema-ids",
         record.partition, record.offset

@@ -41,7 +41,6 @@ pub(crate) struct Pipeline {
     pub(crate) routes: Routes,
     /// The rest of a run that did not fit in the previous transaction, or the item that starts the next one.
     pub(crate) next: Option<Item>,
-    pub(crate) schemas: SchemaCheck,
 }
 
 /// Records that have consecutive source offsets and are in one batch for the target.
@@ -81,6 +80,7 @@ pub(crate) struct Transfer<'a, 'b> {
     changes: Changes,
     sent: Vec<Sent>,
     topics: &'a Topics,
+    schemas: &'a mut SchemaCheck,
     /// The size of the records, and of the memory that tracks them.
     pub(crate) weight: usize,
     /// The reader is no longer at the checkpoints' positions, so the mirror must start a new one after the commit.
@@ -94,9 +94,20 @@ impl<'a, 'b> Transfer<'a, 'b> {
         changes: Changes,
         transaction: &'a mut Transaction<'b>,
         topics: &'a Topics,
+        schemas: &'a mut SchemaCheck,
     ) -> Self {
         let sent = Vec::new();
-        Self { context, state, transaction, changes, sent, topics, weight: 0, needs_new_reader: false }
+        Self {
+            context,
+            state,
+            transaction,
+            changes,
+            sent,
+            topics,
+            schemas,
+            weight: 0,
+            needs_new_reader: false,
+        }
     }
 
     /// Sends records until the transaction is full, or the commit interval has passed and no record is waiting.
@@ -161,7 +172,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             let headers = record.headers.len() + 1;
             let has_key = record.key.is_some();
             position = offset + 1;
-            let unchecked = pipeline.schemas.select(&record);
+            let unchecked = self.schemas.select(&record);
             let Some(copy) = route.copy(record) else {
                 self.changes.returned_records += 1;
                 continue;
@@ -171,7 +182,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 continue;
             }
             if let Some(record) = unchecked {
-                let check = pipeline.schemas.check(self.context, &record, &route.target_topic);
+                let check = self.schemas.check(self.context, &record, &route.target_topic);
                 Box::pin(check).await.map_err(in_topic)?;
             }
             let batch_bytes = copy.payload_bytes() + headers * HEADER_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES;

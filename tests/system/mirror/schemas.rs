@@ -50,7 +50,8 @@ async fn topic_whose_ids_name_other_schemas_stops_until_it_has_an_alias() -> Res
     };
     let mirror = source.copy_to(&target, "--regex .*", 1).await?;
     ensure!(mirror.output().contains("cairn schema config t-value --alias"), "{}", mirror.output());
-    assert_eq!(counts().await?, [0, 0, 0, 1, 1, 3]);
+    assert_eq!(counts().await?, [0, 0, 0, 1, 0, 3]);
+    ensure!(mirror.output().contains("schema id 3 is unknown"), "{}", mirror.output());
 
     let cairn = CommandLine::new(crate::programs::cairn(), target.cluster.addresses().join(","));
     let script = format!(
@@ -61,7 +62,7 @@ async fn topic_whose_ids_name_other_schemas_stops_until_it_has_an_alias() -> Res
     cairn.run_in_shell(&script)?.expect_code(0)?;
     let is_copied = async || {
         source.copy_to(&target, "--regex .*", 1).await?;
-        Ok((counts().await? == [1, 0, 0, 1, 1, 3]).then_some(()))
+        Ok((counts().await? == [1, 0, 0, 1, 0, 3]).then_some(()))
     };
     cairn_tests::waiting::eventually("the copy of t", is_copied).await?;
     let decoded = cairn.run_in_shell("cairn consume t --decode schema --from beginning --exit-at-end")?;
@@ -69,5 +70,21 @@ async fn topic_whose_ids_name_other_schemas_stops_until_it_has_an_alias() -> Res
 
     source.copy_to(&target, "--regex .* --ignore-schema-ids", 0).await?;
     assert_eq!(counts().await?, [1, 1, 1, 1, 1, 3]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn target_that_assigns_no_ids_gets_records_before_their_schemas() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    let producer = source.client.producer().build().await?;
+    source.client.schemas().register("t-value", &schema("temperature")).await?;
+    producer.send_and_wait(Record::to("t").value(READING)).await?;
+    source.copy_to(&target, "t", 0).await?;
+
+    source.copy_to(&target, "_schemas --name schemas", 0).await?;
+    source.client.schemas().register("other-value", &schema("later")).await?;
+    producer.send_and_wait(Record::to("t").value(&[0_u8, 0, 0, 0, 2, 42][..])).await?;
+    source.copy_to(&target, "t", 0).await?;
+    assert_eq!(read_all(&target.client, "t").await?.len(), 2);
     Ok(())
 }
