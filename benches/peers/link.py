@@ -191,14 +191,14 @@ class Bench:
             self.wait_until_copied(link, topics)
             run(*self.link("verify", name))
             started = time.monotonic()
-            report = json.loads(run(*self.link("promote", name, *topics, "--fence", "--allow-reads", "--output=json")))
+            report = json.loads(run(*self.link("promote", name, *topics, "--allow-reads", "--output=json")))
             seconds = time.monotonic() - started
         if [(each["result"], each["offsets"]) for each in report["topics"]] != [("promoted", 0)] * count or report["groups"] != [name]:
             sys.exit(f"the promotion has not moved the verified topics and their group: {report}")
         return seconds
 
     def promotion(self) -> list[str]:
-        rows = [f"| {MANY_PARTITIONS} verified partitions in | `promote --fence`, s |", "|---|---|"]
+        rows = [f"| {MANY_PARTITIONS} verified partitions in | `promote`, s |", "|---|---|"]
         for count, label in ((1, "one topic"), (MANY_PARTITIONS, f"{MANY_PARTITIONS} topics")):
             times = [self.promote(f"promotion-{count}-{number}", count) for number in range(self.arguments.rounds)]
             rows.append(f"| {label} | {statistics.median(times):.1f} ({min(times):.1f} to {max(times):.1f}) |")

@@ -223,9 +223,9 @@ async fn dead_jobs_stop_a_move() -> Result<()> {
     let mut queue = pair.source.queue("packers").topics([TOPIC]).build().await?;
     crate::queues::next(&mut queue).await?.reject().await?;
     queue.close().await;
-    expect_stop(&pair, "promote old --all", "dead-jobs:packers")?;
+    expect_stop(&pair, "promote old --all --no-fence", "dead-jobs:packers")?;
     run(&pair, &on_source(&pair, "queue discard packers --yes"))?;
-    pair.command("promote old --all", 0).map(drop)
+    pair.command("promote old --all --no-fence", 0).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
