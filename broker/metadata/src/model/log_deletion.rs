@@ -2,6 +2,7 @@
 //!
 //! A broker deletes a log only if the metadata records that its topic was deleted, or if all of these hold:
 //! * Another broker leads the partition, and this one is in neither the ISR nor the ELR.
+//! * That leader has reported no corruption, unless the log has diverged from it.
 //! * The partition is assigned to other brokers, or the log must be replicated again, after a recorded loss or because it
 //!   starts after the leader's once tiering is off.
 //! * No quorum recovery elected a leader in ignorance of the log's records.
@@ -48,6 +49,8 @@ pub enum Keep {
     InUse,
     /// The partition has no leader, so the log may be its best remaining copy.
     NoLeader,
+    /// The leader has corrupt records, and the log may hold their last intact copy.
+    CorruptLeader,
     /// The log missed the election after a quorum recovery, and may hold records that the leader lacks.
     MissedRecovery,
 }
@@ -58,6 +61,8 @@ impl LocalLog {
     /// # Errors
     /// The broker must keep it.
     pub fn check_deletion(&self, evidence: Evidence<'_>) -> Result<DeletionCause, Keep> {
+        let has_corrupt_leader =
+            |record: &PartitionRecord| record.leader.is_some_and(|id| record.unfit.contains(id));
         let (record, is_justified) = match evidence {
             Evidence::TopicDeleted(topic) => {
                 let is_requested = topic.remaining.contains(self.broker);
@@ -65,9 +70,7 @@ impl LocalLog {
             }
             Evidence::Moved(record) => (record, !record.replicas.contains(self.broker)),
             Evidence::Diverged(record) => (record, !record.loss_events.is_empty()),
-            Evidence::Unaligned(record) => {
-                (record, !record.leader.is_some_and(|id| record.unfit.contains(id)))
-            }
+            Evidence::Unaligned(record) => (record, !has_corrupt_leader(record)),
         };
         let is_relied_on = record.isr.contains(self.broker) || record.elr.contains(self.broker);
         let is_known = self.was_assigned || record.replicas.contains(self.broker);
@@ -75,6 +78,8 @@ impl LocalLog {
             Err(Keep::InUse)
         } else if record.leader.is_none() && self.offsets.end > Offset::ZERO {
             Err(Keep::NoLeader)
+        } else if matches!(evidence, Evidence::Moved(_)) && has_corrupt_leader(record) && !self.offsets.is_empty() {
+            Err(Keep::CorruptLeader)
         } else if !is_known && self.has_missed_recovery(record) {
             Err(Keep::MissedRecovery)
         } else {

@@ -180,13 +180,30 @@ fn corruption_is_final_only_once_every_replica_has_shown_that_it_lacks_the_recor
     assert!(cluster.read(leader, partition, 1).is_ok());
 }
 
+fn reassign(cluster: &mut Cluster, partition: TopicPartition, brokers: &[u32]) {
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    let add = |set: BrokerSet, broker: &u32| set.union(&BrokerSet::one(BrokerId(*broker)));
+    let replicas = brokers.iter().fold(BrokerSet::default(), add);
+    cluster.commit(Command::ReassignPartition { partition, partition_epoch, replicas });
+}
+
 #[test]
-fn reassignment_to_the_corrupt_leader_alone_ends_the_wait() {
-    let (mut cluster, partition, _) = corrupt_leader_with_stopped_followers(3, &["01.log"]);
+fn reassignment_to_the_corrupt_leader_alone_ends_the_wait_and_deletes_no_intact_copy() {
+    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(3, &["01.log"]);
     let leader = cluster.leader(partition);
     assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Repairing { .. })));
-    let partition_epoch = cluster.record(partition).partition_epoch;
-    let replicas = BrokerSet::one(BrokerId(leader));
-    cluster.commit(Command::ReassignPartition { partition, partition_epoch, replicas });
+    reassign(&mut cluster, partition, &[leader]);
     assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Damaged { .. })));
+
+    followers.iter().for_each(|follower| cluster.boot(*follower));
+    let log = cluster.record(partition).log;
+    let has_log = |cluster: &Cluster, broker| cluster.member(broker).replicas.stored_log(log).is_some();
+    assert!(has_log(&cluster, followers[0]) && has_log(&cluster, followers[1]));
+
+    reassign(&mut cluster, partition, &[leader, followers[0]]);
+    cluster.advance_time(Duration::from_secs(1));
+    assert!(!cluster.member(leader).replicas.repair(&cluster.state, &DirectSource(&cluster)));
+    cluster.apply_images();
+    assert!(cluster.read(leader, partition, 1).is_ok());
+    assert!(!has_log(&cluster, followers[1]), "no record depends on that log any more");
 }

@@ -147,6 +147,7 @@ impl Reconciler {
         let Some(stored) = self.stores.log(log) else { return };
         let reason = match reason {
             Keep::MissedRecovery => MISSED_RECOVERY,
+            Keep::CorruptLeader => "the partition's leader has corrupt records",
             Keep::NoLeader | Keep::InUse => "the partition has no leader",
         };
         let broker = self.broker;
