@@ -112,6 +112,20 @@ fn moved_batch_is_found_wherever_it_is_and_costs_one_interval() {
 }
 
 #[test]
+fn moved_batch_is_found_beside_a_batch_with_a_wrong_checksum() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("data");
+    store_gaps(&path, true);
+    move_batch(&path, offset_of(1), 4);
+    let file = &segments(&path)[0];
+    let mut bytes = std::fs::read(file).expect("read");
+    bytes[HEADER_BYTES + 20] ^= 1;
+    std::fs::write(file, bytes).expect("written");
+    let (_store, log) = open_log(&path, FeatureLevel::LATEST);
+    assert!(!served(&log).contains(&offset_of(1)));
+}
+
+#[test]
 fn scrubber_finds_a_moved_batch_and_repair_restores_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");

@@ -1,7 +1,7 @@
 //! Compares a segment's gaps with their [checksums](crate::segment::index::gaps), as a scan enters each interval of the index.
 //!
-//! A mismatch does not show which batch has moved, so the whole interval counts as corrupt. If a batch there is corrupt in another
-//! way, that explains the mismatch, and the scan reports only that batch when it reaches it.
+//! A mismatch does not show which batch has moved, so the whole interval counts as corrupt. An interval with an unreadable
+//! header cannot be compared, and the scan reports only that batch when it reaches it.
 
 use super::{BadBatch, ByteRange, Intervals, Pages, Walk, WalkError};
 use crate::segment::index::gaps::{Interval, add_gap};
@@ -26,18 +26,18 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             // A file that buffers one range at a time drops this scan's to load the earlier bytes.
             self.ready = self.position;
         }
-        let differs = |verifies| match self.gap_checksum(interval, verifies) {
-            Ok(checksum) => Ok(checksum != to.checksum),
-            Err(WalkError::Bad(_)) => Ok(false),
-            Err(error) => Err(error),
+        let differs = match self.gap_checksum(interval) {
+            Ok(checksum) => checksum != to.checksum,
+            Err(WalkError::Bad(_)) => false,
+            Err(error) => return Err(error),
         };
-        if differs(false)? && differs(true)? {
+        if differs {
             return Err(WalkError::Bad(Box::new(BadBatch {
                 position: self.position,
                 offset: self.offset,
                 header: None,
                 detail: format!(
-                    "a batch between bytes {} and {} has a wrong base offset",
+                    "a batch between bytes {} and {} has wrong offsets",
                     from.position, to.position
                 ),
                 resume_at: Some((to.offset, to.position)),
@@ -47,8 +47,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         Ok(())
     }
 
-    /// Computes the checksum at an interval's end from its headers. With `verifies`, also verifies its batches.
-    fn gap_checksum(&self, Interval { from, to }: Interval, verifies: bool) -> Result<u32, WalkError> {
+    /// Computes the checksum at an interval's end from its headers.
+    fn gap_checksum(&self, Interval { from, to }: Interval) -> Result<u32, WalkError> {
         let mut walk = self.fork(ByteRange {
             position: from.position,
             offset: from.offset,
@@ -61,9 +61,6 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         }
         let mut checksum = from.checksum;
         while let Some(header) = walk.peek_unchecked()? {
-            if verifies {
-                walk.batch(&header, None)?;
-            }
             checksum = add_gap(checksum, walk.position, walk.offset, Offset(header.base_offset));
             walk.advance(&header);
         }
