@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, bail};
 use cairn_sim::simulator::{
-    AfterRebuild, LastingFault, Path as TierPath, QueueFault, Scenario, simulate_all,
+    AfterRebuild, FaultProfile, LastingFault, Path as TierPath, QueueFault, Scenario, simulate_all,
 };
 use cairn_tests::{
     fixture::Fixture,
@@ -124,6 +124,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
     let retention = Scenario { wrong_clock: true, wrong_timestamps: true, ..plain };
     let scenarios = [
         ("transactions", transactions),
+        ("corruption", Scenario { faults: FaultProfile::Corruption, ..plain }),
         ("cut-off", cut_off),
         ("full-disks", full_disks),
         ("conditional", Scenario { conditional: true, ..plain }),

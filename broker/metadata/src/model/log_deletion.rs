@@ -78,7 +78,10 @@ impl LocalLog {
             Err(Keep::InUse)
         } else if record.leader.is_none() && self.offsets.end > Offset::ZERO {
             Err(Keep::NoLeader)
-        } else if matches!(evidence, Evidence::Moved(_)) && has_corrupt_leader(record) && !self.offsets.is_empty() {
+        } else if matches!(evidence, Evidence::Moved(_))
+            && has_corrupt_leader(record)
+            && !self.offsets.is_empty()
+        {
             Err(Keep::CorruptLeader)
         } else if !is_known && self.has_missed_recovery(record) {
             Err(Keep::MissedRecovery)

@@ -3,6 +3,7 @@
 //! them (I37). Until then readers must wait (I48).
 
 use super::{
+    FaultProfile,
     env::Env,
     event::{Endpoint, Event, Incarnation},
     machine::Machine,
@@ -11,7 +12,9 @@ use super::{
     world::World,
 };
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LogId, Offset, TopicPartition};
+use cairn_record::Batch;
 use cairn_replication::{FetchError, Isolation, Range, RangeRequest, RangeSource, ReadRequest};
 use cairn_storage::{Log, Residency};
 use parking_lot::Mutex;
@@ -32,6 +35,8 @@ pub(super) struct BitRot {
     pub(super) broker: BrokerId,
     /// The incarnation in which the last bit flipped, and its number of scrubber passes at that time.
     since: (Incarnation, u64),
+    /// A base offset has changed. A corrupt header beside it would hide that, so no more bits flip.
+    has_moved_batch: bool,
 }
 
 /// The other replicas, as one broker reaches them now.
@@ -61,31 +66,43 @@ impl RangeSource for PeerReplicas<'_> {
 impl World {
     /// Flips bits in committed records on the machine with bit rot, or on `broker` if there is none yet.
     pub(super) fn flip_bits(&mut self, broker: BrokerId) {
-        // No checksum covers a base offset, and a flipped bit can move one within a linked partition's gaps.
-        if self.env.settings.link {
+        // Other profiles may write segments below level 6, in which a flipped bit can move a batch within its gaps unnoticed.
+        let has_gap_checksums = self.env.settings.faults == FaultProfile::Corruption;
+        if (self.env.settings.link && !has_gap_checksums)
+            || self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.has_moved_batch)
+        {
             return;
         }
         let broker = self.nemesis.bit_rot.map_or(broker, |bit_rot| bit_rot.broker);
-        let files = self.committed_segments(broker);
+        let files = self.committed_segments(broker, has_gap_checksums);
         let Some(machine) = self.machines.get(&broker).filter(|_| !files.is_empty()) else { return };
         let random = &mut self.env.random;
-        for _ in 0..random.random_range(1..=3_u8) {
+        let has_moved_batch = has_gap_checksums && self.nemesis.bit_rot.is_none() && random.random_bool(0.4);
+        let flips = if has_moved_batch { 1 } else { random.random_range(1..=3_u8) };
+        for _ in 0..flips {
             let Some((path, length)) = files.choose(random) else { return };
-            let position = random.random_range(0..*length);
-            let bit = random.random_range(0..8);
+            let (position, bit) = if has_moved_batch {
+                let positions = batch_positions(machine.disk.content(path).unwrap_or_default().into());
+                // The lowest bits of the base offset, which are the likeliest to keep the batch between its neighbours.
+                (positions.choose(random).map_or(0, |position| position + 7), random.random_range(0..3))
+            } else {
+                (random.random_range(0..*length), random.random_range(0..8))
+            };
             let flipped = machine.disk.flip_bit(path, position, bit);
             assert!(flipped.is_ok(), "{flipped:?}");
         }
         let passes = machine.process.as_ref().map_or(0, |process| process.scrub_passes());
-        self.nemesis.bit_rot = Some(BitRot { broker, since: (machine.incarnation, passes) });
+        self.nemesis.bit_rot = Some(BitRot { broker, since: (machine.incarnation, passes), has_moved_batch });
     }
 
     /// Returns the segment files that are entirely below the high watermark and also exist on another complete replica.
-    fn committed_segments(&mut self, broker: BrokerId) -> Vec<(PathBuf, u64)> {
+    fn committed_segments(&mut self, broker: BrokerId, includes_rewritten: bool) -> Vec<(PathBuf, u64)> {
         let Some(machine) = self.machines.get(&broker) else { return Vec::new() };
         let mut segments: BTreeMap<LogId, BTreeMap<i64, (PathBuf, u64)>> = BTreeMap::new();
         for (path, length) in machine.disk.files().into_iter().filter(|(_, length)| *length > 0) {
-            if let Some((log, base)) = parse_segment_path(&path) {
+            if let Some((log, base, is_rewritten)) = parse_segment_path(&path)
+                && (includes_rewritten || !is_rewritten)
+            {
                 segments.entry(log).or_default().insert(base, (path, length));
             }
         }
@@ -177,7 +194,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns the assigned replicas other than `corrupt` that have `offset`. A stopped one counts if it was complete.
+    /// Returns the assigned replicas other than `corrupt` that have `offset`. A stopped one counts with the log that it last had.
     fn replicas_with(&self, id: TopicPartition, offset: Offset, corrupt: BrokerId) -> Vec<BrokerId> {
         let latest = self.env.quorum.latest();
         let Some(record) = latest.partition(id) else { return Vec::new() };
@@ -185,7 +202,7 @@ impl World {
             let process = self.machines.get(broker).and_then(|machine| machine.process.as_ref());
             match process.and_then(|process| process.replicas.log(id)) {
                 Some(log) => (log.start()..log.end()).contains(&offset),
-                None => record.isr.union(&record.elr).contains(*broker),
+                None => self.stored_logs.end(id, *broker).is_some_and(|end| offset < end),
             }
         };
         record.replicas.without(corrupt).iter().filter(has_offset).collect()
@@ -211,12 +228,22 @@ impl World {
     }
 }
 
-/// Parses the log id and base offset from a segment path. Repaired segments have a version in their name and are
-/// skipped.
-fn parse_segment_path(path: &Path) -> Option<(LogId, i64)> {
+/// Returns the position of each batch in a segment.
+fn batch_positions(mut segment: Bytes) -> Vec<u64> {
+    let length = segment.len();
+    let mut positions = Vec::new();
+    while let Ok(Some(batch)) = Batch::split_first(&mut segment) {
+        positions.push((length - segment.len() - batch.total_bytes()) as u64);
+    }
+    positions
+}
+
+/// Returns the log id and base offset in a segment's path, and whether compaction or repair wrote the file.
+fn parse_segment_path(path: &Path) -> Option<(LogId, i64, bool)> {
     let log = path.parent().filter(|log| log.parent().is_some_and(|logs| logs.ends_with("data/logs")))?;
-    let base = path.file_name()?.to_str()?.strip_suffix(".log")?;
-    Some((LogId(log.file_name()?.to_str()?.parse().ok()?), base.parse().ok()?))
+    let name = path.file_name()?.to_str()?.strip_suffix(".log")?;
+    let base = name.split('.').next()?;
+    Some((LogId(log.file_name()?.to_str()?.parse().ok()?), base.parse().ok()?, base != name))
 }
 
 impl BitRot {

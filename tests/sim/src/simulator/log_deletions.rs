@@ -16,6 +16,11 @@ pub(super) struct StoredLogs {
 }
 
 impl StoredLogs {
+    /// Returns the end of a broker's log when it last ran.
+    pub(super) fn end(&self, id: TopicPartition, broker: BrokerId) -> Option<Offset> {
+        self.ends.get(&(id, broker)).map(|(_, end)| *end)
+    }
+
     /// Forgets the metadata, and the logs of brokers that lost their disks.
     pub(super) fn on_quorum_lost(&mut self, lost: &[BrokerId]) {
         self.ends.retain(|(_, broker), _| !lost.contains(broker));

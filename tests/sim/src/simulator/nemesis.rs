@@ -108,6 +108,20 @@ const DISK_FAULTS: &[Fault] = &[
     Fault::BitFlips,
 ];
 
+/// The faults used in [`FaultProfile::Corruption`].
+const CORRUPTION_FAULTS: &[Fault] = &[
+    Fault::BitFlips,
+    Fault::BitFlips,
+    Fault::BitFlips,
+    Fault::BitFlips,
+    Fault::Kill,
+    Fault::Restart,
+    Fault::PowerLoss,
+    Fault::KillAll,
+    Fault::Isolate,
+    Fault::NetworkRestored,
+];
+
 impl World {
     /// Injects the next fault, or ends the fault phase.
     pub(super) fn inject_fault(&mut self) -> Result<()> {
@@ -145,6 +159,7 @@ impl World {
         let (faults, repeat_probability) = match self.env.settings.faults {
             FaultProfile::Everything => (FAULTS, 0.25),
             FaultProfile::Disks => (DISK_FAULTS, 0.6),
+            FaultProfile::Corruption => (CORRUPTION_FAULTS, 0.1),
         };
         let random = &mut self.env.random;
         let (Some(fault), Some(broker)) = (faults.choose(random).copied(), brokers.choose(random).copied())

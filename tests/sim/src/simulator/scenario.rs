@@ -48,6 +48,8 @@ pub enum FaultProfile {
     Everything,
     /// Repeated disk and power failures, while records are deleted continuously.
     Disks,
+    /// Frequent bit flips, also in compacted segments and aimed at base offsets, while brokers stop or are cut off.
+    Corruption,
 }
 
 /// How a seed is run.

@@ -110,6 +110,8 @@ impl Settings {
         if let Some(plant) = plants.replicas {
             plant(&mut replicas);
         }
+        // Segments have checksums of their gaps only from level 6.
+        let may_hold_level = !scenario.transactions && *faults != FaultProfile::Corruption;
         Self {
             brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
             observers: 0,
@@ -131,8 +133,13 @@ impl Settings {
                 FaultProfile::Everything if random.random_bool(0.7) => 0.0,
                 FaultProfile::Everything => 0.025,
                 FaultProfile::Disks => 0.2,
+                FaultProfile::Corruption => 0.0,
             },
-            compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
+            compacted_fraction: match faults {
+                _ if scenario.only_compacted => 1.0,
+                FaultProfile::Corruption => 0.5,
+                _ => 0.2,
+            },
             faults: *faults,
             full_disks: scenario.full_disks,
             lasting_fault: None,
@@ -145,7 +152,7 @@ impl Settings {
             start_ms_max: if scenario.is_scripted() { 100 } else { 5_000 },
             fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),
             recovery_timeout: Duration::from_secs(60),
-            level_held_until: Duration::from_secs(if random.random_bool(0.3) && !scenario.transactions {
+            level_held_until: Duration::from_secs(if random.random_bool(0.3) && may_hold_level {
                 random.random_range(1..=10)
             } else {
                 0

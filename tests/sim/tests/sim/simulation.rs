@@ -75,6 +75,11 @@ fn no_seed_breaks_an_invariant_while_disks_fail() {
 }
 
 #[test]
+fn corrupt_records_are_never_served_or_skipped() {
+    run(Scenario { faults: FaultProfile::Corruption, ..Scenario::default() }, 50);
+}
+
+#[test]
 fn deleted_keys_stay_deleted_in_compacted_topics() {
     run(Scenario { only_compacted: true, ..Scenario::default() }, 50);
 }

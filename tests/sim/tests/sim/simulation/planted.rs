@@ -120,7 +120,7 @@ fn finds_corruption_that_is_final_while_a_replica_has_the_records() {
     let plant =
         |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::CorruptionFinalWithoutIsr);
     let plants = Plants { replicas: Some(plant), ..Plants::default() };
-    assert_found_as(Scenario { plants, ..Scenario::default() }, "I48");
+    assert_found_as(Scenario { faults: FaultProfile::Corruption, plants, ..Scenario::default() }, "I48");
 }
 
 #[test]
