@@ -9,21 +9,36 @@ use std::collections::BTreeMap;
 
 /// The coordinator's limit for an offset's metadata.
 const METADATA_BYTES_MAX: usize = 4096;
-/// Every commit writes the history, so it is merged down to this many spans and ends, but for that to no fewer than `SPANS_MIN` spans.
-const SPANS_MAX: usize = 12;
-const ENDS_MAX: usize = 64;
-const SPANS_MIN: usize = 4;
+/// Every commit writes the history. With this many spans, a rewind goes back a few times as far as the loss does.
+const SPANS_MAX: usize = 8;
+/// Added to every age, so that no spans are spent on losses that are far shorter than an upload interval.
+const AGE_MIN_MS: u128 = 60_000;
 
-/// The offset after the last output in each partition, by topic.
+/// The offset after the last output in each partition, by [`topic_key`].
 pub(super) type Ends = BTreeMap<String, BTreeMap<u32, i64>>;
+
+/// Shortens a topic's id. A name would not do: the ends of a deleted topic would look like lost outputs of its successor.
+pub(super) fn topic_key(topic_id: &str) -> &str {
+    topic_id.rsplit('-').next().unwrap_or(topic_id)
+}
 
 /// The outputs of one input partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
     /// The cluster in which the ends are valid.
     pub(super) cluster: String,
-    /// The first input offset of each span, in ascending order, with the ends of its outputs.
-    spans: Vec<(i64, Ends)>,
+    /// In ascending order of input offsets.
+    spans: Vec<Span>,
+}
+
+/// The outputs of consecutive transactions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Span {
+    /// The first input offset.
+    from: i64,
+    /// When the worker processed it. A wrong clock can only lengthen a rewind.
+    at_ms: i64,
+    ends: Ends,
 }
 
 impl History {
@@ -47,50 +62,40 @@ impl History {
     }
 
     /// Records the outputs of a transaction whose input starts at `from`.
-    pub(super) fn add(&mut self, from: i64, mut ends: Ends) {
+    pub(super) fn add(&mut self, from: i64, now_ms: i64, mut ends: Ends) {
         // The input may have been recreated or truncated.
-        while let Some((_, later)) = self.spans.pop_if(|(start, _)| *start >= from) {
-            merge(&mut ends, later);
+        while let Some(later) = self.spans.pop_if(|span| span.from >= from) {
+            merge(&mut ends, later.ends);
         }
-        self.spans.push((from, ends));
-        while self.spans.len() > SPANS_MAX || (self.spans.len() > SPANS_MIN && self.end_count() > ENDS_MAX) {
+        self.spans.push(Span { from, at_ms: now_ms, ends });
+        if self.spans.len() > SPANS_MAX {
             self.merge_pair();
         }
     }
 
-    /// Returns the names of the output topics.
-    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.spans.iter().flat_map(|(_, ends)| ends.keys()).map(String::as_str)
-    }
-
-    /// Removes the first span for which `is_lost(topic, partition, end)` holds, and all later ones. Returns its first input offset.
+    /// Removes the first span for which `is_lost(topic key, partition, end)` holds, and all later ones. Returns its first input offset.
     pub(super) fn rewind(&mut self, is_lost: impl Fn(&str, u32, i64) -> bool) -> Option<i64> {
         let has_loss = |ends: &Ends| {
             ends.iter()
                 .any(|(topic, ends)| ends.iter().any(|(partition, end)| is_lost(topic, *partition, *end)))
         };
-        let first = self.spans.iter().position(|(_, ends)| has_loss(ends))?;
-        self.spans.drain(first..).next().map(|(from, _)| from)
-    }
-
-    fn end_count(&self) -> usize {
-        self.spans.iter().flat_map(|(_, ends)| ends.values()).map(BTreeMap::len).sum()
+        let first = self.spans.iter().position(|span| has_loss(&span.ends))?;
+        self.spans.drain(first..).next().map(|span| span.from)
     }
 
     /// Removes the boundary whose loss lengthens a rewind by the smallest factor. Returns false if there is none.
+    ///
+    /// Ages are times and not offsets, because a restore loses the outputs of about one upload interval.
     fn merge_pair(&mut self) -> bool {
-        let Some(newest) = self.spans.last().map(|(from, _)| *from) else { return false };
+        let Some(newest_ms) = self.spans.last().map(|span| span.at_ms) else { return false };
         let age = |index: usize| {
-            self.spans.get(index).map_or(0, |(from, _)| u128::from(newest.abs_diff(*from))) + 1
+            self.spans.get(index).map_or(0, |span| u128::from(newest_ms.abs_diff(span.at_ms))) + AGE_MIN_MS
         };
-        // The newest span has no known length, so it merges last.
-        let candidates = 1..self.spans.len().saturating_sub(1).max(2).min(self.spans.len());
-        let Some(index) = candidates.min_by_key(|index| (age(index - 1) << 16) / age(index + 1)) else {
-            return false;
-        };
-        let (_, later) = self.spans.remove(index);
-        if let Some((_, earlier)) = self.spans.get_mut(index - 1) {
-            merge(earlier, later);
+        let factor = |index: &usize| (age(index - 1) << 16) / age(index + 1);
+        let Some(index) = (1..self.spans.len()).min_by_key(factor) else { return false };
+        let later = self.spans.remove(index);
+        if let Some(earlier) = self.spans.get_mut(index - 1) {
+            merge(&mut earlier.ends, later.ends);
         }
         true
     }
@@ -115,36 +120,39 @@ mod tests {
 
     #[test]
     fn rewind_reaches_every_lost_output_and_stays_near_it() {
-        const TRANSACTIONS: i64 = 10_000;
-        let mut history = History::default();
-        for number in 0..TRANSACTIONS {
-            history.add(500 + number * 10, ends(1, number + 1));
-        }
-        let stored = History::decode(&history.encode("cluster"));
-        let rewound = |restored_end: i64| stored.clone().rewind(|_, _, end| end > restored_end);
-        assert_eq!([rewound(TRANSACTIONS), rewound(0)], [None, Some(500)]);
-        for lost in [1, 10, 100, 1000] {
-            let repeated = TRANSACTIONS - (rewound(TRANSACTIONS - lost).unwrap() - 500) / 10;
-            assert!((lost..=lost * 20).contains(&repeated), "{repeated} for {lost}");
+        /// A week, with one transaction each minute.
+        const MINUTES: i64 = 10_000;
+        for partitions in [1, 32] {
+            let mut history = History::default();
+            for minute in 0..MINUTES {
+                history.add(500 + minute * 1_000_000, minute * 60_000, ends(partitions, minute + 1));
+            }
+            let stored = History::decode(&history.encode("cluster"));
+            let rewound = |restored_end: i64| stored.clone().rewind(|_, _, end| end > restored_end);
+            assert_eq!([rewound(MINUTES), rewound(0)], [None, Some(500)]);
+            for lost in [1, 10, 60, 1000] {
+                let repeated = MINUTES - (rewound(MINUTES - lost).unwrap() - 500) / 1_000_000;
+                assert!((lost..=lost * 10).contains(&repeated), "{repeated} for {lost}");
+            }
         }
     }
 
     #[test]
     fn quiet_partition_causes_a_rewind_only_if_it_has_lost_an_output() {
         let mut history = History::default();
-        history.add(0, ends(1, 1));
-        history.add(7, ends(2, 2));
-        history.add(9, ends(1, 3));
+        history.add(0, 0, ends(1, 1));
+        history.add(7, 0, ends(2, 2));
+        history.add(9, 0, ends(1, 3));
         assert_eq!(history.clone().rewind(|_, partition, end| partition == 1 && end > 2), None);
         assert_eq!(history.rewind(|_, partition, end| partition == 1 && end > 1), Some(7));
-        assert_eq!(history.spans, [(0, ends(1, 1))]);
+        assert_eq!(history.spans, [Span { from: 0, at_ms: 0, ends: ends(1, 1) }]);
     }
 
     #[test]
     fn metadata_stays_within_the_coordinators_limit() {
         let encoded = |partitions| {
             let mut history = History::default();
-            (0..20).for_each(|number| history.add(number, ends(partitions, 1_000_000_000 + number)));
+            (0..20).for_each(|number| history.add(number, 0, ends(partitions, 1_000_000_000 + number)));
             history.encode("cluster")
         };
         assert!(encoded(200).len() <= METADATA_BYTES_MAX);

@@ -4,10 +4,15 @@
 //! Each worker checks before it joins the group, and the coordinator accepts the new offsets only while the group is empty. They carry
 //! the new cluster's id, so the first worker's rewind is the only one.
 
-use super::{EventKind, failure::Failure, function::Function, history::History};
-use cairn_client::{GroupOffset, Lineage, OffsetAt};
+use super::{
+    EventKind,
+    failure::Failure,
+    function::Function,
+    history::{History, topic_key},
+};
+use cairn_client::{AdminError, GroupOffset, Lineage, OffsetAt};
 use cairn_pool::{DEFINITIONS_PARTITION, definitions_topic};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const ACTION: &str = "continue after the restore";
 
@@ -63,18 +68,21 @@ async fn rewind_partitions(
     restored: Vec<(GroupOffset, History)>,
 ) -> Result<u64, Failure> {
     let spec = &function.definition.spec;
-    let written: BTreeSet<&str> = restored.iter().flat_map(|(_, history)| history.topics()).collect();
+    let admin = function.shared.client.admin();
     let mut outputs = BTreeMap::new();
     // The current version could not replace the outputs in any other topic.
-    let mut topics: Vec<&str> = spec.outputs.iter().map(String::as_str).chain(spec.dead_letters()).collect();
-    topics.retain(|topic| written.contains(topic));
-    for topic in topics {
-        outputs.insert(topic, lineage(function, topic).await?.unwrap_or_default());
+    for topic in spec.outputs.iter().map(String::as_str).chain(spec.dead_letters()) {
+        let id = match Box::pin(admin.describe_topic(topic)).await {
+            Ok(described) => described.summary.topic_id,
+            // The first write to such a topic fails, with a better message. It must not block a function that never writes there.
+            Err(AdminError::UnknownTopic { .. }) => continue,
+            Err(error) => return Err(Failure::cannot(ACTION, &error)),
+        };
+        outputs.insert(topic_key(&id).to_owned(), lineage(function, topic).await?.unwrap_or_default());
     }
     let is_lost = |topic: &str, partition: u32, end: i64| {
         outputs.get(topic).is_some_and(|output| end > output.restored_end(partition))
     };
-    let admin = function.shared.client.admin();
     let cluster = admin.routed_cluster_id().unwrap_or_default();
     let mut rewound = Vec::new();
     let mut repeated = 0;

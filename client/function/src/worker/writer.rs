@@ -2,14 +2,14 @@
 
 use super::{
     failure::Failure,
-    function::Function,
+    function::{Function, now_ms},
     health::Health,
-    history::{Ends, History},
+    history::{Ends, History, topic_key},
     window::{Inputs, Outcome},
 };
 use crate::records::{Rejection, output_record};
 use cairn_client::{
-    Delivered, Delivery, GroupConsumer, GroupPartition, TransactionError, TransactionalProducer,
+    Admin, Delivered, Delivery, GroupConsumer, GroupPartition, TransactionError, TransactionalProducer,
 };
 use futures_util::FutureExt as _;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -161,12 +161,13 @@ impl<'a> Writer<'a> {
             }
         }
         transaction.flush().await?;
-        let cluster = self.function.shared.client.admin().routed_cluster_id().unwrap_or_default();
+        let admin = self.function.shared.client.admin();
+        let cluster = admin.routed_cluster_id().unwrap_or_default();
         let committed = |partition: u32| self.histories.get(&partition).cloned().unwrap_or_default();
         let mut encoded = BTreeMap::new();
         for (partition, (from, deliveries)) in spans {
             let mut history = committed(partition);
-            history.add(from, ends_of(deliveries));
+            history.add(from, now_ms(), ends_of(&admin, deliveries).await?);
             encoded.insert(partition, history.encode(&cluster));
             changed.insert(partition, history);
         }
@@ -181,18 +182,21 @@ impl<'a> Writer<'a> {
 }
 
 /// Returns where these outputs end. A flush must have succeeded since they were sent.
-fn ends_of(deliveries: Vec<Delivery>) -> Ends {
-    let mut last = BTreeMap::new();
+async fn ends_of(admin: &Admin, deliveries: Vec<Delivery>) -> Result<Ends, TransactionError> {
+    let mut by_name: BTreeMap<Arc<str>, BTreeMap<u32, i64>> = BTreeMap::new();
     for delivery in deliveries {
         if let Some(Ok(Delivered { topic, partition, offset, .. })) = delivery.now_or_never() {
-            last.insert((topic, partition), offset);
+            by_name.entry(topic).or_default().insert(partition, offset + 1);
         }
     }
     let mut ends = Ends::new();
-    for ((topic, partition), offset) in last {
-        ends.entry(topic.to_string()).or_default().insert(partition, offset + 1);
+    for (topic, partitions) in by_name {
+        // The producer has just used the route, so this sends no request. A topic without an id was deleted.
+        let id = Box::pin(admin.routed_topic_id(&topic)).await;
+        let id = id.map_err(|error| TransactionError::Aborted { reason: error.to_string() })?;
+        ends.extend(id.map(|id| (topic_key(&id).to_owned(), partitions)));
     }
-    ends
+    Ok(ends)
 }
 
 #[cfg(test)]

@@ -188,9 +188,9 @@ async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_it
         };
         eventually(outputs, poll).await
     };
-    let setup = "cairn topic create in behind whole -p 1 -c remote.storage.enable=true; cairn topic create unsaved -p 1
+    let setup = "cairn topic create in behind whole purged recreated -p 1 -c remote.storage.enable=true; cairn topic create unsaved -p 1
         echo 0 | cairn produce in
-        for name in behind whole unsaved; do cairn function deploy $name --from in --to $name --jq . --start end; done
+        for name in behind whole unsaved purged recreated; do cairn function deploy $name --from in --to $name --jq . --start end; done
         seq 2 | cairn produce in";
     run(&lost, setup)?;
     let worker = Background::start(&lost.cairn(), "function worker")?;
@@ -201,7 +201,13 @@ async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_it
     run(&lost, "freeze behind; seq 3 4 | cairn produce in")?;
     let worker = Background::start(&lost.cairn(), "function worker")?;
     expect(&lost, "1 2 3 4").await?;
+    let both = "values purged | grep '1 2 3 4'; values recreated | grep '1 2 3 4'";
+    eventually("all outputs", async || run(&lost, both).map(Some)).await?;
     drop(worker);
+    // The restore has not lost the outputs that a user has deleted.
+    let delete = "cairn topic purge purged --yes; cairn topic delete recreated --yes
+        cairn topic create recreated -p 1 -c remote.storage.enable=true";
+    run(&lost, delete)?;
     let id = lost.lose().await?;
 
     let new = lost.successor(&id).await?;
@@ -210,7 +216,9 @@ async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_it
     drop(worker);
     run(&new, "echo 5 | cairn produce in")?;
     let _worker = Background::start(&new.cairn(), "function worker")?;
-    expect(&new, "1 2 3 4 5").await
+    expect(&new, "1 2 3 4 5").await?;
+    let only_new = "values purged | grep -x 5; values recreated | grep -x 5";
+    eventually("only the new output", async || run(&new, only_new).map(Some)).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
