@@ -15,22 +15,14 @@ pub(crate) enum Encoding {
 impl Encoding {
     /// Returns the encoding of a line without the field `encoding`, if `consume` of release 0.3.0 or earlier wrote it.
     ///
-    /// The content cannot decide, because many words are valid base64. Other tools print text under the same field names, so
-    /// the line must also have that command's order of fields and its spacing.
+    /// The content cannot decide, because many words are valid base64. Other tools print text under some of the same names, so
+    /// the line must have all of that command's fields, in its order. A filter may have changed the spacing.
     pub(crate) fn of_unmarked(line: &[u8]) -> Option<Self> {
-        const FIELDS: [&str; 7] = [
-            r#"{"topic":""#,
-            r#""partition":"#,
-            r#""offset":"#,
-            r#""timestamp":"#,
-            r#""key":"#,
-            r#""value":"#,
-            r#""headers":["#,
-        ];
+        const FIELDS: [&str; 7] = ["topic", "partition", "offset", "timestamp", "key", "value", "headers"];
         // Neither a topic's name nor base64 contains a comma.
-        let mut members = line.split(|&byte| byte == b',');
-        let is_next =
-            |field: &&str| members.next().is_some_and(|member| member.starts_with(field.as_bytes()));
+        let mut names =
+            line.split(|&byte| byte == b',').map(|member| member.split(|&byte| byte == b'"').nth(1));
+        let is_next = |field: &&str| names.next().flatten() == Some(field.as_bytes());
         FIELDS.iter().all(is_next).then_some(Self::Base64)
     }
 }
@@ -40,16 +32,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_exact_form_of_an_earlier_dump_is_base64() {
+    fn only_the_fields_of_an_earlier_dump_in_their_order_mean_base64() {
         let dump = r#"{"topic":"t","partition":0,"offset":7,"timestamp":null,"key":null,"value":"PAID","headers":[]}"#;
         let decoded = dump.replace("[]", r#"[{"key":"aA==","value":null}],"decoded_value":{"json":1}"#);
-        for line in [dump, &decoded] {
+        for line in [dump, &decoded, &dump.replace(',', ", ").replace(':', ": ")] {
             assert_eq!(Encoding::of_unmarked(line.as_bytes()), Some(Encoding::Base64), "{line}");
         }
         for line in [
             r#"{"topic":"t","key":"1001","value":"PAID","headers":[],"timestamp":1,"partition":0,"offset":7}"#,
             r#"{"offset":7,"value":"PAID"}"#,
-            &dump.replace(',', ", "),
             &dump.replace(r#","headers":[]"#, ""),
         ] {
             assert_eq!(Encoding::of_unmarked(line.as_bytes()), None, "{line}");
