@@ -205,7 +205,7 @@ async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_it
     eventually("all outputs", async || run(&lost, both).map(Some)).await?;
     drop(worker);
     // The restore has not lost the outputs that a user has deleted.
-    let delete = "cairn topic purge purged --yes; cairn topic delete recreated --yes
+    let delete = "cairn topic purge purged; cairn topic delete recreated --yes
         cairn topic create recreated -p 1 -c remote.storage.enable=true";
     run(&lost, delete)?;
     let id = lost.lose().await?;
