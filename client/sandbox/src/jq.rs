@@ -35,7 +35,7 @@ use program::{Program, Variables};
 
 /// Why a tombstone fails in a function with a key expression. Without a value, the keys of the earlier outputs are unknown.
 pub const REKEYED_TOMBSTONE: &str = "the record is a tombstone, and with --key its key could belong to another record's output: \
-    delete its outputs yourself, or remove --key if the keys do not change";
+    for null, let that expression yield $key to pass tombstones on, as in `.id // $key`, or empty to drop them";
 
 /// A variable's name, and how to compute it from the record and its decoded value.
 type Variable = (&'static str, fn(&Input, &Val) -> Val);
@@ -97,16 +97,15 @@ impl<'a> Engine<'a> {
         let headers = || input.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
         let all_topics = 0..self.spec.outputs.len();
         let Some(payload) = &input.value else {
-            if self.key.is_some() && input.key.is_some() {
-                return Err(REKEYED_TOMBSTONE.into());
+            if !self.keeps_tombstone(input)? {
+                return Ok(());
             }
             return all_topics
                 .into_iter()
                 .try_for_each(|topic| host.write(topic, input.key.as_deref(), None, headers()));
         };
         let source = self.codec.decode(payload, input.schema_header(Part::Value), host)?;
-        let values = self.variables.iter().map(|(_, compute)| compute(input, &source.value));
-        let variables = Variables::new([self.env.clone()].into_iter().chain(values));
+        let variables = self.variables(input, &source.value);
         for result in self.expression.run(source.value.clone(), &variables) {
             let result = result?;
             let new_key = self.key.as_ref().map(|program| key(program, &result, &variables, self.spec));
@@ -135,6 +134,24 @@ impl<'a> Engine<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Runs the key expression on `null`. Any other result than the input's key or none is an error, because an expression such as
+    /// `.id | tostring` makes a key even of a missing value.
+    fn keeps_tombstone(&self, input: &Input) -> Result<bool, String> {
+        let (Some(program), Some(own_key)) = (&self.key, &input.key) else { return Ok(true) };
+        let variables = self.variables(input, &Val::Null);
+        let mut keys = program.run(Val::Null, &variables);
+        match (keys.next(), keys.next()) {
+            (None, _) => Ok(false),
+            (Some(Ok(Val::TStr(key) | Val::BStr(key))), None) if *key == *own_key => Ok(true),
+            _ => Err(REKEYED_TOMBSTONE.into()),
+        }
+    }
+
+    fn variables(&self, input: &Input, value: &Val) -> Variables {
+        let values = self.variables.iter().map(|(_, compute)| compute(input, value));
+        Variables::new([self.env.clone()].into_iter().chain(values))
     }
 }
 

@@ -263,8 +263,19 @@ fn tombstone_reaches_every_output_unless_the_function_changes_keys() {
     };
     let routed = Jq { route: Some("empty".into()), ..jq("error") };
     assert_eq!(run(routed, tombstones()).unwrap().0, [copies(Some("t")), copies(None)]);
-    let rekeyed = Jq { key: Some(".customer".into()), ..jq(".") };
-    assert_eq!(run(rekeyed, tombstones()).unwrap().0, [Err(crate::REKEYED_TOMBSTONE.into()), copies(None)]);
+    let failed = || Err(crate::REKEYED_TOMBSTONE.into());
+    for (key, expected) in [
+        (".customer", failed()),
+        (".id | tostring", failed()),
+        (".id | ascii_downcase", failed()),
+        ("$key, $key", failed()),
+        ("$key", copies(Some("t"))),
+        (".id // $key", copies(Some("t"))),
+        (".customer // empty", Ok(Vec::new())),
+    ] {
+        let rekeyed = Jq { key: Some(key.into()), ..jq(".") };
+        assert_eq!(run(rekeyed, tombstones()).unwrap().0, [expected, copies(None)], "{key}");
+    }
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub(crate) struct CodeArgs {
     /// WebAssembly module that uses Redpanda's transform interface
     #[arg(long, value_name = "FILE")]
     pub(crate) wasm: Option<PathBuf>,
-    /// jq expression that computes each output's key; a tombstone then fails [default: the input's key]
+    /// jq expression that computes each output's key; a tombstone fails unless null yields $key or empty [default: the input's key]
     #[arg(long, value_name = "EXPRESSION", allow_hyphen_values = true, conflicts_with = "wasm")]
     pub(crate) key: Option<String>,
     /// jq expression that yields the names of each output's topics [default: every output topic]
