@@ -18,7 +18,9 @@ pub struct Correction {
 pub struct Ages {
     /// A time that is known to have passed. It may be earlier than the wall time, so never store it as a timestamp.
     pub now_ms: i64,
-    /// How long the wall time has advanced without a jump.
+    /// How much later the clocks' time is, while their forward jump awaits confirmation.
+    pub unconfirmed_ms: i64,
+    /// How long the wall time has advanced without a jump or a suspension.
     pub steady_for: Duration,
     /// The wall time's forward jumps, oldest first.
     pub corrections: Vec<Correction>,
@@ -35,6 +37,13 @@ impl Ages {
                 time_ms
             }
         })
+    }
+
+    /// Returns the time that decides whether something is older than `limit_ms`. A jump no longer matters once the clock has
+    /// run steadily for that long, because whatever preceded the jump is then old enough.
+    pub fn now_ms_for_limit(&self, limit_ms: i64) -> i64 {
+        let is_outlasted = self.steady_for > Duration::from_millis(limit_ms.unsigned_abs());
+        self.now_ms.saturating_add(if is_outlasted { self.unconfirmed_ms } else { 0 })
     }
 
     /// Returns the age of a stored timestamp, which is negative if that time is not known to have passed.

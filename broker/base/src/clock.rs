@@ -33,7 +33,12 @@ pub trait Clock: Send + Sync + 'static {
     }
     /// The time for deletion and expiry by age. `None` while nothing may be deleted by age.
     fn ages(&self) -> Option<Ages> {
-        Some(Ages { now_ms: self.wall_ms(), steady_for: Duration::MAX, corrections: Vec::new() })
+        Some(Ages {
+            now_ms: self.wall_ms(),
+            unconfirmed_ms: 0,
+            steady_for: Duration::MAX,
+            corrections: Vec::new(),
+        })
     }
     /// Explains to an operator why [`Clock::ages`] delays deletion, if it does.
     fn deletion_problem(&self) -> Option<String> {

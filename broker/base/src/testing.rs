@@ -70,6 +70,7 @@ impl Clock for ManualClock {
         let to_ms = self.corrected_at_ms.load(Relaxed);
         Some(Ages {
             now_ms: self.wall_ms() - jumped_ms,
+            unconfirmed_ms: 0,
             steady_for: Duration::MAX,
             corrections: vec![Correction { from_ms: 0, to_ms, lag_ms: corrected_ms }],
         })

@@ -116,7 +116,7 @@ pub(super) struct Agreement {
     corrections: Vec<Correction>,
     /// The result of the last poll.
     bounds: Option<Bounds>,
-    /// The monotonic times of the startup, the wall time's last jump, the last poll, and the last poll of a majority.
+    /// The monotonic times of the startup, the last jump or suspension, the last poll, and the last poll of a majority.
     started_ms: i64,
     jumped_ms: i64,
     polled_ms: i64,
@@ -154,6 +154,9 @@ impl Agreement {
         if let Some(jump) = &mut self.jump {
             credit_ms = (running_ms - jump.wait_ms).max(0) * CATCH_UP_RATE;
             jump.wait_ms = (jump.wait_ms - running_ms).max(0);
+        }
+        if suspended_ms > 0 {
+            self.jumped_ms = now_ms;
         }
         self.polled_ms = now_ms;
         match bounds.turnout {
@@ -263,8 +266,12 @@ impl Agreement {
     }
 
     pub(super) fn ages(&self, now_ms: i64) -> Option<Ages> {
+        let deletion = self.deletion()?;
+        let suspended_ms = self.suspended_ms(now_ms);
+        let is_pending = self.jump.is_some() && suspended_ms == 0;
         Some(Ages {
-            now_ms: now_ms + self.deletion()? - self.suspended_ms(now_ms),
+            now_ms: now_ms + deletion - suspended_ms,
+            unconfirmed_ms: if is_pending { self.bounds.as_ref()?.earliest - deletion } else { 0 },
             steady_for: Duration::from_millis((now_ms - self.jumped_ms).try_into().unwrap_or(0)),
             corrections: self.corrections.clone(),
         })

@@ -248,6 +248,23 @@ fn gap_is_credited_gradually_after_the_wait() {
 }
 
 #[test]
+fn gap_does_not_delay_a_limit_that_the_running_time_exceeds() {
+    let mut cluster = Cluster::start(&[0]);
+    let lag_ms = |cluster: &Cluster, limit_ms| {
+        let clock = &cluster.brokers[0].clock;
+        clock.wall_ms() - clock.ages().unwrap().now_ms_for_limit(limit_ms)
+    };
+    cluster.restart(0, 8 * DAY);
+    cluster.run(30 * MINUTE);
+    assert_eq!([lag_ms(&cluster, 29 * MINUTE), lag_ms(&cluster, 31 * MINUTE)], [0, 8 * DAY]);
+    cluster.brokers[0].machine.suspend(Duration::from_secs(86_400));
+    for _ in 0..2 {
+        assert!(lag_ms(&cluster, HOUR) > 8 * DAY, "a suspension is no running time");
+        cluster.poll();
+    }
+}
+
+#[test]
 fn suspension_earns_no_credit() {
     let mut cluster = Cluster::start(&[0]);
     cluster.true_ms += 8 * DAY;

@@ -197,7 +197,7 @@ impl Log {
             let steady_ms = self.engine.steady_ms(ages);
             infos.iter_mut().for_each(|info| info.correct(ages, wall_ms, steady_ms));
         }
-        let now_ms = ages.map(|ages| ages.now_ms);
+        let now_ms = ages.zip(options.retention_ms).map(|(ages, limit_ms)| ages.now_ms_for_limit(limit_ms));
         start_after_retention(&infos, options, bound, now_ms).filter(|start| *start > state.start)
     }
 }

@@ -127,7 +127,7 @@ mod tests {
         let mut schedule = ExpirySchedule { period_ms: 10, began: None };
         let mut poll = |uptime_ms: u64, now_ms: i64| {
             let uptime = Duration::from_millis(uptime_ms);
-            let ages = Ages { now_ms, steady_for: uptime, corrections: Vec::new() };
+            let ages = Ages { now_ms, unconfirmed_ms: 0, steady_for: uptime, corrections: Vec::new() };
             schedule.poll(Monotonic(uptime), ages).map(|ages| ages.now_ms)
         };
         assert_eq!(poll(0, 100), None, "startup");
