@@ -44,8 +44,9 @@ struct SegmentInfo {
     last_append_ms: i64,
 }
 
-/// Decides whether a log is due. `now_ms` is `None` while the wall clock is not trusted.
-pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Decision {
+/// Decides whether a log is due. `now_ms` is the time for deletion by age, if there is one. The maximum lag follows `wall_ms`,
+/// because it must hold while a jump awaits confirmation, and an early round loses nothing.
+pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>, wall_ms: i64) -> Decision {
     let Some(options) = &state.options.compaction else { return Decision::Idle };
     let Some((active, closed)) = state.segments.split_last() else { return Decision::Idle };
     let compacted_to = state.compacted_to.max(state.round_to);
@@ -53,7 +54,7 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
     let is_targeted = cleaning.target.max(state.compacted_to) > active.base.max(state.start);
     let lag_max_ms = options.lag_max_ms.filter(|_| state.has_uncompacted());
     let is_overdue =
-        lag_max_ms.is_some_and(|lag_max_ms| is_older(active.first_append_ms, lag_max_ms, now_ms));
+        lag_max_ms.is_some_and(|lag_max_ms| is_older(active.first_append_ms, lag_max_ms, Some(wall_ms)));
     let includes_active = active.bytes > 0 && (is_targeted || is_overdue);
     let infos: Vec<SegmentInfo> = (if includes_active { state.segments.as_slice() } else { closed })
         .iter()
@@ -65,7 +66,7 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
         })
         .collect();
     let bound = state.producers.transactions.decided_below(state.high_watermark);
-    let by_records = decide_by_ratio_and_lag(&infos, compacted_to, bound, options, now_ms);
+    let by_records = decide_by_ratio_and_lag(&infos, compacted_to, bound, options, now_ms, wall_ms);
     if matches!(by_records, Decision::Due(_)) {
         return by_records;
     }
@@ -128,6 +129,7 @@ fn decide_by_ratio_and_lag(
     bound: Offset,
     options: &CompactionOptions,
     now_ms: Option<i64>,
+    wall_ms: i64,
 ) -> Decision {
     let ready = eligible_segments(closed, compacted_to, bound, options, now_ms);
     let is_blocked = ready.len() < closed.len();
@@ -138,8 +140,9 @@ fn decide_by_ratio_and_lag(
     };
     let ratio = bytes(dirty) * 1_000_000 / (bytes(clean) + bytes(dirty)).max(1);
     let dirty_millionths = u32::try_from(ratio).unwrap_or(u32::MAX);
-    let is_overdue =
-        options.lag_max_ms.is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, now_ms));
+    let is_overdue = options
+        .lag_max_ms
+        .is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, Some(wall_ms)));
     if is_overdue || dirty_millionths > options.dirty_ratio_min_millionths {
         Decision::Due(Candidate { is_overdue, dirty_millionths, end: last.end, is_survey: false })
     } else if is_blocked || options.lag_max_ms.is_some() {

@@ -262,10 +262,11 @@ impl Compactor {
 
     /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.
     fn examine(engine: &Engine, core: &LogCore, now_ms: Option<i64>) -> Decision {
+        let wall_ms = engine.clock.wall_ms();
         let state = core.state.lock();
         // The cleaning offsets change without the log's lock. Holding this one, no concurrent `schedule_compaction` is lost.
         let mut waiting = engine.work.compaction_candidates();
-        let decision = decide(&state, core.cleaning.get(), now_ms);
+        let decision = decide(&state, core.cleaning.get(), now_ms, wall_ms);
         if decision == Decision::Idle {
             waiting.remove(&core.id);
         }

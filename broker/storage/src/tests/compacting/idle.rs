@@ -67,3 +67,13 @@ fn minimum_lag_still_protects_an_overdue_active_segment() {
     assert!(has_value_after(LAG / 2, &clock, &store, &log));
     assert!(!has_value_after(LAG / 2, &clock, &store, &log));
 }
+
+#[test]
+fn maximum_lag_holds_while_a_jump_of_the_clock_is_unconfirmed() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let (store, log) = start_at(&directory.path().join("data"), &clock, 0);
+    clock.jump_wall(86_400_000);
+    erase(&log, "first");
+    assert!(!has_value_after(LAG, &clock, &store, &log));
+}

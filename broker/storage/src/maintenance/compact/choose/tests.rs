@@ -33,7 +33,14 @@ fn end_of(decision: Decision) -> Option<i64> {
 fn log_is_due_only_above_the_minimum_dirty_ratio() {
     let at = |compacted_to, ratio| {
         let options = CompactionOptions { dirty_ratio_min_millionths: ratio, ..options() };
-        decide_by_ratio_and_lag(&closed_segments(4), Offset(compacted_to), Offset(100), &options, Some(5_000))
+        decide_by_ratio_and_lag(
+            &closed_segments(4),
+            Offset(compacted_to),
+            Offset(100),
+            &options,
+            Some(5_000),
+            5_000,
+        )
     };
     assert_eq!(end_of(at(0, 500_000)), Some(40));
     assert_eq!(end_of(at(10, 500_000)), Some(40));
@@ -47,18 +54,26 @@ fn log_is_due_only_above_the_minimum_dirty_ratio() {
 #[test]
 fn uncommitted_segments_are_not_compacted() {
     let at = |bound| {
-        decide_by_ratio_and_lag(&closed_segments(4), Offset(0), Offset(bound), &options(), Some(5_000))
+        decide_by_ratio_and_lag(&closed_segments(4), Offset(0), Offset(bound), &options(), Some(5_000), 5_000)
     };
     assert_eq!(end_of(at(39)), Some(30));
     assert_eq!(at(9), Decision::Later);
-    assert_eq!(decide_by_ratio_and_lag(&[], Offset(0), Offset(9), &options(), None), Decision::Idle);
+    assert_eq!(decide_by_ratio_and_lag(&[], Offset(0), Offset(9), &options(), None, 0), Decision::Idle);
 }
 
 #[test]
 fn minimum_lag_delays_and_maximum_lag_forces_compaction() {
     let young = CompactionOptions { lag_min_ms: 2_000, ..options() };
-    let at = |options: &CompactionOptions, compacted_to, now_ms| {
-        decide_by_ratio_and_lag(&closed_segments(4), Offset(compacted_to), Offset(100), options, now_ms)
+    let at = |options: &CompactionOptions, compacted_to, now_ms: Option<i64>| {
+        let wall_ms = now_ms.unwrap_or(5_000);
+        decide_by_ratio_and_lag(
+            &closed_segments(4),
+            Offset(compacted_to),
+            Offset(100),
+            options,
+            now_ms,
+            wall_ms,
+        )
     };
     assert_eq!(end_of(at(&young, 0, Some(5_000))), Some(30));
     assert_eq!(at(&young, 30, Some(5_000)), Decision::Later);
@@ -66,7 +81,7 @@ fn minimum_lag_delays_and_maximum_lag_forces_compaction() {
     let late = CompactionOptions { lag_max_ms: Some(2_000), ..options() };
     assert_eq!(at(&late, 30, Some(4_999)), Decision::Later);
     assert_eq!(end_of(at(&late, 30, Some(5_000))), Some(40));
-    assert_eq!(at(&late, 30, None), Decision::Later);
+    assert_eq!(end_of(at(&late, 30, None)), Some(40), "the maximum needs no confirmed time");
 }
 
 #[test]
