@@ -185,20 +185,13 @@ async fn client_faults() -> Result<()> {
     };
     doctor.resolve("rebalance-storm", stop_restarting).await?;
 
-    admin.create_topic(NewTopic::named("brief").config("retention.ms", "3600000")).await?;
-    let written_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 3_000_000;
-    client
-        .producer()
-        .build()
-        .await?
-        .send(Record::to("brief").timestamp_ms(written_ms).value("old"))
-        .await?
-        .await?;
+    admin.create_topic(NewTopic::named("brief").config("retention.bytes", "1000")).await?;
+    client.producer().build().await?.send_and_wait(Record::to("brief").value("x".repeat(900))).await?;
     admin.set_group_offsets("absent", [("brief".to_owned(), 0, 0)]).await?;
     doctor.names_first("retention-risk", &[]).await?;
     doctor
         .resolve("retention-risk", async {
-            scenario.run("cairn topic alter brief --config retention.ms=86400000")
+            scenario.run("cairn topic alter brief --config retention.bytes=1000000")
         })
         .await?;
 

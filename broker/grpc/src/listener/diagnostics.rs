@@ -294,6 +294,7 @@ fn group(stats: &GroupStats, activity: &GroupActivity, report: &SelfReport) -> v
                 log_start: lag.log_start.get(),
                 high_watermark: lag.high_watermark.get(),
                 oldest_unread_age_ms: lag.age(report.wall_ms).map(milliseconds),
+                oldest_unread_stored_ms: lag.stored_for(report.wall_ms).map(milliseconds),
                 stalled_ms: progress
                     .map_or(0, |progress| milliseconds(progress.stalled_for(committed, report.now))),
                 consumed: progress.and_then(|progress| progress.consumed(committed)),

@@ -6,7 +6,7 @@ use crate::{
     partition::Partition,
 };
 use cairn_base::ids::{BrokerId, Offset, TopicId, TopicPartition};
-use cairn_record::BatchHeader;
+use cairn_record::{Arrival, BatchHeader};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// One call of [`Replicas::unread`] reads at most this many batches from disk.
@@ -50,6 +50,8 @@ pub struct Unread {
     pub high_watermark: Offset,
     /// The greatest timestamp of the first unread batch, in ms. `None` if the leader did not read that batch.
     pub timestamp_ms: Option<i64>,
+    /// About when that batch arrived: its timestamp, limited to the times at which its segment received records.
+    pub arrived_ms: Option<i64>,
 }
 
 /// What one call of [`Replicas::unread`] may still read.
@@ -59,26 +61,26 @@ struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// Returns the header of the first batch from `request` on that is not a marker, or of the last marker. Returns `None`
-    /// if the budget is spent or the read fails.
+    /// Returns the header and arrival of the first batch from `request` on that is not a marker, or of the last marker. Returns
+    /// `None` if the budget is spent or the read fails.
     fn first_data(
         &mut self,
         partition: &Partition,
         mut request: ReadRequest,
         end: Offset,
-    ) -> Option<BatchHeader> {
-        let mut header = self.header(partition, &request)?;
+    ) -> Option<(BatchHeader, Arrival)> {
+        let (mut header, mut arrival) = self.header(partition, &request)?;
         for _ in 0..MARKERS_SKIPPED_MAX {
             request.offset = Offset(header.next_offset());
             if !header.is_control() || request.offset >= end {
                 break;
             }
-            header = self.header(partition, &request)?;
+            (header, arrival) = self.header(partition, &request)?;
         }
-        Some(header)
+        Some((header, arrival))
     }
 
-    fn header(&mut self, partition: &Partition, request: &ReadRequest) -> Option<BatchHeader> {
+    fn header(&mut self, partition: &Partition, request: &ReadRequest) -> Option<(BatchHeader, Arrival)> {
         if self.bytes == 0 {
             return None;
         }
@@ -89,9 +91,9 @@ impl ReadBudget {
             }
             read => read,
         };
-        let batch = read.ok()?.batches;
-        self.bytes = self.bytes.saturating_sub(batch.len());
-        BatchHeader::parse(&batch).ok()
+        let Read { batches, arrival, .. } = read.ok()?;
+        self.bytes = self.bytes.saturating_sub(batches.len());
+        BatchHeader::parse(&batches).ok().zip(arrival)
     }
 }
 
@@ -178,12 +180,20 @@ impl Replicas {
             let is_wanted = offset < high_watermark && query.known != Some(offset);
             let first = is_wanted.then(|| budget.first_data(&partition, request, high_watermark)).flatten();
             // A consumer commits the offset after its last record, which may be that of a marker.
-            if first.is_some_and(|last| last.is_control() && last.next_offset() >= high_watermark.get()) {
-                return Some(Unread { log_start, high_watermark: offset, timestamp_ms: None });
+            if first.is_some_and(|(last, _)| last.is_control() && last.next_offset() >= high_watermark.get())
+            {
+                return Some(Unread {
+                    log_start,
+                    high_watermark: offset,
+                    timestamp_ms: None,
+                    arrived_ms: None,
+                });
             }
             let timestamp_ms =
-                first.map(|first| first.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
-            Some(Unread { log_start, high_watermark, timestamp_ms })
+                first.map(|(first, _)| first.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
+            let arrived_ms = first
+                .map(|(first, arrival)| first.max_timestamp_ms.max(arrival.first_ms).min(arrival.last_ms));
+            Some(Unread { log_start, high_watermark, timestamp_ms, arrived_ms })
         };
         queries.iter().map(lookup).collect()
     }

@@ -79,6 +79,7 @@ mod tests {
             log_start: Offset(0),
             high_watermark: Offset(end),
             oldest_unread_ms: None,
+            arrived_ms: None,
             finished: 0,
         });
         let partitions = Vec::from_iter(measured);

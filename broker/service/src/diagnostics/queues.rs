@@ -146,6 +146,7 @@ impl QueueTracker {
                 log_start: lag.log_start.get(),
                 high_watermark: lag.high_watermark.get(),
                 oldest_unread_age_ms: lag.age(wall_ms).map(milliseconds),
+                oldest_unread_stored_ms: lag.stored_for(wall_ms).map(milliseconds),
                 stalled_ms: 0,
                 consumed: oldest_mark
                     .map(|mark| u64::try_from(lag.committed.get() - mark.get()).unwrap_or(0)),

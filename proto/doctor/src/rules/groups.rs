@@ -328,7 +328,9 @@ fn retention_risk(lag: &GroupPartitionReport, topic: &TopicReport, record_bytes:
     if topic.retention_ms.is_none() && topic.retention_bytes.is_none() {
         return None;
     }
-    let by_age = lag.oldest_unread_age_ms.zip(topic.retention_ms).and_then(|(age, limit)| {
+    // A leader that does not report the arrival expires records by their timestamps.
+    let age_ms = lag.oldest_unread_stored_ms.or(lag.oldest_unread_age_ms);
+    let by_age = age_ms.zip(topic.retention_ms).and_then(|(age, limit)| {
         let [age_text, limit_text] = [age, limit].map(format::duration);
         (float(age) >= float(limit) * RETENTION_SHARE)
             .then(|| format!("the oldest unread record is {age_text} old, and retention.ms is {limit_text}"))

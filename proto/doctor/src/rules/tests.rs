@@ -415,6 +415,13 @@ fn groups_are_judged_by_progress() {
         })
     });
     check(&["retention-risk"], |cluster| cluster.lag(|lag| lag.oldest_unread_age_ms = Some(3_000_000)));
+    check(&["retention-risk"], |cluster| cluster.lag(|lag| lag.oldest_unread_stored_ms = Some(3_000_000)));
+    check(&[], |cluster| {
+        cluster.lag(|lag| {
+            lag.oldest_unread_age_ms = Some(3_000_000);
+            lag.oldest_unread_stored_ms = Some(1_000);
+        })
+    });
     check(&[], |cluster| {
         cluster.lag(|lag| {
             lag.oldest_unread_age_ms = Some(3_000_000);

@@ -53,5 +53,6 @@ fn encode_unread(unread: Option<Unread>) -> wire::Unread {
         log_start: unread.log_start.get(),
         high_watermark: unread.high_watermark.get(),
         timestamp_ms: unread.timestamp_ms,
+        arrived_ms: unread.arrived_ms,
     })
 }

@@ -62,11 +62,12 @@ fn encode_query(query: &UnreadQuery) -> wire::UnreadQuery {
 }
 
 fn decode_unread(unread: wire::Unread) -> Option<Unread> {
-    let wire::Unread { is_leader, log_start, high_watermark, timestamp_ms } = unread;
+    let wire::Unread { is_leader, log_start, high_watermark, timestamp_ms, arrived_ms } = unread;
     let is_valid = is_leader && log_start >= 0 && high_watermark >= 0;
     is_valid.then_some(Unread {
         log_start: Offset(log_start),
         high_watermark: Offset(high_watermark),
         timestamp_ms,
+        arrived_ms,
     })
 }

@@ -37,9 +37,15 @@ fn unread_returns_the_first_unread_timestamp_unless_the_caller_has_it() {
         query(2, None),
         UnreadQuery { partition: missing, ..query(0, None) },
     ];
-    let found = |timestamp_ms| Some(Unread { log_start: Offset(0), high_watermark: Offset(2), timestamp_ms });
+    let results = node.replicas.unread(&queries);
+    let arrived_ms = results[0].and_then(|first| first.arrived_ms);
+    assert!(arrived_ms > Some(1_700_000_000_000), "the batches are new, whatever their timestamps");
+    let found = |timestamp_ms: Option<i64>| {
+        let arrived_ms = timestamp_ms.and(arrived_ms);
+        Some(Unread { log_start: Offset(0), high_watermark: Offset(2), timestamp_ms, arrived_ms })
+    };
     let expected = [found(Some(1_000)), found(Some(2_000)), found(None), found(None), None];
-    assert_eq!(node.replicas.unread(&queries), expected);
+    assert_eq!(results, expected);
 }
 
 #[test]

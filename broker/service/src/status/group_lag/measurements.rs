@@ -55,6 +55,8 @@ pub struct PartitionLag {
     pub high_watermark: Offset,
     /// The timestamp of the first unread batch, in ms. `None` if there is no such batch or the leader has not read it.
     pub oldest_unread_ms: Option<i64>,
+    /// About when that batch arrived, in ms.
+    pub arrived_ms: Option<i64>,
     /// The records after the first unread one that a share group has finished.
     pub finished: u64,
 }
@@ -82,6 +84,11 @@ impl PartitionLag {
     pub fn age(&self, now_ms: i64) -> Option<Duration> {
         let oldest_ms = if self.records() == 0 { now_ms } else { self.oldest_unread_ms? };
         Some(Duration::from_millis(u64::try_from(now_ms.saturating_sub(oldest_ms)).unwrap_or(0)))
+    }
+
+    /// About how long ago the oldest unread record arrived, if that is known. Retention counts this time.
+    pub fn stored_for(&self, now_ms: i64) -> Option<Duration> {
+        Self { oldest_unread_ms: self.arrived_ms, ..*self }.age(now_ms)
     }
 
     fn first_unread(&self) -> Offset {
@@ -182,17 +189,19 @@ impl Measurements {
             let (Some(unread), Some(entry)) = (unread, self.latest.get_mut(&(group, partition))) else {
                 continue;
             };
-            let Unread { log_start, high_watermark, timestamp_ms } = unread;
+            let Unread { log_start, high_watermark, timestamp_ms, arrived_ms } = unread;
             let mut lag = PartitionLag {
                 partition,
                 committed,
                 log_start,
                 high_watermark,
                 oldest_unread_ms: None,
+                arrived_ms: None,
                 finished: 0,
             };
             let earlier = entry.measured.filter(|(earlier, _)| earlier.first_unread() == lag.first_unread());
             lag.oldest_unread_ms = timestamp_ms.or(earlier.and_then(|(earlier, _)| earlier.oldest_unread_ms));
+            lag.arrived_ms = arrived_ms.or(earlier.and_then(|(earlier, _)| earlier.arrived_ms));
             entry.measured = Some((lag, now));
         }
     }
@@ -264,7 +273,12 @@ mod tests {
     ) -> (Option<Offset>, u64, Option<Duration>) {
         let request = begin(measurements, committed).expect("a request");
         let known = request.queries[0].known;
-        let unread = Unread { log_start: Offset(log_start), high_watermark: Offset(10), timestamp_ms };
+        let unread = Unread {
+            log_start: Offset(log_start),
+            high_watermark: Offset(10),
+            timestamp_ms,
+            arrived_ms: None,
+        };
         measurements.finish_request(request, vec![Some(unread)], START);
         let lag = measurements.recent(&key(), START).expect("measured");
         (known, lag.records(), lag.age(9_000))
