@@ -219,12 +219,22 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
     if is_reversed(context) {
         return Ok(());
     }
-    let wanted = settings::overridden(&route.source.settings, &context.definition()?.settings);
+    let overrides = context.definition()?.settings;
+    let wanted = settings::overridden(&route.source.settings, &overrides);
     let changes = setting_changes(context, &route.binding, &route.source, &found.configs)?;
     if !changes.is_empty() {
-        // The copy follows its source, also where a reset shortens the retention.
-        let change = SettingsChange::topic(alteration(&name, &changes)).allow_data_loss(true);
-        Box::pin(admin.change_settings(change)).await.on(context.target.side)?;
+        // The copy follows what its source deletes. A new override is no consent, because it may be a typing error.
+        let has_new_override = changes
+            .keys()
+            .any(|key| overrides.contains_key(key) && wanted.get(key) != route.binding.settings.get(key));
+        let change = SettingsChange::topic(alteration(&name, &changes)).allow_data_loss(!has_new_override);
+        let changed = Box::pin(admin.change_settings(change)).await;
+        if let Some(reason) =
+            changed.as_ref().err().and_then(cairn_mirror::settings::explain_rejected_override)
+        {
+            return Err(LinkError::rejected(context.target.side, reason));
+        }
+        changed.on(context.target.side)?;
         context.status.report(Event::SettingsChanged { topic: name, settings: changes });
     }
     if route.binding.settings != wanted {

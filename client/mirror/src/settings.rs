@@ -1,6 +1,6 @@
 //! Decides which topic settings the mirror applies to the target. `cairn-link` shares the public items. Does no I/O.
 
-use cairn_client::{ConfigEntry, ConfigSource};
+use cairn_client::{AdminError, ConfigEntry, ConfigSource};
 use std::{collections::BTreeMap, str::FromStr};
 
 /// Topic settings by name.
@@ -84,6 +84,17 @@ pub fn changes(
         }
     }
     changes
+}
+
+/// Rewords the target's rejection of a change that would delete records, because a mirror or a link has no option to confirm
+/// it. Returns `None` for other errors.
+pub fn explain_rejected_override(error: &AdminError) -> Option<String> {
+    let message = error.to_string();
+    let (_, rest) = message.split_once("the change would delete ")?;
+    let (records, _) = rest.split_once(". Nothing was changed")?;
+    Some(format!(
+        "--config would delete {records}: check the value and its unit, or first set it on the target with `cairn topic config`"
+    ))
 }
 
 #[cfg(test)]

@@ -234,9 +234,14 @@ pub(crate) async fn change_settings(
             None => alteration.reset_config(key),
         };
     }
-    // The copy follows its source, also where a reset shortens the retention.
-    let change = cairn_client::SettingsChange::topic(alteration).allow_data_loss(true);
-    Box::pin(context.target.admin().change_settings(change)).await.on(Target)?;
+    // The copy follows what its source deletes. An override is no consent, because it may be a typing error.
+    let is_overridden = settings.keys().any(|key| context.options.settings.contains_key(key));
+    let change = cairn_client::SettingsChange::topic(alteration).allow_data_loss(!is_overridden);
+    let changed = Box::pin(context.target.admin().change_settings(change)).await;
+    if let Some(reason) = changed.as_ref().err().and_then(settings::explain_rejected_override) {
+        return Err(MirrorError::Rejected { side: Target, reason }.into());
+    }
+    changed.on(Target)?;
     context.report(Event::SettingsChanged { topic: topic.to_owned(), settings });
     Ok(())
 }

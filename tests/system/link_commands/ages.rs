@@ -6,6 +6,7 @@ use cairn_client::{
     Client, NewTopic, Record,
     link::{Fetch, Partition},
 };
+use cairn_tests::{mirror::write, waiting::eventually};
 use std::time::{Duration, UNIX_EPOCH};
 
 const DAY_MS: i64 = 86_400_000;
@@ -38,4 +39,19 @@ async fn old_timestamps_age_neither_the_copy_nor_what_a_revert_would_delete() ->
     let errors = pair.command("revert old orders --dry-run", 1)?.errors;
     ensure!(errors.contains("deletes 2 offsets"), "{errors}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn override_that_would_delete_copies_is_rejected_and_the_link_continues() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    pair.source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+    write(&pair.source, TOPIC, 0..10, 10).await?;
+    let link = pair.run_link(TOPIC)?;
+    pair.wait_for_equal_records().await?;
+    link.kill()?;
+    let link = pair.run_link("orders --config retention.ms=1")?;
+    let is_rejected = async || Ok(link.output().contains("--config would delete").then_some(()));
+    eventually("the link reports the rejection", is_rejected).await?;
+    write(&pair.source, TOPIC, 10..20, 10).await?;
+    pair.wait_for_equal_records().await
 }

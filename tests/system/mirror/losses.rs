@@ -36,6 +36,17 @@ async fn records_that_retention_removed_are_reported_once_and_stored() -> Result
     delete_uncopied_records(true).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn override_that_would_delete_copies_is_rejected() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..10, 10).await?;
+    source.copy_to(&target, "t", 0).await?;
+    let output = source.copy_to(&target, "t --config retention.bytes=1", 1).await?.output();
+    ensure!(output.contains("--config would delete up to 10 records of topic 't'"), "{output}");
+    source.copy_to(&target, "t --config retention.bytes=1GB", 0).await?;
+    Ok(())
+}
+
 async fn delete_uncopied_records(by_retention: bool) -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     let admin = source.client.admin();
