@@ -180,7 +180,7 @@ impl Admin {
     /// Alters a topic atomically. New partitions are ready for use when this returns.
     ///
     /// # Errors
-    /// A reset would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
+    /// The change would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
     pub async fn alter_topic(&self, alteration: TopicAlteration) -> Result<(), AdminError> {
         let name = alteration.name.clone();
         let request = alteration_request(alteration)?;

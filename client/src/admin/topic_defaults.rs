@@ -70,7 +70,7 @@ impl Admin {
     /// for its default.
     ///
     /// # Errors
-    /// A reset would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
+    /// The change would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
     ///
     /// # Examples
     /// ```no_run
