@@ -40,6 +40,10 @@ pub trait Clock: Send + Sync + 'static {
             corrections: Vec::new(),
         })
     }
+    /// Applies [`Ages::corrected_ms`] to a stored time. Every read of a log calls it, so it should take no lock.
+    fn corrected_ms(&self, time_ms: i64) -> i64 {
+        self.ages().map_or(time_ms, |ages| ages.corrected_ms(time_ms))
+    }
     /// Explains to an operator why [`Clock::ages`] delays deletion, if it does.
     fn deletion_problem(&self) -> Option<String> {
         None

@@ -277,6 +277,11 @@ impl Agreement {
         })
     }
 
+    /// Returns the latest time that any correction changes.
+    pub(super) fn corrected_to_ms(&self) -> i64 {
+        self.corrections.iter().map(|correction| correction.to_ms).max().unwrap_or(i64::MIN)
+    }
+
     /// Returns what the next process must know.
     pub(super) fn saved(&self, now_ms: i64) -> Option<SavedClock> {
         let confirmed_ms = now_ms + self.confirmed?;

@@ -20,9 +20,10 @@ pub struct ClusterClock {
     machine: SharedClock,
     pub(super) options: ClockOptions,
     agreement: Mutex<Agreement>,
-    /// Copies from `agreement`: the wall time's offset, and whether a majority agreed on it.
+    /// Copies from `agreement`: the wall time's offset, whether a majority agreed on it, and the latest time that needs a correction.
     wall: AtomicI64,
     is_agreed: AtomicBool,
+    corrected_to_ms: AtomicI64,
 }
 
 fn monotonic_ms(clock: &dyn Clock) -> i64 {
@@ -41,7 +42,15 @@ impl ClusterClock {
     pub fn new(machine: SharedClock, options: ClockOptions, saved: Option<SavedClock>) -> Self {
         let agreement = Agreement::new(options, saved, offset(&*machine), monotonic_ms(&*machine));
         let wall = agreement.wall.into();
-        Self { machine, options, agreement: Mutex::new(agreement), wall, is_agreed: false.into() }
+        let corrected_to_ms = agreement.corrected_to_ms().into();
+        Self {
+            machine,
+            options,
+            agreement: Mutex::new(agreement),
+            wall,
+            is_agreed: false.into(),
+            corrected_to_ms,
+        }
     }
 
     /// Returns the machine's clock, for checking certificates and tokens: a wall time that errs late would reject them.
@@ -76,6 +85,7 @@ impl ClusterClock {
     pub fn update(&self, poll: &ClockPoll) {
         let mut agreement = self.agreement.lock();
         agreement.update(poll, offset(&*self.machine), monotonic_ms(self));
+        self.corrected_to_ms.store(agreement.corrected_to_ms(), Relaxed);
         self.wall.store(agreement.wall, Relaxed);
         self.is_agreed.store(agreement.agreed.is_some(), Relaxed);
     }
@@ -121,6 +131,13 @@ impl Clock for ClusterClock {
 
     fn ages(&self) -> Option<Ages> {
         self.agreement.lock().ages(monotonic_ms(self))
+    }
+
+    fn corrected_ms(&self, time_ms: i64) -> i64 {
+        if time_ms > self.corrected_to_ms.load(Relaxed) {
+            return time_ms;
+        }
+        self.ages().map_or(time_ms, |ages| ages.corrected_ms(time_ms))
     }
 
     fn deletion_problem(&self) -> Option<String> {

@@ -70,7 +70,10 @@ impl Cluster {
     }
 
     fn age_ms(&self, timestamp_ms: i64) -> i64 {
-        self.brokers[0].clock.ages().unwrap().age_ms(timestamp_ms)
+        let clock = &self.brokers[0].clock;
+        let ages = clock.ages().unwrap();
+        assert_eq!(clock.corrected_ms(timestamp_ms), ages.corrected_ms(timestamp_ms));
+        ages.age_ms(timestamp_ms)
     }
 }
 

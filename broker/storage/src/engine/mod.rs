@@ -392,11 +392,6 @@ impl Engine {
         i64::try_from(steady_for.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Converts a stored timestamp to the current clock.
-    pub(crate) fn corrected_ms(&self, timestamp_ms: i64) -> i64 {
-        self.clock.ages().map_or(timestamp_ms, |ages| ages.corrected_ms(timestamp_ms))
-    }
-
     /// Returns the size of the largest batch that is known to fit in an existing journal file.
     pub(crate) fn batch_bytes_now(&self) -> usize {
         self.batch_bytes_now.load(Ordering::Relaxed)

@@ -54,7 +54,7 @@ impl Log {
             let state = self.core.state.lock();
             let holding = state.segments.iter().filter(|segment| from < segment.end && segment.base < end);
             let last_append_ms =
-                holding.map(|segment| self.engine.corrected_ms(segment.index.last_append_ms())).max();
+                holding.map(|segment| self.engine.clock.corrected_ms(segment.index.last_append_ms())).max();
             // A deletion or a truncation has taken the range's epochs with it.
             let is_intact = state.start <= from && state.segments.last().is_some_and(|last| end <= last.end);
             let Some(last_append_ms) = last_append_ms.filter(|_| is_intact) else { continue };
@@ -100,7 +100,7 @@ impl Log {
     pub fn segment_started_ms(&self, offset: Offset) -> Option<i64> {
         let state = self.core.state.lock();
         let segment = state.segments.get(state.segment_index(offset)?)?;
-        Some(self.engine.corrected_ms(segment.first_append_ms))
+        Some(self.engine.clock.corrected_ms(segment.first_append_ms))
     }
 
     /// Returns the segments that a log start of `bound` would delete, oldest first.

@@ -33,7 +33,7 @@ impl AppendTime {
 
 /// Describes stored append times for a copy. It applies this clock's corrections, which the receiver does not know.
 pub fn arrival_of_stored(clock: &dyn Clock, segment_base: Offset, first_ms: i64, last_ms: i64) -> Arrival {
-    let ages = clock.ages();
-    let corrected = |time_ms| ages.as_ref().map_or(time_ms, |ages| ages.corrected_ms(time_ms));
-    Arrival::new(segment_base.get(), corrected(first_ms), corrected(last_ms), clock.wall_ms())
+    // Read first: after a jump between the readings, the times must seem too young rather than too old.
+    let read_ms = clock.wall_ms();
+    Arrival::new(segment_base.get(), clock.corrected_ms(first_ms), clock.corrected_ms(last_ms), read_ms)
 }
