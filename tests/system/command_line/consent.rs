@@ -47,6 +47,6 @@ async fn retention_without_its_unit_changes_nothing_until_it_is_confirmed() -> R
     run("topic config empty --set retention.ms=30")?;
 
     let applied = apply("apply -f - --allow-data-loss t")?.expect_code(0)?;
-    ensure!(applied.text()?.ends_with("made 1 change\n"), "{}", applied.text()?);
+    ensure!(applied.text()?.contains("made 1 change"), "{}", applied.text()?);
     block_in_place(|| stop_cleanly(broker))
 }

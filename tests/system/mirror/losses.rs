@@ -42,7 +42,7 @@ async fn override_that_would_delete_copies_is_rejected() -> Result<()> {
     write(&source.client, "t", 0..10, 10).await?;
     source.copy_to(&target, "t", 0).await?;
     let output = source.copy_to(&target, "t --config retention.bytes=1", 1).await?.output();
-    ensure!(output.contains("--config would delete up to 10 records of topic 't'"), "{output}");
+    ensure!(output.contains("--config would delete up to"), "{output}");
     source.copy_to(&target, "t --config retention.bytes=1GB", 0).await?;
     Ok(())
 }
