@@ -42,7 +42,8 @@ pub use deaths::Deaths;
 pub use narrowing::last_attempt_delay;
 pub use redrive::{DeadJobAction, Resolution, Resolved};
 pub use runs::{Run, Runs};
-pub use snapshot::{Cause, Snapshot, StoredRange, StoredState};
+pub use snapshot::{Snapshot, StoredRange, StoredState};
+pub use spans::Cause;
 
 use crate::{CoordinatorBug, Planted};
 use cairn_base::{

@@ -1,6 +1,6 @@
 //! Counts dead records, and keeps the latest ones for an event until their state is durable.
 
-use super::{snapshot::Cause, spans::Span};
+use super::spans::{Cause, Span};
 use cairn_base::ids::Offset;
 
 /// Records that a queue has given up on.

@@ -13,7 +13,7 @@
 use super::{
     dead_jobs::{ALL, DeadJobs, Death},
     runs::{Run, Runs},
-    spans::distance,
+    spans::{Cause, distance},
 };
 use bytes::{Buf as _, BufMut as _};
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -21,15 +21,6 @@ use std::{ops::Range, sync::Arc};
 
 const VERSION_WITHOUT_DEAD_JOBS: u8 = 0;
 const VERSION: u8 = 1;
-
-/// Why a job is dead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// A member rejected it.
-    Rejected,
-    /// Its last allowed delivery ended without an accept.
-    DeliveryLimit,
-}
 
 /// The durable state of an unfinished record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,17 @@
 //! The unfinished records of one partition, as runs of consecutive offsets with the same state.
 
-use super::{Cause, Owner};
+use super::Owner;
 use cairn_base::{clock::Monotonic, ids::Offset};
 use std::ops::Range;
+
+/// Why a job is dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A member rejected it.
+    Rejected,
+    /// Its last allowed delivery ended without an accept.
+    DeliveryLimit,
+}
 
 /// When a delayed record becomes available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
