@@ -215,6 +215,9 @@ async fn upgrade(site: &mut Site) -> Result<()> {
     if site.brokers.level >= 4 {
         level_four::verify_link(site)?;
     }
+    if site.brokers.level >= 5 {
+        level_five::redrive(site).await?;
+    }
     site.source.kill_all()?;
     site.brokers.kill_all()
 }
@@ -236,6 +239,9 @@ async fn restore_bucket(level: u32) -> Result<()> {
     site.produce("events --batch-bytes 8192 --compression none", &lines(EVENTS..2 * EVENTS))?;
     site.wait_until_uploaded(2 * EVENTS, EVENTS + 1).await?;
     site.expect("events", &lines(0..2 * EVENTS)).await?;
+    if site.brokers.level >= 5 {
+        level_five::redrive(&site).await?;
+    }
     site.brokers.kill_all()
 }
 

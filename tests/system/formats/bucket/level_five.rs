@@ -41,3 +41,15 @@ pub(super) async fn check_stored_state(site: &Site) -> Result<()> {
     ensure!(queue["partitions"][0]["dead"] == 1, "{queue}");
     Ok(())
 }
+
+/// Retries the letters that the release wrote. Other readers of the input see no repeat.
+pub(super) async fn redrive(site: &Site) -> Result<()> {
+    site.run("queue redrive mailer --from-letters --yes")?;
+    let delivered = site.run("consume tasks --queue mailer --count 1")?;
+    ensure!(delivered == format!("{FAILED}\n"), "the queue delivered {delivered:?}");
+
+    site.run("function deploy picky --from tasks --to done --jq .")?;
+    site.run("function redrive picky")?;
+    site.expect("done", &format!("0\n2\n{FAILED}\n")).await?;
+    site.expect("tasks", &numbers(0..3)).await
+}
