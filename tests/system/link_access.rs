@@ -162,6 +162,26 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redrive_on_a_standby_compares_the_copied_letters_with_their_originals() -> Result<()> {
+    let clusters = Clusters::start()?;
+    clusters.admin("source", "topic create out")?;
+    clusters.admin("source", "function deploy f --from orders --to out --jq . --start end")?;
+    let letter = "--profile source produce f-dead-letters -H __dlq.errors.group=cairn-function-f \
+        -H __dlq.errors.topic=orders -H __dlq.errors.partition=0 -H __dlq.errors.offset=99";
+    clusters.run(letter, "1\n")?.expect_code(0)?;
+    let topics = "old orders out f-dead-letters --source-profile source";
+    let link = MirrorProcess::spawn(clusters.command(&format!("--profile target link run {topics}")))?;
+    link.wait_for("copying", 3).await?;
+    clusters.admin("target", &format!("link promote {topics} --no-fence --skip billing"))?;
+
+    let errors = clusters.run("--profile target function redrive f", "")?.expect_code(1)?.errors;
+    ensure!(errors.contains("1 dead letter could not be processed"), "{errors}");
+    clusters.admin("target", "function redrive f --trust-copies=all")?;
+    assert_eq!(clusters.admin("target", "consume out --from beginning --count 1")?, "1\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listed_acls_suffice_to_move_all() -> Result<()> {
     let clusters = Clusters::start()?;
     let _link = clusters.run_link("").await?;

@@ -2,7 +2,7 @@
 //! list the ACLs.
 
 use crate::{Access, Admin, AdmissionError, Context};
-use cairn_access::Operation;
+use cairn_access::{AclMode, Operation};
 use cairn_proto::v1::CompareWritersRequest;
 
 impl Admin {
@@ -19,10 +19,14 @@ impl Admin {
         let permissions = security.permissions(&context.principal);
         let state = security.state();
         let writers = security.writers(&state, &request.topic);
+        // The brokers do not know who wrote a link's copies on its source.
+        let has_unknown_writers = state.acl_mode == AclMode::Enforce
+            && self.base.image().topic_by_name(&request.topic).is_some_and(|topic| topic.link.is_some());
         let mut restricted = Vec::new();
         for (operation, topics) in [(Operation::Read, &request.reads), (Operation::Write, &request.writes)] {
             for topic in topics {
-                if permissions.allows(Access::topic(operation, topic)) && !writers.all_may(operation, topic) {
+                let writer_may_lack = has_unknown_writers || !writers.all_may(operation, topic);
+                if writer_may_lack && permissions.allows(Access::topic(operation, topic)) {
                     restricted.push(topic.clone());
                 }
             }
