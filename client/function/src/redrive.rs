@@ -269,7 +269,29 @@ impl Redrive {
                 }
             }
         }
-        Box::pin(self.commit(retries, partition, range.end)).await
+        Box::pin(self.commit(retries, partition, range.end)).await?;
+        Box::pin(self.pass_marker(partition, range.end)).await
+    }
+
+    /// Moves the position past this redrive's marker, if nothing else follows `end`. The next redrive would otherwise report a
+    /// deletion of the finished letters as a possible loss.
+    async fn pass_marker(&mut self, partition: u32, end: i64) -> Result<(), PoolError> {
+        let Some(writer) = self.writer.as_mut().filter(|writer| writer.has_marked(partition)) else {
+            return Ok(());
+        };
+        let admin = self.client.admin();
+        let topic = &self.summary.dead_letter_topic;
+        // Without an open transaction, the log has both the marker and its abort.
+        let after = end + 2;
+        let stable = admin.last_stable_offsets(topic, &[partition]).await?;
+        let latest = admin.list_offsets(topic, &[partition], OffsetAt::Latest).await?;
+        if stable.iter().chain(&latest).all(|found| found.offset == Some(after))
+            && let Some(offset) = self.position.get_mut(partition as usize)
+        {
+            *offset = after;
+            Box::pin(writer.commit(&mut [], |_| self.position.clone())).await?;
+        }
+        Ok(())
     }
 
     /// Commits `retries`, which are all due letters from the position in `partition` up to `end`.

@@ -162,6 +162,11 @@ async fn letters_do_not_expire_and_a_missing_position_repeats_none_without_conse
     assert_eq!(site.redrive("--all", 0)?, json!([2, 0, 0]));
     site.expect("out", [1, 2, 1, 2]).await?;
 
+    // The marker is no letter that a deletion could lose.
+    let group = admin.describe_group("cairn-function-f+in.redrive").await?;
+    let ends = admin.list_offsets("dead", &[0], cairn_client::OffsetAt::Latest).await?;
+    assert_eq!(Some(group.offsets[0].offset), ends[0].offset);
+
     // Without the retried letters, nothing can repeat.
     delete_position().await?;
     let last = site.read("dead", 2).await?[1].offset;

@@ -55,9 +55,13 @@ impl Writer {
         Ok((Self { producer, bookmark, letters: LETTERS_MAX, marked_partition: None }, stored))
     }
 
+    pub(super) fn has_marked(&self, partition: u32) -> bool {
+        self.marked_partition == Some(partition)
+    }
+
     /// Writes the [marker] to a partition, once. It stores `position` first, so that a marker without a position means a lost one.
     pub(super) async fn mark(&mut self, partition: u32, position: &[i64]) -> Result<(), PoolError> {
-        if self.marked_partition == Some(partition) {
+        if self.has_marked(partition) {
             return Ok(());
         }
         Box::pin(self.commit(&mut [], |_| position.to_vec())).await?;
