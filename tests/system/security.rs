@@ -125,6 +125,7 @@ impl Secured {
             "failed to authenticate",
             "TLS handshake failed",
             "Kafka connection closed",
+            "a queue gave up on records",
             "lines",
         ];
         let broker =
