@@ -20,6 +20,8 @@ use tokio::{
 };
 
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long a consumer of the target may receive nothing before the mirror starts over.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The clients, options and outputs of one mirror.
 pub(crate) struct Context {

@@ -3,11 +3,11 @@
 use crate::{
     Event, MirrorError, Problem, STATE_TOPIC_PREFIX,
     Side::{Source, Target},
-    context::{Context, millis, unix_time},
+    context::{Context, READ_TIMEOUT, millis, unix_time},
     entry::{Clusters, Entry, FORMAT, Identity, UNKNOWN_CLUSTER},
     error::{Interruption, OnSide as _},
     state::{Changes, State},
-    target::{READ_TIMEOUT, require_proved_end},
+    target::require_proved_end,
 };
 use cairn_client::{
     AdminError, Client, Lineage, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError,

@@ -4,7 +4,7 @@ use crate::{
     Event, Loss, LossCause, MirrorError,
     Side::{Source, Target},
     checkpoint::Checkpoint,
-    context::Context,
+    context::{Context, READ_TIMEOUT},
     entry::TopicState,
     error::{Interruption, OnSide as _},
     options::SCHEMAS_TOPIC,
@@ -19,12 +19,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
-    time::Duration,
 };
 use tokio::time::timeout;
-
-/// How long a consumer of the target may receive nothing before the mirror starts over.
-pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The route of each source topic that is being copied.
 pub(crate) type Routes = BTreeMap<Arc<str>, Route>;

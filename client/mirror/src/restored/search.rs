@@ -5,11 +5,10 @@
 
 use crate::{
     Side::{self, Source, Target},
-    context::Context,
+    context::{Context, READ_TIMEOUT},
     error::{Interruption, OnSide as _},
     origin::Route,
     state::PartitionKey,
-    target::READ_TIMEOUT,
 };
 use cairn_client::{ConsumedRecord, OffsetAt, StartAt};
 use std::ops::{ControlFlow, Range};
