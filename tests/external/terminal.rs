@@ -1,8 +1,12 @@
-//! Tests the confirmation of `cairn topic delete` and the output of `cairn consume` in a real pseudo-terminal, which util-linux's `script` provides.
+//! Tests the confirmations of `cairn topic delete` and `cairn link promote`, and the output of `cairn consume` in a real pseudo-terminal, which util-linux's `script` provides.
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
-use cairn_tests::command_line::{CommandLine, finish};
+use cairn_tests::{
+    command_line::{CommandLine, finish},
+    mirror::MirrorProcess,
+    waiting::eventually,
+};
 use std::{
     io::{Read as _, Write as _},
     time::Duration,
@@ -11,6 +15,8 @@ use tokio::task::{JoinSet, block_in_place};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PROMPT: &str = "[y/N] ";
+/// A progress bar is drawn again within this time.
+const READING_TIME: Duration = Duration::from_millis(300);
 
 /// Runs `cairn ARGS` in a terminal, and types `answer` if it prompts. Returns what the terminal showed.
 fn in_terminal(address: &str, args: &str, answer: &str, code: i32) -> Result<String> {
@@ -28,6 +34,7 @@ fn in_terminal(address: &str, args: &str, answer: &str, code: i32) -> Result<Str
                 while screen.read(&mut byte)? == 1 {
                     shown.extend(byte);
                     if shown.ends_with(PROMPT.as_bytes()) {
+                        std::thread::sleep(READING_TIME);
                         keyboard.write_all(answer.as_bytes())?;
                     }
                 }
@@ -105,5 +112,31 @@ async fn deleting_a_topic_in_use_needs_confirmation_in_a_terminal() -> Result<()
     let topics = admin.list_topics().await?.into_iter().filter(|topic| !topic.internal);
     let left: Vec<String> = topics.map(|topic| topic.name).collect();
     ensure!(left == ["mirrored"], "{left:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_that_cannot_fence_asks_and_keeps_its_question_visible() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let other_fixture = crate::fixture()?;
+    let source = block_in_place(|| fixture.small_broker().start())?;
+    let target = block_in_place(|| other_fixture.small_broker().start())?;
+    Client::connect(source.grpc_address()).await?.admin().create_topic(NewTopic::named("t")).await?;
+    let cairn = CommandLine::new(crate::programs::cairn(), target.grpc_address());
+    let _link =
+        MirrorProcess::spawn(cairn.command(["link", "run", "old", "t", "--source", source.grpc_address()]))?;
+    let promote = format!("link promote old t --source {}", source.grpc_address());
+    let is_linked = async || {
+        let dry_run = cairn.run(promote.split_whitespace().chain(["--no-fence", "--dry-run"]))?;
+        Ok(dry_run.expect_code(0).ok())
+    };
+    eventually("the link has the topic", is_linked).await?;
+
+    let shown = in_terminal(target.grpc_address(), &promote, "n\n", 1)?;
+    ensure!(shown.contains("its producers? [y/N] n") && shown.contains("--no-fence"), "{shown:?}");
+    let shown = in_terminal(target.grpc_address(), &format!("{promote} --fence"), "y\n", 1)?;
+    ensure!(!shown.contains(PROMPT), "{shown:?}");
+    let shown = in_terminal(target.grpc_address(), &promote, "y\n", 0)?;
+    ensure!(shown.contains("promoted"), "{shown:?}");
     Ok(())
 }

@@ -55,18 +55,24 @@ pub(super) async fn promote(args: &PromoteArgs, clusters: &Clusters, output: Out
     }
     let source = Box::pin(clusters.connect_source()).await?;
     let may_ask = !args.fence && !args.dry_run && prompt::is_interactive();
-    let command = async |link: &Link| {
-        let result = Box::pin(link.promote(&source, &options)).await;
-        if let Err(error @ LinkError::Unfenceable(_)) = &result
-            && may_ask
-            && prompt::confirm(unfenced_question(error)).await
-        {
-            return Box::pin(link.promote(&source, &PromoteOptions { fences: false, ..options.clone() }))
-                .await;
+    let mut question = None;
+    let promote = async |link: &Link| {
+        let result = link.promote(&source, &options).await;
+        if let Err(error @ LinkError::Unfenceable(_)) = &result {
+            question = Some(unfenced_question(error));
         }
         result
     };
-    perform(&args.name, clusters, output, command).await
+    let result = perform(&args.name, clusters, output, promote).await;
+    // Only now is the progress bar gone, which would overwrite the question.
+    if let Some(question) = question.filter(|_| may_ask)
+        && prompt::confirm(question).await
+    {
+        let options = PromoteOptions { fences: false, ..options };
+        let promote = async |link: &Link| link.promote(&source, &options).await;
+        return perform(&args.name, clusters, output, promote).await;
+    }
+    result
 }
 
 fn unfenced_question(error: &LinkError) -> String {
