@@ -39,9 +39,11 @@ async fn every_interface_shows_the_offset_and_no_lag() -> Result<()> {
     })
     .await?;
     ensure!(!metrics.contains("cairn_group_lag_records{"), "{metrics}");
-    Doctor::new(cairn.clone()).finds("offset-beyond-end", "billing").await?;
 
-    run("group reset-offsets billing --all-topics --to latest")?;
+    let doctor = Doctor::new(cairn.clone());
+    doctor.finds("offset-beyond-end", "billing").await?;
+    let reset = async { run("group reset-offsets billing --all-topics --to latest").map(drop) };
+    doctor.resolve("offset-beyond-end", reset).await?;
     ensure!(run("group describe billing")?.ends_with("\ncaught up\n"));
     block_in_place(|| stop_cleanly(broker))
 }
