@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, DecompressLimit, Record};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// What an offset holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub(super) struct Log {
     pub(super) start: Offset,
     pub(super) end: Offset,
     entries: BTreeMap<Offset, Entry>,
-    values: BTreeSet<Option<Bytes>>,
+    /// The checksum of the first batch that held each value.
+    values: BTreeMap<Option<Bytes>, u32>,
 }
 
 pub(super) fn records(batch: &Batch) -> Result<Vec<Record>> {
@@ -53,8 +54,12 @@ impl Log {
         } else {
             let kind = if header.is_transactional() { undecided } else { Kind::Committed };
             for Record { offset, key, value, .. } in records(batch)? {
-                // The producers send each value once.
-                ensure!(self.values.insert(value.clone()), "Q11: {value:?} is appended again at {offset}");
+                // The producers send each value once, but the network can repeat a whole batch that has no producer id.
+                let first = self.values.insert(value.clone(), header.crc);
+                ensure!(
+                    first.is_none_or(|crc| crc == header.crc && !header.is_transactional()),
+                    "Q11: {value:?} is appended again at {offset}"
+                );
                 self.entries.insert(Offset(offset), Entry { kind, key, value });
             }
         }
