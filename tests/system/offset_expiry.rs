@@ -26,7 +26,7 @@ async fn idle_group_is_deleted_only_after_its_records() -> Result<()> {
         for _ in 0..4 {
             producer.send_and_wait(Record::to("t").partition(partition).value("v")).await?;
         }
-        let line = format!("topic delete-records t -p {partition} --before 2 --yes");
+        let line = format!("topic delete-records t -p {partition} --before 2");
         block_in_place(|| fixture.cairn(cluster.broker(1)?).run(line.split(' ')))?.expect_code(0)?;
     }
     // The last of these groups expires last.

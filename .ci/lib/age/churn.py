@@ -35,7 +35,7 @@ class Churn:
         # A group is deleted only once the log starts after its offset.
         cluster.admin("topic create purged --partitions=1 --replicas=3")
         call_http("topics/purged/records", {"records": [{}]})
-        cluster.admin("topic purge purged --yes")
+        cluster.admin("topic purge purged")
         cluster.admin("topic create ledger --partitions=1 --replicas=3 --config=retention.ms=-1 --config=segment.ms=100000000000")
         wire.complete(wire.find_coordinator(of_transactions=kind) for kind in (False, True))
 
