@@ -148,9 +148,7 @@ impl From<ConsumeError> for Failure {
                 let options = format!("--partition {partition} --from {damaged_to}");
                 let next = format!("cairn consume {}", operand_with(topic, &options));
                 Failure::failed(format!("{range} of '{topic}' are corrupt on the broker's disk: {reason}"))
-                    .advise(format!(
-                        "if another replica's broker is down, start it to restore the records; otherwise skip them with: {next}"
-                    ))
+                    .advise(format!("no assigned replica has them; skip them with: {next}"))
                     .detail("partition", *partition)
                     .detail("damaged_from", *damaged_from)
                     .detail("damaged_to", *damaged_to)
