@@ -10,7 +10,7 @@ use cairn_proto::kafka::{
     heartbeat::HeartbeatRequest,
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponseMember},
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-    offset_fetch::OffsetFetchRequest,
+    offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
 use cairn_tests::cluster::Cluster;
@@ -199,5 +199,29 @@ async fn kafka_group_continues_after_its_coordinator_is_killed() -> Result<()> {
     let committed = committed_offsets(&cluster).await?;
     ensure!(committed == [(0, 4), (1, 6)], "{committed:?}");
     client.close().await;
+    Ok(())
+}
+
+/// librdkafka repeats a fetch of offsets only for the code on its partitions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stable_offset_fetch_at_another_broker_is_retriable_for_each_partition() -> Result<()> {
+    let fixture = fixture()?;
+    let cluster = start_three(&fixture)?;
+    create_replicated(&cluster.client().await?, TOPIC, 1).await?;
+    for (require_stable, expected) in
+        [(true, ErrorCode::UNSTABLE_OFFSET_COMMIT), (false, ErrorCode::NOT_COORDINATOR)]
+    {
+        let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
+        let request =
+            OffsetFetchRequest { group_id: GROUP.into(), topics, require_stable, ..Default::default() };
+        let code = eventually("a broker that is not the coordinator", async || {
+            let other = coordinator(&cluster).await? % 3 + 1;
+            let response = connect(&cluster, usize::from(other)).await?.call(7, &request).await?;
+            let is_redirected = response.error_code == ErrorCode::NOT_COORDINATOR;
+            Ok(is_redirected.then(|| response.topics[0].partitions[0].error_code))
+        })
+        .await?;
+        assert_eq!(code, expected);
+    }
     Ok(())
 }

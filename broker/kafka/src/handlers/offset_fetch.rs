@@ -168,7 +168,7 @@ async fn fetch_group(
         let error_code = if error_code.is_none() && denied.contains(&topic.name) {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
         } else {
-            error_code
+            partition_error(error_code, is_stable)
         };
         let encode = |index: i32| partition(&found, (topic.name.clone(), index), error_code);
         let partitions = topic.partition_indexes.iter().map(|index| encode(*index)).collect();
@@ -202,6 +202,18 @@ async fn look_up(
         // Some clients treat the first code as fatal. On the second they look up the coordinator again.
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (StableOffsets::default(), ErrorCode::NOT_COORDINATOR),
         Err(error_code) => (StableOffsets::default(), error_code),
+    }
+}
+
+/// Returns the code that each partition gets for its group's error.
+///
+/// After `NOT_COORDINATOR`, librdkafka looks up the coordinator but does not repeat the request, and never reads the partition.
+/// It does repeat a request with an unstable partition.
+fn partition_error(group_error: ErrorCode, is_stable: bool) -> ErrorCode {
+    if is_stable && group_error == ErrorCode::NOT_COORDINATOR {
+        ErrorCode::UNSTABLE_OFFSET_COMMIT
+    } else {
+        group_error
     }
 }
 

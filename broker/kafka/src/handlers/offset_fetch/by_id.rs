@@ -1,6 +1,6 @@
 //! `OffsetFetch` from version 10 on, which identifies topics by id.
 
-use super::{Call, READY_TIMEOUT_MS, look_up, partition, topics_of};
+use super::{Call, READY_TIMEOUT_MS, look_up, partition, partition_error, topics_of};
 use crate::names::TopicKey;
 use cairn_access::Operation;
 use cairn_coordinator::{StableOffsets, groups::MemberRef};
@@ -85,7 +85,7 @@ async fn fetch_group(
     let nothing = StableOffsets::default();
     let topics = requested.into_iter().map(|(topic_id, (name, indexes))| {
         let (offsets, name, code) = match name {
-            _ if !error_code.is_none() => (&nothing, String::new(), error_code),
+            _ if !error_code.is_none() => (&nothing, String::new(), partition_error(error_code, is_stable)),
             Ok(name) if id_of(&name) == Some(topic_id) => (&found, name, ErrorCode::NONE),
             other => (&nothing, String::new(), other.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_ID)),
         };
