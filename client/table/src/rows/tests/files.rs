@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_client::{ConsumedRecord, Header};
 use parquet::file::reader::{FileReader, SerializedFileReader};
-use serde_json::{Value, json};
+use serde_json::json;
 
 fn header(key: &'static [u8], value: Option<&'static [u8]>) -> Header {
     Header { key: Bytes::from_static(key), value: value.map(Bytes::from_static) }
@@ -124,7 +124,7 @@ fn row_group_makes_types_final_and_a_later_column_starts_a_file() {
     let layout: Vec<_> = finished.files.iter().map(|file| (file.rows, file.split_offsets.len())).collect();
     assert_eq!(layout, [(2, 2), (2, 1)]);
     assert_eq!(finished.misfits, 2);
-    assert_eq!(table.columns(), ["a: double", "b: boolean"]);
+    assert_eq!(table.columns(), ["a: double", "a__long: long", "b: boolean"]);
     let stored = super::read(&finished.files[0]).remove(1).into_columns().remove(5).1;
     assert!(stored == parquet::record::Field::Bytes(huge.into()));
 }
@@ -140,7 +140,7 @@ fn changes_of_another_engine_are_kept_and_ids_are_not_reused() {
     table.last_id = 20;
     assert_eq!(table.commit(&[r#"{"a":"x"}"#]), [json!({"a": "x"})]);
     assert_eq!(["theirs", "_offset", "a"].map(|name| table.schema.field(name).unwrap().id), [12, 21, 22]);
-    assert!(matches!(table.commit(&[r#"{"theirs":{}}"#])[0]["_error"], Value::String(_)));
+    assert_eq!(table.commit(&[r#"{"theirs":{}}"#]), [json!({"theirs__string": "{}"})]);
 }
 
 #[test]
