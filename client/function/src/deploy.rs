@@ -159,13 +159,18 @@ impl Deployment {
     /// # Errors
     /// [`PoolError::StartRequired`], or the error of a lookup.
     pub async fn check_start(&self, client: &Client, now_ms: i64) -> Result<(), PoolError> {
-        let admin = client.admin();
-        let group = cairn_pool::group(&self.pool, &self.name);
-        if self.start.is_none() && committed_partitions(&admin, &group, &self.spec.input).await?.is_none() {
-            let input = admin.describe_topic(&self.spec.input).await?;
-            start::resolve(&admin, &input.summary, None, now_ms).await?;
+        if self.start.is_some() {
+            return Ok(());
         }
-        Ok(())
+        let admin = client.admin();
+        let input = admin.describe_topic(&self.spec.input).await?;
+        let resolved = start::resolve(&admin, &input.summary, None, now_ms).await;
+        // The group comes last, because a cluster's first lookup of a group creates the offsets topic.
+        let group = cairn_pool::group(&self.pool, &self.name);
+        if resolved.is_err() && committed_partitions(&admin, &group, &self.spec.input).await?.is_some() {
+            return Ok(());
+        }
+        resolved.map(drop)
     }
 
     async fn attempt(
