@@ -117,6 +117,9 @@ impl Fixture {
     fn assert_erased(&self, store: Store) {
         self.run(&store, MINUTE);
         assert_eq!(self.holders(), Vec::<String>::new());
+        // A sync marker follows the last frame after a few milliseconds.
+        self.clock.advance(Duration::from_secs(1));
+        while store.step() {}
         let written = self.writes.bytes.load(Ordering::Relaxed);
         self.clock.advance(10 * MINUTE);
         self.run(&store, MINUTE);

@@ -136,14 +136,25 @@ proptest! {
         let batches = lay_out(&shapes);
         let kept = kept.min(batches.len());
         let end = batches[..kept].last().map_or(0, |batch| batch.position + batch.bytes);
-        let mut index = indexed(&batches);
-        let from = index.truncate(end);
-        for batch in batches[..kept].iter().filter(|batch| batch.position >= from) {
+        // Each batch keeps only its first offset, so the longer ones leave gaps.
+        let record = |index: &mut Index, batch: &BatchInfo| {
             index.record(Offset(batch.offset), batch.position, batch.timestamp_ms, 7);
-        }
-        let mut expected = indexed(&batches[..kept]);
+            index.record_offsets(batch.position, Offset(batch.offset), Offset(batch.offset + 1));
+        };
+        let mut index = Index::new(BASE, INTERVAL);
+        batches.iter().for_each(|batch| record(&mut index, batch));
+        let from = index.truncate(end);
+        batches[..kept].iter().filter(|batch| batch.position >= from).for_each(|batch| record(&mut index, batch));
+        let mut expected = Index::new(BASE, INTERVAL);
+        batches[..kept].iter().for_each(|batch| record(&mut expected, batch));
         expected.last_append_ms = index.last_append_ms;
-        prop_assert_eq!(index, expected);
+        // In memory, checksums of 0 at the last entries may or may not be stored.
+        let encoded = |index: &Index| {
+            let mut bytes = index.encode_file(end);
+            index.encode_gaps(0, &mut bytes);
+            bytes
+        };
+        prop_assert_eq!(encoded(&index), encoded(&expected));
     }
 
     #[test]
