@@ -25,6 +25,8 @@ async fn start(fixture: &Fixture) -> Result<(Cluster, Client)> {
         .argument("--scrub-bytes-per-second", "0");
     options.expected_warnings.push("damaged batches are quarantined".into());
     let cluster = Cluster::start(fixture, &options)?;
+    // Otherwise the controller would give the offsets topic its third replica again.
+    run(&cluster, "cluster drain 3").await?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
     let producer = client.producer().build().await?;

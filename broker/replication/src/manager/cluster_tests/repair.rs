@@ -131,29 +131,35 @@ fn follower_repaired_before_the_metadata_knows_counts_again() {
     assert_eq!(base_offset(&response), 1);
 }
 
-/// Three replicas with a segment for each batch. The followers stop before offset `stop_at` of six, and the leader then finds
+/// Three replicas with a segment for each batch. The followers miss the last three of six and stop, and the leader finds
 /// that the given segments are corrupt.
-fn corrupt_leader_with_stopped_followers(
-    stop_at: i64,
-    segments: &[&str],
-) -> (Cluster, TopicPartition, Vec<u32>) {
+fn corrupt_leader_with_stopped_followers(segments: &[&str]) -> (Cluster, TopicPartition, Vec<u32>) {
     let mut cluster = Cluster::start(3);
     let brokers = cluster.state.brokers.iter().map(|(id, record)| (*id, record.epoch)).collect();
     cluster.propose(Command::RaiseLevel { level: FeatureLevel::LATEST, brokers }).expect("raised");
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "1"), ("segment.ms", "1")]);
     let leader = cluster.leader(partition);
     let followers = cluster.followers(partition);
-    for offset in 0..6 {
-        for follower in followers.iter().filter(|_| offset == stop_at) {
+    let stop_followers = |cluster: &mut Cluster| {
+        for follower in &followers {
             cluster.member(*follower).replicas.close().expect("closed");
             cluster.kill(*follower);
             cluster.fence(*follower);
+        }
+    };
+    for offset in 0..6 {
+        if offset == 3 {
+            stop_followers(&mut cluster);
         }
         let response = cluster.produce(partition, Acks::All, batch(&["a"]));
         cluster.advance_time(Duration::from_millis(200));
         assert_eq!(base_offset(&response), offset);
     }
     segments.iter().for_each(|segment| cluster.damage_files(leader, partition, segment));
+    // The restarted leader is elected only after a comparison with the other logs. They then copy as far as they can.
+    followers.iter().for_each(|follower| cluster.boot(*follower));
+    cluster.advance_time(Duration::from_secs(1));
+    stop_followers(&mut cluster);
     for offset in 0..6 {
         drop(cluster.read(leader, partition, offset));
     }
@@ -164,7 +170,7 @@ fn corrupt_leader_with_stopped_followers(
 
 #[test]
 fn corruption_is_final_only_once_every_replica_has_shown_that_it_lacks_the_records() {
-    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(3, &["01.log", "04.log"]);
+    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(&["01.log", "04.log"]);
     let leader = cluster.leader(partition);
     for follower in followers {
         assert!(matches!(cluster.read(leader, partition, 4), Err(FetchError::Repairing { .. })));
@@ -189,7 +195,7 @@ fn reassign(cluster: &mut Cluster, partition: TopicPartition, brokers: &[u32]) {
 
 #[test]
 fn reassignment_to_the_corrupt_leader_alone_ends_the_wait_and_deletes_no_intact_copy() {
-    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(3, &["01.log"]);
+    let (mut cluster, partition, followers) = corrupt_leader_with_stopped_followers(&["01.log"]);
     let leader = cluster.leader(partition);
     assert!(matches!(cluster.read(leader, partition, 1), Err(FetchError::Repairing { .. })));
     reassign(&mut cluster, partition, &[leader]);
@@ -204,6 +210,7 @@ fn reassignment_to_the_corrupt_leader_alone_ends_the_wait_and_deletes_no_intact_
     cluster.advance_time(Duration::from_secs(1));
     assert!(!cluster.member(leader).replicas.repair(&cluster.state, &DirectSource(&cluster)));
     cluster.apply_images();
-    assert!(cluster.read(leader, partition, 1).is_ok());
+    cluster.advance_time(Duration::from_secs(1));
+    assert!(cluster.read(cluster.leader(partition), partition, 1).is_ok());
     assert!(!has_log(&cluster, followers[1]), "no record depends on that log any more");
 }
