@@ -19,11 +19,7 @@ impl Truncations {
         self.checked.lock().get(key).copied().unwrap_or(Some(0)) != Some(loss_events)
     }
 
-    /// Returns whether a write has shown a truncation since the last successful check.
-    pub(crate) fn is_suspect(&self, key: &PartitionKey) -> bool {
-        self.checked.lock().get(key) == Some(&None)
-    }
-
+    /// Records that a write has shown a truncation.
     pub(crate) fn suspect(&self, key: &PartitionKey) {
         self.checked.lock().insert(key.clone(), None);
     }

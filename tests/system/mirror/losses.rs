@@ -172,6 +172,33 @@ async fn records_that_the_target_lost_are_copied_again_although_aborted_ones_hav
     expect_numbers(&target, &[0..100, 100..200]).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_whose_marker_the_target_lost_are_copied_again() -> Result<()> {
+    let source = Site::start(1).await?;
+    let mut target = Site::start(3).await?;
+    source.client.admin().create_topic(NewTopic::named("t")).await?;
+    let (leader, follower) = create_replicated(&target).await?;
+    write(&source.client, "t", 0..100, 10).await?;
+    let mut mirror = MirrorProcess::start(
+        crate::programs::cairn(),
+        &source.cluster.addresses(),
+        &target.cluster.addresses(),
+        "t --commit-interval 5s",
+    )?;
+    let admin = target.client.admin();
+    let is_replicated = async || {
+        Ok(admin.list_offsets("t", &[0], OffsetAt::Latest).await?[0].offset.filter(|end| *end >= 100))
+    };
+    eventually("both replicas have the uncommitted copies", is_replicated).await?;
+    target.cluster.kill(follower)?;
+    expect_numbers(&target, std::slice::from_ref(&(0..100))).await?;
+    mirror.kill()?;
+    elect_unclean(&mut target, leader, follower).await?;
+    write(&source.client, "t", 100..110, 10).await?;
+    source.copy_to(&target, "t", 0).await?;
+    expect_numbers(&target, &[0..100, 100..110]).await
+}
+
 /// Copies 200 records to a target that then loses the second half, and gets `aborted` other records.
 async fn lose_copies(aborted: Option<u64>) -> Result<(Site, Site)> {
     let source = Site::start(1).await?;

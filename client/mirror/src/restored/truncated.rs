@@ -108,14 +108,11 @@ async fn step_back(
     let end = search.look_up(Target, OffsetAt::Latest).await?.unwrap_or(0);
     let stable = context.target.admin().last_stable_offsets(topic, &[key.1]).await.on(Target)?;
     let stable = stable.first().and_then(|found| found.offset).unwrap_or(0);
-    if stable < copied_end && copied_end <= end {
-        // Only the marker of the last copy is missing, and the next commit writes one.
-        if copied_end == end && !context.truncations.is_suspect(key) {
-            return Ok(None);
-        }
+    // The target may have lost the marker of committed copies. It then usually aborts them, so wait for their outcome.
+    if stable < copied_end.min(end) {
         return Err(Interruption::Retry(format!(
             "target: {topic}/{} may have lost copies, and the open transaction at offset {stable} hides which; \
-             `cairn transaction list` shows it",
+             the copy continues when it has ended",
             key.1
         )));
     }
