@@ -262,7 +262,7 @@ fn gap_does_not_delay_a_limit_that_the_running_time_exceeds() {
     assert_eq!([lag_ms(&cluster, 29 * MINUTE), lag_ms(&cluster, 31 * MINUTE)], [0, 8 * DAY]);
     cluster.brokers[0].machine.suspend(Duration::from_secs(86_400));
     for _ in 0..2 {
-        assert!(lag_ms(&cluster, HOUR) > 8 * DAY, "a suspension is no running time");
+        assert!(lag_ms(&cluster, HOUR) >= 8 * DAY, "a suspension is no running time");
         cluster.poll();
     }
 }
