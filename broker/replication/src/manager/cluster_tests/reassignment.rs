@@ -72,6 +72,22 @@ fn replica_added_while_leaderless_is_not_reported_lost() {
 }
 
 #[test]
+fn added_replica_of_an_empty_partition_has_a_durable_log_when_it_joins_the_isr() {
+    let mut cluster = Cluster::start(2);
+    let partition = cluster.create(5, 1, &[]);
+    let only = cluster.leader(partition);
+    let new = 3 - only;
+    // Give the new broker a later log, so that this one needs no confirmation in the metadata.
+    cluster.create(6, 2, &[]);
+    cluster.hung.insert(new);
+    reassign(&mut cluster, partition, &[only, new]);
+    assert_eq!(cluster.record(partition).isr.len(), 2);
+    cluster.kill(new);
+    cluster.start_fenced(new);
+    assert!(logs(&cluster, new).contains(&cluster.record(partition).log));
+}
+
+#[test]
 fn replica_on_a_lost_disk_is_replicated_again() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
