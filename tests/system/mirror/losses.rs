@@ -179,7 +179,7 @@ async fn records_whose_marker_the_target_lost_are_copied_again() -> Result<()> {
     source.client.admin().create_topic(NewTopic::named("t")).await?;
     let (leader, follower) = create_replicated(&target).await?;
     write(&source.client, "t", 0..100, 10).await?;
-    let mut mirror = MirrorProcess::start(
+    let mirror = MirrorProcess::start(
         crate::programs::cairn(),
         &source.cluster.addresses(),
         &target.cluster.addresses(),
