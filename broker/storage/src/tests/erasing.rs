@@ -157,7 +157,8 @@ fn deleted_log_is_erased_and_maintenance_then_stops() {
 
 #[test]
 fn expired_and_truncated_records_are_erased() {
-    let removals: [fn(&Log) -> Result<(), TruncateError>; 2] =
+    type Removal = fn(&Log) -> Result<(), TruncateError>;
+    let removals: [Removal; 2] =
         [|log| log.advance_start(log.end(), DeletionCause::Retention), |log| log.truncate(Offset::ZERO)];
     for remove in removals {
         let fixture = Fixture::new();
