@@ -56,14 +56,18 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             replica.broker
         );
         if start.get() == 0 && !view.oracle.has_transactions {
-            check_producers(replica, &found)
+            // A repair may copy from a replica that has later batches of a producer, and has compacted the earlier ones away.
+            let committed = view.oracle.committed.range(..end.get()).map(|(_, header)| *header);
+            let compacted: Vec<_> = committed.filter(|_| view.oracle.is_compacted).collect();
+            check_producers(replica, &found, &compacted)
         } else {
             Ok(())
         }
     })
 }
 
-fn check_producers(replica: &Replica, headers: &[BatchHeader]) -> Result<()> {
+/// The state of each producer must be that of its last batch in `headers`, or of a later one in `compacted`.
+fn check_producers(replica: &Replica, headers: &[BatchHeader], compacted: &[BatchHeader]) -> Result<()> {
     let mut expected = BTreeMap::new();
     let has_state = |producer_id: i64| producer_id >= 0 && !ProducerId(producer_id).is_foreign();
     for header in headers.iter().filter(|header| has_state(header.producer_id)) {
@@ -75,6 +79,15 @@ fn check_producers(replica: &Replica, headers: &[BatchHeader]) -> Result<()> {
         .iter()
         .map(|producer| (producer.producer_id, (producer.epoch, producer.last_sequence)))
         .collect();
+    for header in compacted {
+        let state = (header.producer_epoch, Some(header.last_sequence()));
+        let is_later = |kept: &BatchHeader| {
+            kept.producer_id == header.producer_id && kept.base_offset > header.base_offset
+        };
+        if known.get(&header.producer_id) == Some(&state) && !headers.iter().any(is_later) {
+            expected.insert(header.producer_id, state);
+        }
+    }
     ensure!(
         known == expected,
         "b{} knows the producers {known:?}, its log says {expected:?}",
