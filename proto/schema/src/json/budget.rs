@@ -44,7 +44,6 @@ impl<'a> Budget<'a> {
         if !self.spend(if self.depth < MAX_RECURSION { 1 } else { usize::MAX }) {
             return false;
         }
-        // Rust 1.95 drops this addition from optimized builds if it is written with `usize::from(bool)`.
         self.depth += 1;
         true
     }
