@@ -148,12 +148,13 @@ share_root() {
 # python_packages NAME REQUIREMENT...: installs Python packages into $tools/NAME, and sets $python to its interpreter.
 python_packages() {
   python=$tools/$1/bin/python
-  install_once "$1" create_venv "$tools/$1" "${@:2}"
+  install_once "$1" create_venv "python$(<.python-version)" "$tools/$1" "${@:2}"
 }
 
+# create_venv INTERPRETER DIRECTORY REQUIREMENT...
 create_venv() {
-  python3 -m venv "$1"
-  "$python" -m pip install --quiet --disable-pip-version-check --no-compile "${@:2}"
+  "$1" -m venv "$2"
+  "$python" -m pip install --quiet --disable-pip-version-check --no-compile "${@:3}"
 }
 
 # conda_packages NAME PACKAGE...: installs packages from conda-forge into $tools/NAME, and adds their programs to PATH.

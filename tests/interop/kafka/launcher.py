@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs Apache Kafka and its tools on loopback, for the tests and benchmarks that compare Cairn with it.
 
-It needs Java 17 and Maven, and downloads the jars to TOOLS_DIR (target/tools). KAFKA_PEER_DIR names the directory for one
+It needs Java 25 and Maven, and downloads the jars to TOOLS_DIR (target/tools). KAFKA_PEER_DIR names the directory for one
 cluster's data (target/kafka). Broker N keeps its settings, its process id and its output in run/N there.
 
 KAFKA_PEER_VERSION is 4.4 by default. With 2.8, the cluster also has one ZooKeeper server, whose number is 0.

@@ -10,12 +10,14 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.utils.AppInfoParser;
 
 /** Replaces {@code ../src/VersionSpecific.java} for version 2.2 of the client. */
 final class VersionSpecific {
     private static final String CLASSIC_ONLY = "it implements only the classic group protocol";
 
     static final String CLIENT = "Java 2.2";
+    static final String VERSION = AppInfoParser.getVersion();
     static final Map<String, String> CANNOT = Map.of(
         "KIP-848: consume in a group", CLASSIC_ONLY,
         "KIP-848: subscribe by pattern", CLASSIC_ONLY,

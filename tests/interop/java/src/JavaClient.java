@@ -31,7 +31,6 @@ import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
-import org.apache.kafka.common.utils.AppInfoParser;
 
 /** The adapter of Kafka's Java client, for both tested versions. It contains no expectations. */
 final class JavaClient {
@@ -91,7 +90,7 @@ final class JavaClient {
 
     private static void about() throws IOException {
         say(Map.of(
-            "client", VersionSpecific.CLIENT, "version", AppInfoParser.getVersion(), "language", "Java",
+            "client", VersionSpecific.CLIENT, "version", VersionSpecific.VERSION, "language", "Java",
             "cannot", VersionSpecific.CANNOT, "acknowledgements", VersionSpecific.ACKNOWLEDGEMENTS));
     }
 

@@ -14,10 +14,12 @@ import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.utils.internals.AppInfoParser;
 
 /** The adapter's calls that need the current client. {@code ../2.2/VersionSpecific.java} replaces this file for version 2.2. */
 final class VersionSpecific {
     static final String CLIENT = "Kafka's Java client";
+    static final String VERSION = AppInfoParser.getVersion();
     static final Map<String, String> CANNOT = Map.of();
     static final List<String> ACKNOWLEDGEMENTS = List.of("accept", "release", "reject", "renew");
 
