@@ -11,7 +11,7 @@ use cairn_broker::{
 };
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions, DecompressLimit};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::{
     path::Path,
     sync::{

@@ -3,7 +3,7 @@
 
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions, Compression, DecompressLimit, HEADER_BYTES};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::hint::black_box;
 
 const RECORD_BYTES: usize = 1024;

@@ -5,6 +5,8 @@
 pub mod raw_disk;
 
 pub use cairn_tests::{figures, process_usage};
+// Only the benchmarks use it. Cargo.toml says why it is no dev-dependency.
+use criterion as _;
 
 /// Returns the program `name` in the directory `CAIRN_BIN`, or else `built`, which Cargo built with the benchmark.
 pub fn program(name: &str, built: &str) -> String {

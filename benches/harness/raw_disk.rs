@@ -3,7 +3,7 @@
 
 use anyhow::Context as _;
 use cairn_broker::disk::{AlignedBuffer, Caching, DiskFile, OpenMode, OsDisk};
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::{
     path::Path,
     sync::Arc,

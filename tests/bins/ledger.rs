@@ -40,7 +40,6 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a tool for people")]
 fn print_status(text: &str) {
     eprintln!("{text}");
 }

@@ -99,10 +99,7 @@ impl Doctor {
         let is_expected = |first: &Value| first["id"] == id && first["brokers"] == Value::from(brokers);
         let findings = self.wait_for(id, |findings| findings.first().is_some_and(is_expected)).await?;
         let summary = findings.first().and_then(|first| first["summary"].as_str()).unwrap_or_default();
-        #[expect(clippy::print_stdout, reason = "the time to detection is the test's result")]
-        {
-            println!("detected {id} after {:.1} s: {summary}", started.elapsed().as_secs_f64());
-        }
+        println!("detected {id} after {:.1} s: {summary}", started.elapsed().as_secs_f64());
         Ok(findings)
     }
 

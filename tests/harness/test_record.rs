@@ -55,7 +55,6 @@ pub(crate) struct TestRecord {
 
 impl TestRecord {
     /// Starts the record. Call it on the test's own thread.
-    #[expect(clippy::print_stdout, reason = "the test runner captures only the output of the print macros")]
     pub(crate) fn start(test: &str) -> Self {
         let logs = RUN_DIRECTORY.join(test.replace("::", "."));
         println!("the brokers' logs are in {}", logs.display());

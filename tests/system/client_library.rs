@@ -11,7 +11,7 @@ use cairn_client::{
 };
 use cairn_sim::seed;
 use cairn_tests::fixture::stop_cleanly;
-use rand::RngCore as _;
+use rand::Rng as _;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 

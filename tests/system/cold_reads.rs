@@ -16,7 +16,7 @@ use cairn_broker::{
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_proto::record::{Batch, BatchOptions, DecompressLimit};
 use cairn_tests::{fixture::stop_cleanly, http::Http, tree, wire};
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::{
     fs::File,
     path::{Path, PathBuf},

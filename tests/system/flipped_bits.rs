@@ -12,7 +12,7 @@ use cairn_tests::{
     process::BrokerProcess,
     tree,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
 use std::{

@@ -9,7 +9,7 @@ use cairn_cli::{
 use cairn_client::Client;
 use cairn_sim::seed;
 use cairn_tests::fixture::{check_history, stop_cleanly};
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::{thread::sleep, time::Duration};
 
 const CYCLES: usize = 50;

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use cairn_sim::seed;
 use cairn_tests::{command_line::finish, fixture::stop_cleanly, process::BrokerCommand};
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::{
     fs::{self, File},
     io::{BufWriter, Read as _, Write as _},

@@ -2,7 +2,6 @@
 
 use crate::service::Broker;
 use std::{
-    convert::Infallible,
     ffi::{OsStr, OsString},
     io,
     os::{
@@ -32,7 +31,7 @@ impl ServiceManager {
     }
 
     /// Reports the progress of catching up, and `READY=1` once `/readyz` would succeed. Never returns.
-    pub(super) async fn report_readiness(&self, broker: Broker) -> Infallible {
+    pub(super) async fn report_readiness(&self, broker: Broker) -> ! {
         while self.socket.is_some() {
             match broker.reports().not_ready_reason().await {
                 Some(reason) => drop(self.try_notify(&format!("STATUS={}", reason.replace('\n', " ")))),

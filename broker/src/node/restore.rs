@@ -28,7 +28,7 @@ pub(super) async fn wait(
         {
             tracing::warn!("{problem}");
         }
-        std::future::pending::<std::convert::Infallible>().await
+        std::future::pending::<!>().await
     };
     tokio::select! {
         restored = broker.admin().restore_at_startup(request) => restored.map_err(failed),

@@ -36,7 +36,7 @@ use cairn_service::{
 };
 use cairn_telemetry::metrics::Metrics;
 use futures_util::future::BoxFuture;
-use std::{convert::Infallible, mem::take, sync::Arc, time::Duration};
+use std::{mem::take, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -395,7 +395,7 @@ async fn serve_status_while_waiting(
     broker: WaitingBroker,
     options: GrpcOptions,
     metrics: &Metrics,
-) -> Infallible {
+) -> ! {
     if !listeners.is_empty() {
         tokio::time::sleep(registration::WAIT_LOG_INTERVAL).await;
         broker.await_quorum_loss().await;

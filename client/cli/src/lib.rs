@@ -32,14 +32,12 @@ use support::{
 use tokio::task::JoinSet;
 
 /// Parses the process's arguments, runs the command and returns its exit code.
-#[must_use]
 pub fn run() -> ExitCode {
     run_with_threshold(None)
 }
 
 /// Like [`run`], for tests: `long_transaction_ms` replaces the age from which the doctor reports a transaction.
 #[doc(hidden)]
-#[must_use]
 pub fn run_with_threshold(long_transaction_ms: Option<u64>) -> ExitCode {
     cairn_sandbox::serve_if_child();
     let mut line = match CommandLine::from_process() {

@@ -59,7 +59,7 @@ use cairn_client::Client;
 use cairn_sandbox::Launcher;
 use definitions::Definitions;
 use function::Shared;
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinSet,
@@ -125,7 +125,7 @@ async fn supervise(
     shared: &Arc<Shared>,
     mut definitions: watch::Receiver<Definitions>,
     tasks: &mut JoinSet<()>,
-) -> Infallible {
+) -> ! {
     let mut running = BTreeMap::new();
     loop {
         let names: Vec<String> = definitions.borrow_and_update().functions.keys().cloned().collect();

@@ -3,7 +3,7 @@
 use crate::{context::Context, error::LinkError, report::Report, status::now_ms};
 use cairn_link_state::{Binding, Change, Entry};
 use futures_util::future::LocalBoxFuture;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::time::sleep;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(crate) async fn with_heartbeats(
     }
 }
 
-async fn repeat(context: &Context, bindings: &[Binding]) -> Infallible {
+async fn repeat(context: &Context, bindings: &[Binding]) -> ! {
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
         // The command reports a failure of the state topic when it needs that topic itself.

@@ -21,7 +21,6 @@ use cairn_mirror::RateLimiter;
 use futures_util::{FutureExt as _, StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     num::NonZeroU32,
     rc::Rc,
     time::Duration,
@@ -93,7 +92,7 @@ pub(crate) async fn run(
     source: &dyn Source,
     limits: Limits,
     mut routes: watch::Receiver<Routes>,
-) -> Infallible {
+) -> ! {
     let lookups = Semaphore::new(CONCURRENT_LOOKUPS);
     let imports = Semaphore::new(CONCURRENT_IMPORTS);
     let mut copier = Copier {
@@ -116,7 +115,7 @@ pub(crate) async fn run(
         tokio::select! {
             Ok(()) = routes.changed() => copier.set_routes(&routes.borrow_and_update()),
             Some(completion) = copier.in_flight.next() => copier.complete(completion),
-            else => return std::future::pending().await,
+            else => std::future::pending::<!>().await,
         }
         for _ in 0..COMPLETIONS_PER_ROUND {
             let Some(completion) = copier.in_flight.next().now_or_never().flatten() else { break };

@@ -65,7 +65,6 @@ use cairn_link_state::{LinkView, link_of_topic};
 use command::with_heartbeats;
 use context::Context;
 use handover::{Direction, Handover, Scope};
-use std::convert::Infallible;
 use store::Store;
 
 /// One link, named on its target.
@@ -108,7 +107,7 @@ impl Link {
         source: &Origin,
         options: &Options,
         importer: Option<&dyn SchemaImporter>,
-    ) -> Result<Infallible, LinkError> {
+    ) -> Result<!, LinkError> {
         Box::pin(run::run(&self.context, source.reader(), options, importer)).await
     }
 

@@ -14,7 +14,7 @@ use crate::{
     watcher::{Watcher, selection},
 };
 use cairn_link_state::{Activity, Definition, Phase};
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::sleep,
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     source: &dyn Source,
     options: &Options,
     importer: Option<&dyn SchemaImporter>,
-) -> Result<Infallible, LinkError> {
+) -> Result<!, LinkError> {
     loop {
         match Box::pin(start(context, source, options)).await {
             Err(error) if error.is_transient() => {
@@ -57,12 +57,12 @@ pub(crate) async fn run(
     };
     let acls = async {
         if options.copies_acls != Some(true) {
-            return std::future::pending::<Infallible>().await;
+            std::future::pending::<!>().await;
         }
         repeat(context, Activity::CopyAcls, interval, async || acls::sync(context, source).await).await
     };
     let imports = async {
-        let Some(importer) = importer else { return std::future::pending::<Infallible>().await };
+        let Some(importer) = importer else { std::future::pending::<!>().await };
         schemas::follow(context, importer, interval).await
     };
     let limits =
@@ -77,7 +77,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn refresh_topics(mut watcher: Watcher<'_>, interval: Duration, refreshed: &Notify) -> Infallible {
+async fn refresh_topics(mut watcher: Watcher<'_>, interval: Duration, refreshed: &Notify) -> ! {
     loop {
         watcher.refresh().await;
         refreshed.notify_one();
@@ -90,7 +90,7 @@ async fn repeat(
     activity: Activity,
     interval: Duration,
     attempt: impl AsyncFn() -> Result<(), LinkError>,
-) -> Infallible {
+) -> ! {
     loop {
         let result = Box::pin(attempt()).await;
         context.status.record(activity, "", &result);

@@ -6,7 +6,7 @@
 use crate::{context::Context, error::LinkError};
 use cairn_link_state::{Activity, Change, Entry, LINK_SCOPE, LinkHealth, State};
 use futures_util::future::LocalBoxFuture;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Each import reads the registry's whole list, so without a request it happens only at every sixth refresh.
@@ -33,7 +33,7 @@ pub(crate) async fn follow(
     context: &Context,
     importer: &dyn SchemaImporter,
     refresh_interval: Duration,
-) -> Infallible {
+) -> ! {
     loop {
         let number = context.store.with(State::schemas_requested);
         let mut result = importer.import().await;

@@ -15,14 +15,11 @@ use crate::{
 };
 use cairn_client::{GroupError, GroupOffset};
 use futures_util::{StreamExt as _, stream};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 /// Translates the offsets at each refresh, until a stop is requested.
-pub(crate) async fn run(context: &Context) -> Infallible {
+pub(crate) async fn run(context: &Context) -> ! {
     let mut failures = Failures::of("translating group offsets");
     while context.unless_stopped(sleep(context.options.refresh_interval)).await.is_some() {
         match Box::pin(sync(context)).await {

@@ -13,7 +13,7 @@ use crate::{
 };
 use cairn_client::{AdminError, Client, Isolation, OffsetAt};
 use futures_util::{StreamExt as _, stream};
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::{sync::watch, time::sleep};
 
 /// How many topics or groups the mirror looks up at the same time.
@@ -131,7 +131,7 @@ pub(crate) async fn topic_ends(
 
 /// Publishes the selected topics and samples their end offsets at each refresh. This continues while the target is
 /// unreachable, so that the lag stays current.
-pub(crate) async fn watch(context: &Context, publish: watch::Sender<Vec<SourceTopic>>) -> Infallible {
+pub(crate) async fn watch(context: &Context, publish: watch::Sender<Vec<SourceTopic>>) -> ! {
     let mut failures = Failures::of("checking the source");
     loop {
         sleep(context.options.refresh_interval).await;

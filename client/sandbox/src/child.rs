@@ -16,7 +16,6 @@ use crate::{
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
-    convert::Infallible,
     env,
     fs::File,
     io::{self, Write},
@@ -95,7 +94,7 @@ fn set_name() {
 }
 
 /// Returns only if the code cannot start.
-fn run(start: &Start, mut host: Host, outbox: &Outbox) -> Result<Infallible, String> {
+fn run(start: &Start, mut host: Host, outbox: &Outbox) -> Result<!, String> {
     match &start.spec.code {
         Code::Jq(code) => {
             let mut engine = jq::Engine::new(code, start, &mut host, outbox)?;

@@ -14,7 +14,7 @@ use cairn_proto::{
     phrases::WATCH_TOPICS_KEY,
     v1::{WatchRequest, WatchResponse},
 };
-use std::{convert::Infallible, future::pending, pin::pin, sync::Arc, time::Duration};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 use tonic::{Code, Status, Streaming};
 
 /// Minimum interval between opening watches, regardless of how many refreshes are requested.
@@ -129,7 +129,7 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
     let opening = first_success(attempts, HEDGE_DELAY);
     let follow_old = async {
         follow(core, old).await;
-        pending::<Infallible>().await
+        pending::<!>().await
     };
     let opened = tokio::select! {
         opened = opening => opened,

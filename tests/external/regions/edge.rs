@@ -11,7 +11,6 @@ use cairn_tests::{
     waiting::eventually,
 };
 use std::{
-    convert::Infallible,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -30,7 +29,7 @@ const BROKER_FLAGS: [(&str, &str); 4] = [
 ];
 
 /// Keeps the highest sum of the processes' anonymous memory in `peak`.
-async fn watch_memory(processes: [u32; 2], peak: &AtomicU64) -> Infallible {
+async fn watch_memory(processes: [u32; 2], peak: &AtomicU64) -> ! {
     loop {
         peak.fetch_max(processes.iter().filter_map(|id| anonymous_bytes(*id).ok()).sum(), Relaxed);
         sleep(Duration::from_millis(20)).await;

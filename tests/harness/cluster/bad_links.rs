@@ -4,7 +4,7 @@
 use super::network::{Host, Network};
 use crate::sandbox::run_tool;
 use anyhow::{Context as _, ensure};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::{
     cmp::Reverse,

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Host};
 use anyhow::{Context as _, Result};
-use rand::{Rng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 use std::{fs, thread::sleep, time::Duration};
 

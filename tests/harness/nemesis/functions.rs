@@ -22,7 +22,7 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, ConsumedRecord, NewTopic, OffsetAt};
 use load::Load;
 use model::{DEAD_LETTERS, FAULTY, FUNCTIONS, HEALTHY, INPUT, OUTPUTS, PARTITIONS, ROUTED};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};

@@ -19,7 +19,7 @@ use cairn_cli::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::Client;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_cli::queue_workload::{Action, QueueOptions, QueueWorkload};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;

@@ -12,7 +12,7 @@ use cairn_cli::transaction_workload::{
     Outcome, TransactionOptions, TransactionRecorder, TransactionWorkload, check,
 };
 use cairn_client::Client;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;

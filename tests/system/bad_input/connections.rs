@@ -2,7 +2,7 @@
 
 use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
-use rand::RngCore as _;
+use rand::Rng as _;
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio::{

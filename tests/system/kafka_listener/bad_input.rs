@@ -15,7 +15,7 @@ use cairn_tests::{
     kafka::{KafkaConnection, expect_code, produce_request},
     process_status::anonymous_bytes,
 };
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "target";

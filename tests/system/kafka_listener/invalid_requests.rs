@@ -14,7 +14,7 @@ use cairn_proto::kafka::{
 };
 use cairn_sim::seed;
 use cairn_tests::{canary::Canary, kafka::KafkaConnection};
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -27,7 +27,7 @@ use cairn_tests::{
     fixture::stop_cleanly,
     kafka::{Fetch, KafkaConnection, expect_code, metadata_request, produce_request},
 };
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::time::Duration;
 use uuid::Uuid;
 

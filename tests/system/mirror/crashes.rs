@@ -8,7 +8,7 @@ use cairn_tests::{
     mirror::{MirrorProcess, numbered, write},
     waiting::eventually,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::time::Duration;
 use tokio::{sync::oneshot, task::JoinSet, time::sleep};
 

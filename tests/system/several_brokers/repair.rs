@@ -8,7 +8,7 @@ use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     tree,
 };
-use rand::{Rng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, seq::IndexedRandom as _};
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -119,7 +119,7 @@ fn tiered_topic(name: &str) -> NewTopic {
 
 /// The value of a numbered record: the number in eight digits, and text that does not compress. It has 4,000 bytes.
 fn value(number: i64) -> Bytes {
-    use rand::{Rng as _, SeedableRng as _, distr::Alphanumeric, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, distr::Alphanumeric, rngs::StdRng};
     let padding = StdRng::seed_from_u64(number.unsigned_abs()).sample_iter(Alphanumeric);
     format!("{number:08}").bytes().chain(padding).take(4000).collect()
 }

@@ -20,7 +20,7 @@ use axum::{
 use cairn_proto::v1::{self, read_records_request::Start};
 use futures_util::{StreamExt as _, stream as streams};
 use serde::{Deserialize, Serialize};
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
 const LIMIT_DEFAULT: u32 = 500;
@@ -222,7 +222,7 @@ pub(super) async fn stream(
             Err(problem) => (format!("event: problem\ndata: {}\n\n", serde_json::json!(problem)), None),
         })
     });
-    let body = Body::from_stream(streams::iter([first]).chain(rest).map(Ok::<_, Infallible>));
+    let body = Body::from_stream(streams::iter([first]).chain(rest).map(Ok::<_, !>));
     Ok(([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], body).into_response())
 }
 

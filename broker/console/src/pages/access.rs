@@ -21,7 +21,7 @@ use crate::{
     problem::Result,
 };
 use cairn_access::{AclMode, Operation, QuotaKey};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 
 pub(super) const ACL_COLUMNS: [Column; 6] =
@@ -32,7 +32,7 @@ pub(super) fn may_administer(caller: &Caller) -> bool {
     caller.may(Need::cluster(Operation::Alter))
 }
 
-fn user_link(name: &str, label: &str) -> Markup {
+fn user_link(name: &str, label: &str) -> Html {
     html! { a href={ "/console/user?name=" (escape(name)) } { (label) } }
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn users(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Users", body))
 }
 
-fn user_row(user: &User, may_change: bool) -> Markup {
+fn user_row(user: &User, may_change: bool) -> Html {
     html! {
         td.wide { (user_link(&user.name, &user.name)) @if user.superuser { " " (badge(Tone::Neutral, "superuser")) } }
         td.muted.whole data-label="Mechanisms" { (list(&user.mechanisms)) }
@@ -63,7 +63,7 @@ fn user_row(user: &User, may_change: bool) -> Markup {
 }
 
 /// The buttons of a user that has a password.
-pub(super) fn user_actions(name: &str, may_change: bool) -> Markup {
+pub(super) fn user_actions(name: &str, may_change: bool) -> Html {
     let action = |method| Action::new(method, format!("users/{}", escape(name))).only_if(may_change);
     html! {
         (action("PATCH").done("The password was changed.").dialog(
@@ -107,7 +107,7 @@ pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("ACLs", body))
 }
 
-pub(super) fn acl_row(acl: &Acl, may_change: bool) -> Markup {
+pub(super) fn acl_row(acl: &Acl, may_change: bool) -> Html {
     let fields = [
         ("principal", &acl.principal),
         ("operation", &acl.operation),
@@ -154,7 +154,7 @@ pub(super) async fn quotas(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Quotas", body))
 }
 
-fn quota_row(quota: &Quota, may_change: bool) -> Markup {
+fn quota_row(quota: &Quota, may_change: bool) -> Html {
     let body = json!({"entity": quota.entity, "remove": quota.values.keys().collect::<Vec<_>>()});
     let name = quota.entity_text();
     let remove =

@@ -21,7 +21,7 @@ use crate::{
 };
 use axum::extract::{Path, Query};
 use cairn_values::format::{bytes, duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, Path(id): Path<u32>, listing: Listing) -> Result<View> {
     let order = Query(BrokerTopicsQuery { sort: listing.sort.clone() });
@@ -66,7 +66,7 @@ pub(super) async fn page(caller: Caller, Path(id): Path<u32>, listing: Listing) 
     Ok(View::new(title, body))
 }
 
-fn facts(broker: &Broker) -> Markup {
+fn facts(broker: &Broker) -> Html {
     html! {
         dl.card.facts {
             div { dt { "State" } dd { (brokers::state(broker)) } }
@@ -78,7 +78,7 @@ fn facts(broker: &Broker) -> Markup {
     }
 }
 
-fn directories(broker: &Broker) -> Markup {
+fn directories(broker: &Broker) -> Html {
     let rows = html! {
         @for disk in &broker.directories { tr {
             td.wide {
@@ -94,7 +94,7 @@ fn directories(broker: &Broker) -> Markup {
     }
 }
 
-fn row(topic: &BrokerTopic) -> Markup {
+fn row(topic: &BrokerTopic) -> Html {
     html! {
         td.wide {
             (topic_link(&topic.name))

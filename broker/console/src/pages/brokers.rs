@@ -19,7 +19,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_values::format::{bytes, duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let mut page = list_brokers(caller.clone(), listing.query()).await?;
@@ -54,7 +54,7 @@ pub(super) fn mark_if_silent(broker: &mut Broker) {
     }
 }
 
-pub(super) fn state(broker: &Broker) -> Markup {
+pub(super) fn state(broker: &Broker) -> Html {
     let state = if broker.unreachable { "unreachable" } else { broker.state };
     let tone = match state {
         "running" => Tone::Good,
@@ -64,7 +64,7 @@ pub(super) fn state(broker: &Broker) -> Markup {
     badge(tone, state)
 }
 
-fn row(caller: &Caller, broker: &Broker) -> Markup {
+fn row(caller: &Caller, broker: &Broker) -> Html {
     html! {
         td.whole { (broker_link(broker.id, format!("Broker {}", broker.id))) p.muted { (broker.role) } }
         td { (state(broker)) }
@@ -88,7 +88,7 @@ fn row(caller: &Caller, broker: &Broker) -> Markup {
     }
 }
 
-pub(super) fn drain_button(caller: &Caller, broker: &Broker) -> Markup {
+pub(super) fn drain_button(caller: &Caller, broker: &Broker) -> Html {
     let id = broker.id.to_string();
     let drain = |method| {
         Action::new(method, format!("brokers/{id}/drain")).needs(caller, Need::cluster(Operation::Alter))

@@ -2,7 +2,7 @@
 
 use super::format::{NONE, UNKNOWN, rounded, time};
 use crate::api::history::{LagPoint, Point, float};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Write as _;
 
 /// One line: its legend, and its value at a point.
@@ -33,7 +33,7 @@ fn path(values: &[Option<f64>], top: f64) -> String {
 }
 
 /// The throughput and latency of the cluster or of one broker.
-pub(super) fn activity(points: &[Point], is_complete: bool) -> Markup {
+pub(super) fn activity(points: &[Point], is_complete: bool) -> Html {
     let throughput: &[Line<Point>] = &[("", |point| Some(point.records_per_second))];
     let latency: &[Line<Point>] =
         &[("produce", |point| point.produce_latency_ms), ("sync", |point| point.sync_latency_ms)];
@@ -43,7 +43,7 @@ pub(super) fn activity(points: &[Point], is_complete: bool) -> Markup {
     }
 }
 
-pub(super) fn lag(points: &[LagPoint]) -> Markup {
+pub(super) fn lag(points: &[LagPoint]) -> Html {
     let is_complete = points.last().is_none_or(|point| point.lag.is_some());
     chart(
         "Consumer lag",
@@ -63,7 +63,7 @@ fn chart<P>(
     points: &[P],
     time_of: fn(&P) -> i64,
     is_complete: bool,
-) -> Markup {
+) -> Html {
     let series: Vec<Vec<_>> = lines.iter().map(|(_, value)| points.iter().map(value).collect()).collect();
     let peak = series.iter().flatten().flatten().copied().fold(0.0, f64::max);
     let top = axis_top(peak);

@@ -21,7 +21,7 @@ use crate::{
 };
 use axum::extract::{Path, Query};
 use cairn_access::Operation;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Value, json};
 
 pub(super) async fn page(
@@ -51,7 +51,7 @@ pub(super) async fn page(
     Ok(View::new(title, body))
 }
 
-fn row(caller: &Caller, queue: &str, job: &DeadJob) -> Markup {
+fn row(caller: &Caller, queue: &str, job: &DeadJob) -> Html {
     let DeadJob { topic, partition, offset, .. } = job;
     let selection = json!({ "topic": topic, "partition": partition, "offsets": [offset] });
     html! {
@@ -68,7 +68,7 @@ fn row(caller: &Caller, queue: &str, job: &DeadJob) -> Markup {
 }
 
 /// The API rejects the first request of a discard with the number of jobs, and the script then asks the user.
-fn buttons(caller: &Caller, queue: &str, selection: Value, scope: &str) -> Markup {
+fn buttons(caller: &Caller, queue: &str, selection: Value, scope: &str) -> Html {
     let action = |route, operation| {
         Action::new("POST", format!("queues/{}/{route}", escape(queue)))
             .needs(caller, Need::group(operation, queue))

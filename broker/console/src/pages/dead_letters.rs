@@ -35,7 +35,7 @@ use cairn_proto::{
     v1::{self, ErrorCode},
 };
 use cairn_values::{format::counted, text::printable};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -164,7 +164,7 @@ fn headers_of(record: &v1::StoredRecord) -> Headers {
 }
 
 impl Letters {
-    fn render(&self, caller: &Caller) -> Markup {
+    fn render(&self, caller: &Caller) -> Html {
         let columns = [Text("Reason"), Text("Record"), Number("Attempts"), Text("Time (UTC)"), Text("State")];
         let rows = html! { @for letter in &self.items { tr { (self.row(caller, letter)) } } };
         html! {
@@ -184,7 +184,7 @@ impl Letters {
         }
     }
 
-    fn reasons(&self) -> Markup {
+    fn reasons(&self) -> Html {
         let mut counts = BTreeMap::<&str, u64>::new();
         for letter in &self.items {
             *counts.entry(letter.reason.as_str()).or_default() += 1;
@@ -199,7 +199,7 @@ impl Letters {
         table("Reasons", &[Text("Reason"), Number("Letters")], rows)
     }
 
-    fn row(&self, caller: &Caller, letter: &Letter) -> Markup {
+    fn row(&self, caller: &Caller, letter: &Letter) -> Html {
         let waiting = self
             .positions
             .as_ref()
@@ -225,7 +225,7 @@ impl Letters {
 }
 
 /// Describes the last redrive that a user has requested of a worker.
-fn progress(redrive: &FunctionRedrive) -> Markup {
+fn progress(redrive: &FunctionRedrive) -> Html {
     let is_clean = redrive.failed == 0 && redrive.missing == 0 && redrive.deleted_offsets == 0;
     let (tone, text) = match redrive.state {
         RedriveState::Waiting => (Tone::Neutral, "The redrive waits for its worker."),

@@ -1,6 +1,6 @@
 //! Shows the difference between two texts, line by line. Does no I/O.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The number of unchanged lines to show before and after a change.
 const CONTEXT_LINES: usize = 4;
@@ -67,7 +67,7 @@ fn compare<'a>(old: &'a str, new: &'a str) -> Vec<(Change, &'a str)> {
     lines
 }
 
-pub(super) fn difference(old: &str, new: &str) -> Markup {
+pub(super) fn difference(old: &str, new: &str) -> Html {
     let lines = compare(old, new);
     let is_change = |(change, _): &(Change, &str)| *change != Change::Same;
     if !lines.iter().any(is_change) {

@@ -11,7 +11,7 @@ use super::{
 use crate::{caller::Caller, methods::GET_DISK_ACTIVITY, problem::Result};
 use cairn_proto::v1::{ClientActivity, DirectoryActivity, DiskActivity, DiskActivityRequest, DiskLimit};
 use cairn_values::format::bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Returns `None` if the broker does not respond, or runs an older version.
 pub(super) async fn fetch(caller: &Caller, broker: u32) -> Result<Option<DiskActivity>> {
@@ -19,7 +19,7 @@ pub(super) async fn fetch(caller: &Caller, broker: u32) -> Result<Option<DiskAct
     Ok(gathered.responses.pop().map(|(_, activity)| activity))
 }
 
-pub(super) fn section(activity: Option<&DiskActivity>) -> Markup {
+pub(super) fn section(activity: Option<&DiskActivity>) -> Html {
     html! {
         h2 { "Disk load " span.muted { "last ten seconds" } }
         @if let Some(activity) = activity {
@@ -50,7 +50,7 @@ fn saturation(directory: &DirectoryActivity) -> Option<&'static str> {
     }
 }
 
-fn directories(directories: &[DirectoryActivity]) -> Markup {
+fn directories(directories: &[DirectoryActivity]) -> Html {
     let rows = html! {
         @for directory in directories { tr {
             td.wide {
@@ -73,7 +73,7 @@ fn directories(directories: &[DirectoryActivity]) -> Markup {
     table("Disk load", &columns, rows)
 }
 
-fn topics(directories: &[DirectoryActivity]) -> Markup {
+fn topics(directories: &[DirectoryActivity]) -> Html {
     let has_several = directories.len() > 1;
     let rows = html! {
         @for directory in directories { @for topic in &directory.topics { tr {
@@ -99,7 +99,7 @@ fn topics(directories: &[DirectoryActivity]) -> Markup {
     table("Heaviest topics on disk", &columns, rows)
 }
 
-fn clients(clients: &[ClientActivity]) -> Markup {
+fn clients(clients: &[ClientActivity]) -> Html {
     let rows = html! {
         @for client in clients { tr {
             td.wide {

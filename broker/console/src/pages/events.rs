@@ -15,7 +15,7 @@ use crate::{
     problem::Result,
 };
 use axum::extract::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The fields that a row shows before it is opened.
 const LEADING_FIELDS: [&str; 7] =
@@ -40,7 +40,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<E
     Ok(View::new("Events", body))
 }
 
-fn row(event: &Event) -> Markup {
+fn row(event: &Event) -> Html {
     let tone = match event.level.as_str() {
         "INFO" => Tone::Neutral,
         "WARN" => Tone::Warning,

@@ -12,7 +12,7 @@ use crate::{caller::Caller, diagnosis::Diagnosis, methods::DESCRIBE_TOPIC, probl
 use axum::extract::Query;
 use cairn_doctor::{Affected, Finding, FindingId as Id, Severity, disrupts_replication, summarize};
 use cairn_proto::v1;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -174,9 +174,9 @@ pub(super) async fn page(caller: Caller, Query(query): Query<FindingsQuery>) -> 
 }
 
 /// The findings about a page's subject, if the caller may see findings.
-pub(super) fn findings(caller: &Caller, about: About, name: &str) -> Markup {
+pub(super) fn findings(caller: &Caller, about: About, name: &str) -> Html {
     if !caller.may_describe_cluster() {
-        return Markup::default();
+        return Html::default();
     }
     match caller.recent_diagnosis() {
         Some(diagnosis) => section(&diagnosis.findings, about, name, &[]),
@@ -185,7 +185,7 @@ pub(super) fn findings(caller: &Caller, about: About, name: &str) -> Markup {
 }
 
 /// `partitions` are those of the page's topic. Only [`page`] requests them.
-fn section(all: &[Finding], about: About, name: &str, partitions: &[v1::PartitionDescription]) -> Markup {
+fn section(all: &[Finding], about: About, name: &str, partitions: &[v1::PartitionDescription]) -> Html {
     let is_shown = |found: &Finding| {
         concerns(found, about, name) || partitions.iter().any(|partition| covers(found, partition))
     };
@@ -231,7 +231,7 @@ fn tone(severity: Severity) -> Tone {
 }
 
 /// Renders text in which backticks enclose code.
-fn with_code(text: &str) -> Markup {
+fn with_code(text: &str) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -239,7 +239,7 @@ fn with_code(text: &str) -> Markup {
     }
 }
 
-pub(super) fn finding(finding: &Finding, is_first: bool) -> Markup {
+pub(super) fn finding(finding: &Finding, is_first: bool) -> Html {
     let key = format!(
         "{} {} {}",
         finding.id.name(),

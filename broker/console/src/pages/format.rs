@@ -2,7 +2,7 @@
 
 use cairn_values::format::{bytes, counted, duration};
 use jiff::Timestamp;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{collections::BTreeMap, fmt::Display};
 
@@ -20,15 +20,15 @@ pub(super) fn escape(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()
 }
 
-pub(super) fn topic_link(name: &str) -> Markup {
+pub(super) fn topic_link(name: &str) -> Html {
     html! { a href={ "/console/topics/" (escape(name)) } { (name) } }
 }
 
-pub(super) fn group_link(name: &str) -> Markup {
+pub(super) fn group_link(name: &str) -> Html {
     html! { a href={ "/console/group?name=" (escape(name)) } { (name) } }
 }
 
-pub(super) fn queue_link(name: &str) -> Markup {
+pub(super) fn queue_link(name: &str) -> Html {
     html! { a href={ "/console/queue?name=" (escape(name)) } { (name) } }
 }
 
@@ -36,7 +36,7 @@ pub(super) fn function_url(pool: &str, name: &str) -> String {
     format!("/console/functions/{}/{}", escape(pool), escape(name))
 }
 
-pub(super) fn broker_link(id: u32, label: impl Render) -> Markup {
+pub(super) fn broker_link(id: u32, label: impl ToHtml) -> Html {
     html! { a href={ "/console/brokers/" (id) } { (label) } }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn known<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> St
 }
 
 /// Like [`known`], for a table, where an unknown value is set apart.
-pub(super) fn measured<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> Markup {
+pub(super) fn measured<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> Html {
     html! { @if let Some(value) = value { (format(value)) } @else { span.unknown { (UNKNOWN) } } }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 }
 
 /// Lists the partitions of each topic.
-pub(super) fn partitions(topics: &BTreeMap<String, Vec<u32>>) -> Markup {
+pub(super) fn partitions(topics: &BTreeMap<String, Vec<u32>>) -> Html {
     html! {
         @for (topic, partitions) in topics { div { (topic_link(topic)) " " span.muted { (list(partitions)) } } }
         @if topics.is_empty() { (NONE) }

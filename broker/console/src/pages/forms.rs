@@ -1,7 +1,7 @@
 //! Forms that `assets/forms.js` sends to the API as JSON.
 
 use crate::{Need, caller::Caller};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 /// A request that a form makes.
@@ -61,9 +61,9 @@ impl Action {
         Self { is_allowed: self.is_allowed && is_allowed, ..self }
     }
 
-    pub(super) fn form(&self, content: Markup) -> Markup {
+    pub(super) fn form(&self, content: Html) -> Html {
         if !self.is_allowed {
-            return Markup::default();
+            return Html::default();
         }
         html! {
             // Without the script, POST keeps passwords out of the URL.
@@ -76,17 +76,17 @@ impl Action {
     }
 
     /// A button that makes the request at once.
-    pub(super) fn button(&self, label: &str) -> Markup {
+    pub(super) fn button(&self, label: &str) -> Html {
         self.form(html! { button { (label) } })
     }
 
     /// A button that opens a dialog with these fields.
-    pub(super) fn dialog(&self, label: &str, title: &str, fields: Markup) -> Markup {
+    pub(super) fn dialog(&self, label: &str, title: &str, fields: Html) -> Html {
         self.opener(label, title, "primary", fields)
     }
 
     /// A button that opens a dialog in which the user must type `name`.
-    pub(super) fn confirmed(&self, label: &str, title: &str, name: &str, consequence: &str) -> Markup {
+    pub(super) fn confirmed(&self, label: &str, title: &str, name: &str, consequence: &str) -> Html {
         let fields = html! {
             p { (consequence) }
             label { span { "Type " code { (name) } " to confirm" } input required autocomplete="off" data-confirm=(name); }
@@ -94,9 +94,9 @@ impl Action {
         self.opener(label, title, "danger", fields)
     }
 
-    fn opener(&self, label: &str, title: &str, class: &str, fields: Markup) -> Markup {
+    fn opener(&self, label: &str, title: &str, class: &str, fields: Html) -> Html {
         if !self.is_allowed {
-            return Markup::default();
+            return Html::default();
         }
         let content = html! {
             h2 { (title) }
@@ -121,7 +121,7 @@ pub(super) enum Kind {
     Pairs,
 }
 
-pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> Markup {
+pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> Html {
     html! {
         label {
             span { (label) }
@@ -137,7 +137,7 @@ pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> M
     }
 }
 
-pub(super) fn choice<'a>(label: &str, name: &str, options: impl IntoIterator<Item = &'a str>) -> Markup {
+pub(super) fn choice<'a>(label: &str, name: &str, options: impl IntoIterator<Item = &'a str>) -> Html {
     preset_choice(label, name, options, "")
 }
 
@@ -146,6 +146,6 @@ pub(super) fn preset_choice<'a>(
     name: &str,
     options: impl IntoIterator<Item = &'a str>,
     preset: &str,
-) -> Markup {
+) -> Html {
     html! { label { span { (label) } select name=(name) { @for option in options { option selected[option == preset] { (option) } } } } }
 }

@@ -25,7 +25,7 @@ use axum::extract::Path;
 use cairn_access::Operation;
 use cairn_pool::FunctionState;
 use cairn_values::text::printable_lines;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result<View> {
     let described = describe_function(caller.clone(), path).await;
@@ -43,7 +43,7 @@ pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result
     Ok(View::new(name, body))
 }
 
-fn actions(caller: &Caller, function: &Function) -> Markup {
+fn actions(caller: &Caller, function: &Function) -> Html {
     let FunctionSummary { name, pool, state, version, .. } = &function.summary;
     let may_change = version.is_some() && caller.may_all(&change_needs(pool));
     let pause = |method| {
@@ -61,7 +61,7 @@ fn actions(caller: &Caller, function: &Function) -> Markup {
     }
 }
 
-fn notices(caller: &Caller, function: &FunctionSummary) -> Markup {
+fn notices(caller: &Caller, function: &FunctionSummary) -> Html {
     let label = match function.state {
         FunctionState::Failing => "The function keeps its position, and retries",
         FunctionState::Stopped => "The function has stopped",
@@ -86,7 +86,7 @@ fn notices(caller: &Caller, function: &FunctionSummary) -> Markup {
 }
 
 /// When and where an error occurred, with a link to its record.
-pub(super) fn origin(caller: &Caller, input: Option<&str>, error: &FunctionError) -> Markup {
+pub(super) fn origin(caller: &Caller, input: Option<&str>, error: &FunctionError) -> Html {
     html! {
         @if let (Some(topic), Some(partition), Some(offset)) = (input, error.partition, error.offset) {
             " · " (record_ref(caller, topic, partition, offset, &format!("partition {partition}, offset {offset}")))
@@ -95,7 +95,7 @@ pub(super) fn origin(caller: &Caller, input: Option<&str>, error: &FunctionError
     }
 }
 
-fn totals(function: &FunctionSummary) -> Markup {
+fn totals(function: &FunctionSummary) -> Html {
     let counters = &function.counters;
     let fault =
         |label, count: u64| (label, number(count), if count > 0 { Tone::Warning } else { Tone::Neutral });
@@ -109,7 +109,7 @@ fn totals(function: &FunctionSummary) -> Markup {
     ])
 }
 
-fn definition(function: &Function) -> Markup {
+fn definition(function: &Function) -> Html {
     let Function { summary, code, .. } = function;
     let sources = [
         ("jq", &code.jq),
@@ -137,7 +137,7 @@ fn definition(function: &Function) -> Markup {
     }
 }
 
-fn workers(function: &Function) -> Markup {
+fn workers(function: &Function) -> Html {
     if function.workers.is_empty() {
         return html! { p.state { "No running worker has reported on this function." } };
     }
@@ -153,7 +153,7 @@ fn workers(function: &Function) -> Markup {
 }
 
 /// The log of a function or a table, which `noun` names.
-pub(super) fn log(noun: &str, lines: &[FunctionLogLine]) -> Markup {
+pub(super) fn log(noun: &str, lines: &[FunctionLogLine]) -> Html {
     if lines.is_empty() {
         return html! { p.state { "The " (noun) " has logged nothing." } };
     }

@@ -11,7 +11,7 @@ use crate::{
 };
 use cairn_access::{Operation, ResourceType};
 use cairn_pool::{DEFAULT_POOL, OnError, definitions_topic};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 fn action(path: &str, next: String) -> Action {
     Action::new("PUT", format!("functions/{path}"))
@@ -20,7 +20,7 @@ fn action(path: &str, next: String) -> Action {
         .done("The function is deployed.")
 }
 
-pub(super) fn new_function(caller: &Caller) -> Markup {
+pub(super) fn new_function(caller: &Caller) -> Html {
     let fields = html! {
         div.pair {
             (field("Name", "name", Kind::Required, ""))
@@ -37,7 +37,7 @@ pub(super) fn new_function(caller: &Caller) -> Markup {
 }
 
 /// Shows nothing for a function without jq code.
-pub(super) fn new_version(function: &Function, is_allowed: bool) -> Markup {
+pub(super) fn new_version(function: &Function, is_allowed: bool) -> Html {
     let summary = &function.summary;
     let fields = html! {
         input type="hidden" name="from" value=[&summary.from];
@@ -52,7 +52,7 @@ pub(super) fn new_version(function: &Function, is_allowed: bool) -> Markup {
     )
 }
 
-fn version_fields(outputs: &[String], code: &FunctionCode, on_error: &str, empty_env: &str) -> Markup {
+fn version_fields(outputs: &[String], code: &FunctionCode, on_error: &str, empty_env: &str) -> Html {
     // An input would drop the line breaks of an expression.
     let text = |label: &str, name: &str, value: Option<&str>, placeholder: &str| {
         html! {

@@ -18,7 +18,7 @@ use crate::{
 };
 use cairn_doctor::excerpt;
 use cairn_pool::{DEFAULT_POOL, FunctionState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The list shows this much of an error. The function's page has all of it.
 pub(super) const ERROR_CHARACTERS_MAX: usize = 160;
@@ -57,7 +57,7 @@ pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Functions", body))
 }
 
-pub(super) fn state_badge(state: FunctionState) -> Markup {
+pub(super) fn state_badge(state: FunctionState) -> Html {
     let tone = match state {
         FunctionState::Running | FunctionState::Idle => Tone::Good,
         FunctionState::Starting | FunctionState::Paused => Tone::Neutral,
@@ -73,11 +73,11 @@ pub(super) fn blocking_error(function: &FunctionSummary) -> Option<&FunctionErro
     function.error.as_ref().filter(|_| matches!(function.state, Failing | Stopped | Unreadable))
 }
 
-pub(super) fn topic_links<'a>(topics: impl IntoIterator<Item = &'a String>) -> Markup {
+pub(super) fn topic_links<'a>(topics: impl IntoIterator<Item = &'a String>) -> Html {
     html! { @for (index, topic) in topics.into_iter().enumerate() { @if index > 0 { ", " } (topic_link(topic)) } }
 }
 
-fn row(function: &FunctionSummary) -> Markup {
+fn row(function: &FunctionSummary) -> Html {
     let counters = &function.counters;
     html! {
         td.wide {

@@ -27,7 +27,7 @@ use axum::extract::{Path, Query};
 use cairn_access::Operation;
 use cairn_doctor::GroupRole;
 use cairn_values::format::duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +95,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     let mut history = get_group_history(caller.clone(), Path(name.clone())).await.unwrap_or_default();
     let reset = match caller.may(Need::group(Operation::Read, name)) {
         true => reset_section(&caller, &query, &offsets).await,
-        false => Markup::default(),
+        false => Html::default(),
     };
     let stalls = Stalls::of(&caller);
     let rows = join(&group, &offsets);
@@ -146,11 +146,11 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     Ok(View::new(name, body))
 }
 
-fn lag_cells(lag: Option<u64>, lag_ms: Option<u64>) -> Markup {
+fn lag_cells(lag: Option<u64>, lag_ms: Option<u64>) -> Html {
     html! { td.number { (measured(lag, number)) } td.number { (measured(lag_ms, duration)) } }
 }
 
-fn lag_by_topic(rows: &[Row<'_>]) -> Markup {
+fn lag_by_topic(rows: &[Row<'_>]) -> Html {
     let topics = rows.chunk_by(|left, right| left.topic == right.topic);
     let mut topics: Vec<_> = topics.filter_map(|rows| Some((rows.first()?.topic, total_lag(rows)))).collect();
     topics.sort_by_key(|(_, (lag, _))| lag.map(std::cmp::Reverse));
@@ -164,7 +164,7 @@ fn lag_by_topic(rows: &[Row<'_>]) -> Markup {
 }
 
 /// Links to the record that the group reads next, and says so if the group is stuck there or beyond the log's end.
-fn next_record(caller: &Caller, group: &str, offset: &CommittedOffset, stalls: &Stalls) -> Markup {
+fn next_record(caller: &Caller, group: &str, offset: &CommittedOffset, stalls: &Stalls) -> Html {
     let CommittedOffset { topic, partition, committed, .. } = offset;
     let next = (*committed).max(offset.log_start_offset.unwrap_or(0));
     let link = record_ref(caller, topic, *partition, next, &format!("offset {}", number(next)));
@@ -175,7 +175,7 @@ fn next_record(caller: &Caller, group: &str, offset: &CommittedOffset, stalls: &
     }
 }
 
-fn partition_row(caller: &Caller, group: &str, row: &Row<'_>, stalls: &Stalls) -> Markup {
+fn partition_row(caller: &Caller, group: &str, row: &Row<'_>, stalls: &Stalls) -> Html {
     let owner = html! {
         @if let Some(owner) = row.owner {
             // Members often share a client id and a host.
@@ -204,7 +204,7 @@ fn partition_row(caller: &Caller, group: &str, row: &Row<'_>, stalls: &Stalls) -
     }
 }
 
-pub(super) fn members(members: &[Member]) -> Markup {
+pub(super) fn members(members: &[Member]) -> Html {
     let rows = html! {
         @for member in members { tr {
             td.wide { (member.client_id) p.muted { (member.instance_id.as_ref().unwrap_or(&member.member_id)) } }
@@ -218,7 +218,7 @@ pub(super) fn members(members: &[Member]) -> Markup {
     }
 }
 
-async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[CommittedOffset]) -> Markup {
+async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[CommittedOffset]) -> Html {
     let mut preview = None;
     if let Some(to) = query.to.clone() {
         let reset = Some(Reset {
@@ -251,7 +251,7 @@ async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[Committed
 }
 
 /// The button commits exactly the offsets that are shown.
-fn preview_card(group: &str, changes: &[ChangedOffset]) -> Markup {
+fn preview_card(group: &str, changes: &[ChangedOffset]) -> Html {
     let offset = |change: &ChangedOffset| json!({"topic": change.topic, "partition": change.partition, "offset": change.offset});
     let apply = Action::new("PUT", format!("groups/{}/offsets", escape(group)))
         .body(json!({"offsets": changes.iter().map(offset).collect::<Vec<_>>()}))

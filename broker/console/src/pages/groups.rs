@@ -19,11 +19,11 @@ use crate::{
 };
 use axum::extract::Path;
 use cairn_values::format::duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-fn state(state: &str) -> Markup {
+fn state(state: &str) -> Html {
     let tone = match state {
         "Stable" => Tone::Good,
         "Empty" => Tone::Neutral,
@@ -45,7 +45,7 @@ pub(super) async fn of_topic(caller: Caller, Path(topic): Path<String>, listing:
     Ok(frame(&caller, &topic, "Groups", html! {}, content))
 }
 
-async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Result<Markup> {
+async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Result<Html> {
     let query = GroupsQuery { topic: topic.clone(), sort: listing.sort.clone() };
     let (page, observed) =
         tokio::try_join!(page_of_groups(caller, listing.query().0, query, true), caller.availability())?;
@@ -71,7 +71,7 @@ async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Re
     })
 }
 
-fn row(caller: &Caller, group: &GroupSummary, stalls: &Stalls) -> Markup {
+fn row(caller: &Caller, group: &GroupSummary, stalls: &Stalls) -> Html {
     html! {
         td.wide {
             (group_link(&group.name)) @if stalls.has_group(&group.name) { " " (badge(Tone::Warning, "stuck")) }

@@ -7,7 +7,7 @@ use crate::{
 };
 use cairn_doctor::broker_list;
 use cairn_proto::v1::{Availability, TopicOutage};
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 
 /// The sidebar names this many of the groups in the user's token.
 const GROUPS_SHOWN: usize = 3;
@@ -32,7 +32,7 @@ impl Tone {
     }
 }
 
-pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
+pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -66,7 +66,7 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
 }
 
 /// While this notice is shown, the style sheet turns everything green to grey.
-fn stale_notice() -> Markup {
+fn stale_notice() -> Html {
     html! {
         p.notice.critical {
             strong { "This page may be out of date. " }
@@ -75,7 +75,7 @@ fn stale_notice() -> Markup {
     }
 }
 
-fn account(caller: &Caller) -> Markup {
+fn account(caller: &Caller) -> Html {
     let principal = caller.backend.principal();
     let groups: Vec<_> =
         caller.backend.token_groups().iter().filter_map(|group| group.strip_prefix("Group:")).collect();
@@ -125,16 +125,16 @@ pub(super) fn error(problem: &Problem, caller: Option<&Caller>) -> View {
 }
 
 /// A page's title, its description, and its buttons.
-pub(super) fn heading(title: &str, description: impl Render, actions: Markup) -> Markup {
+pub(super) fn heading(title: &str, description: impl ToHtml, actions: Html) -> Html {
     html! { div.heading { div { h1 { (title) } p { (description) } } div.actions { (actions) } } }
 }
 
-pub(super) fn badge(tone: Tone, text: impl Render) -> Markup {
+pub(super) fn badge(tone: Tone, text: impl ToHtml) -> Html {
     html! { span.badge.(tone.class()) { (text) } }
 }
 
 /// The state of a topic or partition in which nothing is known to be wrong.
-pub(super) fn no_known_fault(observed: &Availability) -> Markup {
+pub(super) fn no_known_fault(observed: &Availability) -> Html {
     if observed.is_stale { badge(Tone::Warning, "no failover") } else { badge(Tone::Good, "healthy") }
 }
 
@@ -145,7 +145,7 @@ pub(super) fn outage_of<'a>(observed: &'a Availability, topic: &str) -> Option<&
 
 /// Warns that a page lacks the part of some brokers. Those that respond with an error are usually not the cause, so the first
 /// line names them only if no broker is silent.
-pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
+pub(super) fn missing(brokers: &[MissingBroker]) -> Html {
     let ids = |is_silent: bool| {
         let chosen = brokers.iter().filter(|missing| (missing.cause == Absence::Silent) == is_silent);
         let mut ids: Vec<u32> = chosen.map(|missing| missing.broker).collect();
@@ -171,7 +171,7 @@ pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
 }
 
 /// Warns that some coordinators of groups or transactions fail.
-pub(super) fn coordinator_notice(has_outage: bool, noun: &str) -> Markup {
+pub(super) fn coordinator_notice(has_outage: bool, noun: &str) -> Html {
     html! {
         div #coordinators data-live { @if has_outage {
             p.notice.warning { "Some coordinators are not available. Their " (noun) " cannot commit, and may not be listed here." }
@@ -180,7 +180,7 @@ pub(super) fn coordinator_notice(has_outage: bool, noun: &str) -> Markup {
 }
 
 /// A row of key figures.
-pub(super) fn figures(figures: &[(&str, String, Tone)]) -> Markup {
+pub(super) fn figures(figures: &[(&str, String, Tone)]) -> Html {
     html! {
         dl.figures {
             @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd.unknown[value == UNKNOWN].long[value.len() > 16] { (value) } } }

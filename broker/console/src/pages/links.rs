@@ -16,7 +16,7 @@ use cairn_doctor::LinkReport;
 use cairn_link_state::{LinkHealth, LinkView, TopicStatus, TopicView};
 use cairn_values::format::{counted, duration};
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A link's table has this many topics. Those that need attention come first.
 const TOPICS_SHOWN: usize = 100;
@@ -58,7 +58,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
 }
 
 /// Tells why a topic rejects producers. Empty unless the topic is linked.
-pub(super) fn linked_notice(caller: &Caller, topic: &str) -> Markup {
+pub(super) fn linked_notice(caller: &Caller, topic: &str) -> Html {
     html! {
         @if let Some(link) = caller.backend.link_of(topic) {
             p.notice.neutral {
@@ -74,7 +74,7 @@ fn age(now_ms: u64, time_ms: u64) -> String {
     format!("{} ago", duration(now_ms.saturating_sub(time_ms)))
 }
 
-fn card(name: &str, report: &LinkReport, now_ms: u64) -> Markup {
+fn card(name: &str, report: &LinkReport, now_ms: u64) -> Html {
     let orphans = report.orphans();
     // The state also names topics that were deleted, or that the caller may not describe.
     let all = report.view.iter().flat_map(|view| &view.topics);
@@ -107,7 +107,7 @@ fn card(name: &str, report: &LinkReport, now_ms: u64) -> Markup {
     }
 }
 
-fn summary(view: &LinkView, now_ms: u64) -> Markup {
+fn summary(view: &LinkView, now_ms: u64) -> Html {
     let tone = match view.state {
         LinkHealth::Running => Tone::Good,
         LinkHealth::Finished => Tone::Neutral,
@@ -144,7 +144,7 @@ fn is_untroubled(topic: &TopicView) -> bool {
         && topic.problems.is_empty()
 }
 
-fn row(topic: &TopicView, now_ms: u64) -> Markup {
+fn row(topic: &TopicView, now_ms: u64) -> Html {
     let notes = (topic.stop.iter().map(|stop| stop.reason.clone()))
         .chain(topic.problems.iter().map(|problem| problem.reason.clone()))
         .chain(topic.mismatches.iter().cloned())

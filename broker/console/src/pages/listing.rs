@@ -6,7 +6,7 @@ use axum::{
     extract::{FromRequestParts, Query, rejection::QueryRejection},
     http::request::Parts,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A column's heading. Numbers are aligned to the right.
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ pub(super) enum Column {
     Extra(&'static Column),
 }
 
-fn column_heading(mut column: &Column, listing: Option<&Listing>) -> Markup {
+fn column_heading(mut column: &Column, listing: Option<&Listing>) -> Html {
     let mut is_extra = false;
     let mut order = None;
     let name = loop {
@@ -45,11 +45,11 @@ fn column_heading(mut column: &Column, listing: Option<&Listing>) -> Markup {
     }
 }
 
-pub(super) fn table(label: &str, columns: &[Column], rows: Markup) -> Markup {
+pub(super) fn table(label: &str, columns: &[Column], rows: Html) -> Html {
     sortable_table(label, columns, rows, None)
 }
 
-fn sortable_table(label: &str, columns: &[Column], rows: Markup, listing: Option<&Listing>) -> Markup {
+fn sortable_table(label: &str, columns: &[Column], rows: Html, listing: Option<&Listing>) -> Html {
     html! {
         div.scroll tabindex="0" role="group" aria-label=(label) {
             table {
@@ -87,7 +87,7 @@ impl Listing {
     }
 
     /// The search field, followed by further fields of the same form.
-    pub(super) fn search(&self, noun: &str, filters: Markup) -> Markup {
+    pub(super) fn search(&self, noun: &str, filters: Html) -> Html {
         html! {
             form.toolbar role="search" data-filter {
                 input type="search" name="search" value=[&self.query.search] placeholder={ "Search " (noun) }
@@ -105,8 +105,8 @@ impl Listing {
         empty: &str,
         page: &Page<T>,
         columns: &[Column],
-        row: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        row: impl Fn(&T) -> Html,
+    ) -> Html {
         html! { div #list data-live { (self.fixed_card(noun, empty, page, columns, row)) } }
     }
 
@@ -117,8 +117,8 @@ impl Listing {
         empty: &str,
         page: &Page<T>,
         columns: &[Column],
-        row: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        row: impl Fn(&T) -> Html,
+    ) -> Html {
         html! {
             (missing(&page.missing_brokers))
             div.card {
@@ -149,7 +149,7 @@ impl Listing {
         }
     }
 
-    pub(super) fn pager<T>(&self, page: &Page<T>) -> Markup {
+    pub(super) fn pager<T>(&self, page: &Page<T>) -> Html {
         let first = self.query.offset.unwrap_or(0).min(page.total);
         let end = first + page.items.len();
         let link = |offset| format!("?{}offset={offset}", self.others);

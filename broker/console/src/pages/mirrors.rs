@@ -15,7 +15,7 @@ use crate::{
     problem::Result,
 };
 use cairn_values::format::{counted, duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let page = list_mirrors(caller.clone(), listing.query()).await?;
@@ -33,7 +33,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Mirrors", body))
 }
 
-fn card(mirror: &Mirror, now_ms: i64) -> Markup {
+fn card(mirror: &Mirror, now_ms: i64) -> Html {
     let tone = match mirror.state {
         "running" => Tone::Good,
         "unknown" => Tone::Warning,
@@ -66,7 +66,7 @@ fn card(mirror: &Mirror, now_ms: i64) -> Markup {
     }
 }
 
-fn row(topic: &MirroredTopic) -> Markup {
+fn row(topic: &MirroredTopic) -> Html {
     html! {
         td.wide {
             (topic_link(&topic.name))

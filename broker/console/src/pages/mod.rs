@@ -50,20 +50,20 @@ use crate::{caller::Caller, problem::Problem};
 use axum::{
     Extension, Router,
     http::{StatusCode, Uri, header::SET_COOKIE},
-    response::{AppendHeaders, Html, IntoResponse, Redirect, Response},
+    response::{AppendHeaders, IntoResponse, Redirect, Response},
     routing::get,
 };
-use maud::Markup;
+use maud::Html;
 
 /// A page without the layout around it.
 #[derive(Clone)]
 struct View {
     title: String,
-    body: Markup,
+    body: Html,
 }
 
 impl View {
-    fn new(title: impl Into<String>, body: Markup) -> Self {
+    fn new(title: impl Into<String>, body: Html) -> Self {
         Self { title: title.into(), body }
     }
 }
@@ -111,7 +111,7 @@ pub(crate) fn router() -> Router {
         .route("/console/quotas", get(access::quotas))
         .route("/console/findings", get(findings::page))
         // A page that does not refresh polls this one for the notice about stale data.
-        .route("/console/contact", get(async || View::new("Contact", Markup::default())))
+        .route("/console/contact", get(async || View::new("Contact", Html::default())))
         .route(LOGIN_PATH, get(login::page))
         .route(START_PATH, get(login::start))
         .route(CALLBACK_PATH, get(login::callback));
@@ -132,7 +132,7 @@ pub(crate) fn finish(mut response: Response, uri: &Uri, caller: Option<&Caller>)
         Some(view) => {
             let cookies =
                 response.headers().get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone()));
-            let page = Html(layout::page(view, uri.path(), caller).into_string());
+            let page = axum::response::Html(layout::page(view, uri.path(), caller).into_string());
             (response.status(), AppendHeaders(cookies), page).into_response()
         }
         None => response,

@@ -5,7 +5,7 @@ use crate::{Need, api::mirrors::STATE_TOPIC_PREFIX, caller::Caller};
 use cairn_access::{Operation, ResourceType};
 use cairn_link_state::LINK_TOPIC_PREFIX;
 use cairn_pool::definitions_topic;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Each section's heading, with the path and label of its pages.
 const SECTIONS: &[(&str, &[(&str, &str)])] = &[
@@ -60,7 +60,7 @@ pub(super) fn landing_url(caller: &Caller) -> String {
 }
 
 /// The links to the pages that the caller may open. `path` is that of the current page.
-pub(super) fn navigation(caller: &Caller, path: &str) -> Markup {
+pub(super) fn navigation(caller: &Caller, path: &str) -> Html {
     let current = match path.split('/').nth(2).unwrap_or_default() {
         "group" => "groups",
         "queue" => "queues",
@@ -82,12 +82,12 @@ pub(super) fn navigation(caller: &Caller, path: &str) -> Markup {
 }
 
 /// Links to a broker's page, if the caller may open it.
-pub(super) fn broker_ref(caller: &Caller, id: u32, label: &str) -> Markup {
+pub(super) fn broker_ref(caller: &Caller, id: u32, label: &str) -> Html {
     html! { @if caller.may_describe_cluster() { a href={ "/console/brokers/" (id) } { (label) } } @else { (label) } }
 }
 
 /// Links to the records of a partition from an offset on, if the caller may read them.
-pub(super) fn record_ref(caller: &Caller, topic: &str, partition: u32, offset: i64, label: &str) -> Markup {
+pub(super) fn record_ref(caller: &Caller, topic: &str, partition: u32, offset: i64, label: &str) -> Html {
     html! {
         @if caller.may(Need::topic(Operation::Read, topic)) {
             a href={ "/console/topics/" (escape(topic)) "/records?partitions=" (partition) "&from=" (offset) } { (label) }

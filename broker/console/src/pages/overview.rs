@@ -23,7 +23,7 @@ use axum::{
 use cairn_doctor::{Effect, Severity, broker_list, summarize, worst};
 use cairn_proto::v1::{Availability, StatusResponse};
 use cairn_values::format::counted;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(super) async fn page(caller: Caller, Query(query): Query<DiagnosisQuery>) ->
     Ok(View::new("Overview", body).into_response())
 }
 
-fn health(diagnosis: &Diagnosis, current: &Effect) -> Markup {
+fn health(diagnosis: &Diagnosis, current: &Effect) -> Html {
     let outage = diagnosis.effect.as_ref().and_then(|effect| effect.summary.as_ref());
     let outage = outage.or(current.summary.as_ref().filter(|_| !current.stale));
     let (tone, title) = match worst(&diagnosis.findings) {
@@ -89,7 +89,7 @@ fn health(diagnosis: &Diagnosis, current: &Effect) -> Markup {
     }
 }
 
-fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect) -> Markup {
+fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect) -> Html {
     let unfenced = status.brokers.iter().filter(|broker| !broker.fenced);
     let running = unfenced.filter(|broker| !observed.unreachable_brokers.contains(&broker.broker_id)).count();
     let alarm = |is_raised, tone| if is_raised { tone } else { Tone::Neutral };
@@ -109,7 +109,7 @@ fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect
     ])
 }
 
-fn charts(history: &History, effect: &Effect) -> Markup {
+fn charts(history: &History, effect: &Effect) -> Html {
     let points = &history.points;
     let lags: Vec<_> =
         points.iter().map(|point| LagPoint { time_ms: point.time_ms, lag: Some(point.lag) }).collect();
@@ -128,7 +128,7 @@ fn charts(history: &History, effect: &Effect) -> Markup {
     }
 }
 
-fn racks(status: &StatusResponse, observed: &Availability) -> Markup {
+fn racks(status: &StatusResponse, observed: &Availability) -> Html {
     let mut racks: BTreeMap<&str, Vec<Broker>> = BTreeMap::new();
     for broker in &status.brokers {
         racks.entry(&broker.rack).or_default().push(Broker::new(broker.clone(), status, observed));

@@ -1,7 +1,7 @@
 //! Shows a key or value as formatted JSON, as text, or in hexadecimal. Does no I/O.
 
 use crate::body::{check_shape, mark_strings};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::de::IgnoredAny;
 use std::fmt::Write as _;
 
@@ -99,7 +99,7 @@ fn indent(json: &str) -> String {
 }
 
 /// Wraps the tokens of JSON, which may be cut off, in elements that give them colours. The text stays the same.
-pub(super) fn highlight(json: &str) -> Markup {
+pub(super) fn highlight(json: &str) -> Html {
     let kind = |(byte, in_string): (u8, bool)| match byte {
         _ if in_string => Some("string"),
         _ if byte.is_ascii_whitespace() || b"{}[],:".contains(&byte) => None,

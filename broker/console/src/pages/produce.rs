@@ -10,7 +10,7 @@ use cairn_proto::{
     schemas::{LATEST, SchemaResponse as _},
     v2,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -50,9 +50,9 @@ async fn look_up(caller: &Caller, subject: String) -> Registered {
     }
 }
 
-pub(super) async fn produce_dialog(caller: &Caller, topic: &str) -> Markup {
+pub(super) async fn produce_dialog(caller: &Caller, topic: &str) -> Html {
     if !caller.may(Need::topic(Operation::Write, topic)) || caller.backend.link_of(topic).is_some() {
-        return Markup::default();
+        return Html::default();
     }
     let (key, value) =
         tokio::join!(look_up(caller, format!("{topic}-key")), look_up(caller, format!("{topic}-value")));

@@ -23,7 +23,7 @@ use crate::{
 use axum::extract::{Path, Query};
 use cairn_access::Operation;
 use cairn_values::{format::counted, setting::with_exact_unit};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -90,7 +90,7 @@ pub(super) async fn page(
     Ok(View::new(name, body))
 }
 
-fn totals(queue: &Queue) -> Markup {
+fn totals(queue: &Queue) -> Html {
     let records = &queue.records;
     let tone = |is_warning| if is_warning { Tone::Warning } else { Tone::Neutral };
     html! {
@@ -111,7 +111,7 @@ fn totals(queue: &Queue) -> Markup {
     }
 }
 
-fn partition_row(caller: &Caller, found: &QueuePartition, limit: u32) -> Markup {
+fn partition_row(caller: &Caller, found: &QueuePartition, limit: u32) -> Html {
     let most_delivered = found.most_delivered_offset.map(|offset| {
         html! {
             (record_ref(caller, &found.topic, found.partition, offset, &format!("offset {offset}")))
@@ -131,7 +131,7 @@ fn partition_row(caller: &Caller, found: &QueuePartition, limit: u32) -> Markup 
     }
 }
 
-fn settings_card(caller: &Caller, name: &str, settings: &[QueueSetting]) -> Markup {
+fn settings_card(caller: &Caller, name: &str, settings: &[QueueSetting]) -> Html {
     let rows = html! {
         @for setting in settings { tr {
             td.wide { code { (setting.name) } p.muted { (setting.documentation) } }

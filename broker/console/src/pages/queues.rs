@@ -19,7 +19,7 @@ use crate::{
     problem::Result,
 };
 use axum::extract::{Path, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
     let content = content(&caller, listing, None).await?;
@@ -35,7 +35,7 @@ pub(super) async fn of_topic(caller: Caller, Path(topic): Path<String>, listing:
     Ok(frame(&caller, &topic, "Queues", html! {}, content))
 }
 
-async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Result<Markup> {
+async fn content(caller: &Caller, listing: Listing, topic: Option<String>) -> Result<Html> {
     let query = Query(QueuesQuery { topic: topic.clone() });
     let (page, observed) =
         tokio::try_join!(list_queues(caller.clone(), listing.query(), query), caller.availability())?;
@@ -65,7 +65,7 @@ pub(super) fn is_unattended(has_workers: bool, records: &RecordCounts) -> bool {
     !has_workers && (records.unfinished > 0 || records.waiting.is_some_and(|waiting| waiting > 0))
 }
 
-pub(super) fn count_cells(records: &RecordCounts) -> Markup {
+pub(super) fn count_cells(records: &RecordCounts) -> Html {
     html! {
         td.number { (measured(records.waiting, number)) }
         td.number { (number(records.unfinished)) }
@@ -73,7 +73,7 @@ pub(super) fn count_cells(records: &RecordCounts) -> Markup {
     }
 }
 
-fn row(caller: &Caller, queue: &QueueSummary) -> Markup {
+fn row(caller: &Caller, queue: &QueueSummary) -> Html {
     html! {
         td.wide {
             (queue_link(&queue.name))

@@ -20,7 +20,7 @@ use crate::{
     problem::Result,
 };
 use cairn_access::Operation;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let (page, balancer) = tokio::try_join!(
@@ -51,7 +51,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Reassignments", body))
 }
 
-fn balancer_card(balancer: &Balancer, may_alter: bool) -> Markup {
+fn balancer_card(balancer: &Balancer, may_alter: bool) -> Html {
     html! {
         div.card.strip {
             p {
@@ -71,7 +71,7 @@ fn balancer_card(balancer: &Balancer, may_alter: bool) -> Markup {
     }
 }
 
-fn row(ongoing: &Reassignment, may_alter: bool) -> Markup {
+fn row(ongoing: &Reassignment, may_alter: bool) -> Html {
     let cancel =
         Action::new("DELETE", format!("reassignments/{}/{}", escape(&ongoing.topic), ongoing.partition));
     html! {

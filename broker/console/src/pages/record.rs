@@ -8,7 +8,7 @@ use super::{
 use crate::codec::{Decoded, DecodedRecord};
 use cairn_proto::v1::StoredRecord;
 use cairn_values::format::bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const HEADERS_SHOWN_MAX: usize = 100;
 
@@ -48,11 +48,11 @@ impl<'a> Field<'a> {
         Some(Self { stored_bytes: stored?.len(), decoded, preview: preview(content), shown: show(content) })
     }
 
-    fn code(&self, text: &str) -> Markup {
+    fn code(&self, text: &str) -> Html {
         html! { code { @if self.shown.format == "JSON" { (highlight(text)) } @else { (text) } } }
     }
 
-    fn details(&self, label: &str, name: &str, escaped_topic: &str, download: &str) -> Markup {
+    fn details(&self, label: &str, name: &str, escaped_topic: &str, download: &str) -> Html {
         let shown = &self.shown;
         html! {
             p.label {
@@ -80,7 +80,7 @@ pub(super) fn row(
     partition: u32,
     record: &StoredRecord,
     [key, value]: &DecodedRecord,
-) -> Markup {
+) -> Html {
     let download = format!("/api/v1/topics/{escaped_topic}/partitions/{partition}/records/{}", record.offset);
     let key = Field::new(record.key.as_deref(), key.as_ref());
     let value = Field::new(record.value.as_deref(), value.as_ref());

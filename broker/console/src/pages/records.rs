@@ -17,7 +17,7 @@ use crate::{
 };
 use axum::extract::{Path, Query};
 use cairn_proto::v1::ErrorCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -51,7 +51,7 @@ pub(super) struct RecordsQuery {
 
 /// What one request has read.
 struct Scan {
-    rows: Vec<Markup>,
+    rows: Vec<Html>,
     /// The number of offsets that it passed, and the number that are left.
     passed: u64,
     remaining: u64,
@@ -99,7 +99,7 @@ pub(super) async fn page(
                 &caller,
                 &topic,
                 "Records",
-                Markup::default(),
+                Html::default(),
                 html! { (toolbar(&query)) (notice) },
             ));
         }
@@ -126,7 +126,7 @@ pub(super) async fn page(
     let tail = is_newest.then(|| format!("{selection}&cursor={}", reader.cursor.to_text()));
     let path = escape(&topic);
     let filter = query.filter.to_lowercase();
-    let select: Select<Markup> = Arc::new(move |partition, record, decoded| {
+    let select: Select<Html> = Arc::new(move |partition, record, decoded| {
         let value = shown_value(record, decoded).unwrap_or(b"null");
         let is_match = matches(record, decoded, &filter)
             && condition.as_ref().is_none_or(|condition| condition.matches(value));
@@ -141,7 +141,7 @@ pub(super) async fn page(
     // The script takes only the records from a page that continues another one.
     let is_continued = query.cursor.is_some() || query.before.is_some();
     let produce =
-        if is_continued { Markup::default() } else { Box::pin(produce_dialog(&caller, &topic)).await };
+        if is_continued { Html::default() } else { Box::pin(produce_dialog(&caller, &topic)).await };
     let content = html! {
         (toolbar(&query))
         div #offline { @if !offline.is_empty() {
@@ -167,7 +167,7 @@ pub(super) async fn page(
     Ok(frame(&caller, &topic, "Records", produce, content))
 }
 
-fn toolbar(query: &RecordsQuery) -> Markup {
+fn toolbar(query: &RecordsQuery) -> Html {
     html! {
         form.toolbar.selection role="search" {
             label.grow { span { "Search" } input name="filter" value=(query.filter) placeholder="Text in key, value or headers"; }
@@ -187,7 +187,7 @@ fn toolbar(query: &RecordsQuery) -> Markup {
 async fn scan_backward(
     reader: Reader,
     decoder: Option<&Decoder>,
-    select: Select<Markup>,
+    select: Select<Html>,
     query: &RecordsQuery,
 ) -> Result<Scan> {
     let (expected, time) =
@@ -208,7 +208,7 @@ async fn scan_forward(
     caller: &Caller,
     reader: Reader,
     decoder: Option<&Decoder>,
-    select: Select<Markup>,
+    select: Select<Html>,
     query: &RecordsQuery,
 ) -> Result<Scan> {
     let mut reader = if query.tail { reader.waiting()? } else { reader };

@@ -22,7 +22,7 @@ use axum::extract::Path;
 use cairn_access::Operation;
 use cairn_proto::v1;
 use cairn_values::setting::with_exact_unit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 
 pub(super) async fn page(caller: Caller, Path(name): Path<String>) -> Result<View> {
@@ -40,7 +40,7 @@ pub(super) async fn page(caller: Caller, Path(name): Path<String>) -> Result<Vie
     Ok(frame(&caller, &name, "Settings", html! {}, content))
 }
 
-fn setting_row(topic: &str, setting: &Setting, may_change: bool) -> Markup {
+fn setting_row(topic: &str, setting: &Setting, may_change: bool) -> Html {
     let change = || {
         Action::new("PATCH", format!("topics/{}", escape(topic)))
             .only_if(may_change)

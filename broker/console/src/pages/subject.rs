@@ -27,7 +27,7 @@ use cairn_proto::{
     v2::{self, SchemaVersion, list_schema_versions_request::Filter},
 };
 use cairn_schema::Format;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 /// A page shows a schema up to this size, after indentation. A larger one is available as a download.
@@ -137,7 +137,7 @@ fn contract(schema: &v2::Schema) -> Vec<(&'static str, String)> {
 }
 
 /// Two versions may differ only in their references, metadata or rules, so those are compared too.
-fn compare(old: &v2::Schema, new: &v2::Schema) -> Markup {
+fn compare(old: &v2::Schema, new: &v2::Schema) -> Html {
     let lines = |schema: &v2::Schema| {
         let references = schema.references.iter().map(|found| format!("reference {}", reference_line(found)));
         let contract =
@@ -151,7 +151,7 @@ fn compare(old: &v2::Schema, new: &v2::Schema) -> Markup {
 }
 
 /// A soft deletion, or the permanent one after it.
-fn deletion(noun: &str, path: &str, name: &str, is_deleted: bool, next: &str) -> Markup {
+fn deletion(noun: &str, path: &str, name: &str, is_deleted: bool, next: &str) -> Html {
     let (label, consequence) = match is_deleted {
         false => (
             format!("Delete {noun}"),
@@ -173,7 +173,7 @@ impl Subject {
             .filter(|name| name != "." && name != ".." && self.allowed.contains(&operation))
     }
 
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         let name = &self.shown.subject;
         let schema = indented(&self.shown);
         let is_deleted = self.versions.iter().all(|found| found.deleted);
@@ -200,7 +200,7 @@ impl Subject {
         }
     }
 
-    fn selection(&self) -> Markup {
+    fn selection(&self) -> Html {
         let base = self.base.as_ref().unwrap_or(&self.shown);
         html! {
             form.toolbar {
@@ -217,7 +217,7 @@ impl Subject {
         }
     }
 
-    fn version(&self, schema: &v2::Schema) -> Markup {
+    fn version(&self, schema: &v2::Schema) -> Html {
         let SchemaVersion { subject, version, id, deleted, guid, .. } = &self.shown;
         let link = |subject: &str, version| html! { a href=(version_url(subject, version)) { (subject) ", version " (version) } };
         let extension = match schema.format.parse() {

@@ -22,7 +22,7 @@ use axum::extract::Query;
 use cairn_access::{Operation, ResourceType};
 use cairn_proto::{v1, v2};
 use cairn_schema::{Format, Level};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 const GLOBAL_CONFIG: &str = "config";
@@ -86,7 +86,7 @@ pub(super) async fn page(
     Ok(View::new("Schemas", body))
 }
 
-fn row(subject: &v1::SubjectSummary) -> Markup {
+fn row(subject: &v1::SubjectSummary) -> Html {
     html! {
         td.wide {
             a href=(subject_url(&subject.subject)) { (subject.subject) }
@@ -112,7 +112,7 @@ pub(super) fn reference_line(reference: &v1::SchemaReference) -> String {
     format!("{}={}:{}\n", reference.name, reference.subject, reference.version)
 }
 
-pub(super) fn schema_fields(start: &v2::Schema) -> Markup {
+pub(super) fn schema_fields(start: &v2::Schema) -> Html {
     html! {
         (preset_choice("Format", "format", Format::ALL.map(Format::as_str), &start.format))
         label { span { "Schema" } textarea name="schema" rows="12" spellcheck="false" required { (start.text) } }
@@ -126,11 +126,7 @@ pub(super) fn schema_fields(start: &v2::Schema) -> Markup {
 }
 
 /// Shows the level and the mode in force. `path` is the route that changes the level, if the caller may use it.
-pub(super) fn settings_strip(
-    label: &str,
-    path: Option<&str>,
-    settings: &v2::SchemaSettingsResponse,
-) -> Markup {
+pub(super) fn settings_strip(label: &str, path: Option<&str>, settings: &v2::SchemaSettingsResponse) -> Html {
     let effective = settings.effective.clone().unwrap_or_default();
     let is_own =
         path != Some(GLOBAL_CONFIG) && settings.own.as_ref().is_some_and(|own| own.compatibility.is_some());

@@ -21,7 +21,7 @@ use axum::extract::Path;
 use cairn_doctor::excerpt;
 use cairn_pool::{DEFAULT_POOL, FunctionState};
 use cairn_values::text::printable_lines;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
     let (tables, is_denied) = caller.tables(&listing.query).await?;
@@ -65,7 +65,7 @@ fn is_blocked(state: FunctionState) -> bool {
     )
 }
 
-fn row(summary: &TableSummary) -> Markup {
+fn row(summary: &TableSummary) -> Html {
     let counters = summary.counters;
     let error = summary.error.as_ref().filter(|_| is_blocked(summary.state));
     html! {
@@ -102,7 +102,7 @@ pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result
     Ok(View::new(name, body))
 }
 
-fn notices(caller: &Caller, summary: &TableSummary) -> Markup {
+fn notices(caller: &Caller, summary: &TableSummary) -> Html {
     let label = match summary.state {
         FunctionState::Failing => "The table keeps its positions, and retries",
         FunctionState::Stopped => "The table has stopped",
@@ -127,7 +127,7 @@ fn notices(caller: &Caller, summary: &TableSummary) -> Markup {
     }
 }
 
-fn totals(summary: &TableSummary) -> Markup {
+fn totals(summary: &TableSummary) -> Html {
     let counters = summary.counters;
     let fault = |label, count: Option<u64>| {
         (label, known(count, number), if count > Some(0) { Tone::Warning } else { Tone::Neutral })
@@ -141,7 +141,7 @@ fn totals(summary: &TableSummary) -> Markup {
     ])
 }
 
-fn definition(described: &Table) -> Markup {
+fn definition(described: &Table) -> Html {
     let summary = &described.summary;
     let interval =
         described.commit_interval_ms.and_then(|interval_ms| readable("ms", &interval_ms.to_string()));
@@ -171,7 +171,7 @@ fn definition(described: &Table) -> Markup {
     }
 }
 
-fn losses(described: &Table) -> Markup {
+fn losses(described: &Table) -> Html {
     let rows = html! {
         @for loss in described.losses.iter().rev() { tr {
             td.whole.extra { (date_time(loss.timestamp_ms)) }
@@ -181,7 +181,7 @@ fn losses(described: &Table) -> Markup {
     table("Losses", &[Extra(&Text("Time")), Text("Loss")], rows)
 }
 
-fn workers(described: &Table) -> Markup {
+fn workers(described: &Table) -> Html {
     if described.workers.is_empty() {
         return html! { p.state { "No running worker has reported on this table." } };
     }

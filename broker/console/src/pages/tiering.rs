@@ -20,7 +20,7 @@ use cairn_proto::{
     v1::{BackupHealthRequest, BackupReport, PendingAdoption, StoreCondition, TierReportRequest},
 };
 use cairn_values::format::{bytes, duration};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let Gathered { responses, missing } = reports(&caller).await?;
@@ -50,7 +50,7 @@ async fn reports(caller: &Caller) -> Result<Gathered<BackupReport>> {
     Ok(gathered)
 }
 
-fn summary(status: &TierStatus) -> Markup {
+fn summary(status: &TierStatus) -> Html {
     let stored = status.topics.iter().map(TierTopic::remote_bytes).fold(0, u64::saturating_add);
     let columns = [Text("Broker"), Text("Condition"), Text("Store"), Number("Upload lag")];
     let rows = html! { @for broker in &status.brokers { tr { (broker_row(broker)) } } };
@@ -86,7 +86,7 @@ fn summary(status: &TierStatus) -> Markup {
     }
 }
 
-fn broker_row(broker: &TierBroker) -> Markup {
+fn broker_row(broker: &TierBroker) -> Html {
     let tone = match broker.condition {
         StoreCondition::Ok => Tone::Good,
         StoreCondition::Unchecked => Tone::Neutral,
@@ -101,7 +101,7 @@ fn broker_row(broker: &TierBroker) -> Markup {
     }
 }
 
-fn topic_row(topic: &TierTopic) -> Markup {
+fn topic_row(topic: &TierTopic) -> Html {
     html! {
         td.wide { (topic_link(&topic.name)) @if let Some(lost) = topic.lost_contents() { p.muted { "A restore would lose " (lost) "." } } }
         td { (badge(Tone::Neutral, topic.mode.name())) }

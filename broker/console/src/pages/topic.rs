@@ -24,7 +24,7 @@ use axum::extract::Path;
 use cairn_access::Operation;
 use cairn_proto::v1;
 use cairn_values::format::bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const TABS: [(&str, &str); 5] = [
     ("", "Partitions"),
@@ -41,7 +41,7 @@ const ROLES: [(&str, &str, &str); 3] = [
 ];
 
 /// The heading and the tabs of a topic's pages.
-pub(super) fn frame(caller: &Caller, name: &str, tab: &str, actions: Markup, content: Markup) -> View {
+pub(super) fn frame(caller: &Caller, name: &str, tab: &str, actions: Html, content: Html) -> View {
     let is_allowed = |suffix: &str| match suffix {
         "" => true,
         "/records" => caller.may(Need::topic(Operation::Read, name)),
@@ -113,11 +113,11 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
         (listing.search("partitions", html! {}))
         (listing.card("partitions", "The topic has no partitions.", &page, &columns, |partition| row(&caller, &name, partition, &observed)))
     };
-    let actions = if topic.internal { Markup::default() } else { actions };
+    let actions = if topic.internal { Html::default() } else { actions };
     Ok(frame(&caller, &name, "Partitions", actions, content))
 }
 
-fn row(caller: &Caller, topic: &str, partition: &Partition, observed: &v1::Availability) -> Markup {
+fn row(caller: &Caller, topic: &str, partition: &Partition, observed: &v1::Availability) -> Html {
     let index = partition.partition;
     let outage = outage_of(observed, topic);
     let is_offline =
@@ -149,7 +149,7 @@ fn replica_map(
     brokers: &[u32],
     partitions: &[Partition],
     observed: &v1::Availability,
-) -> Markup {
+) -> Html {
     let [leader, follower, behind] = ROLES;
     let role = |broker: u32, partition: &Partition| match partition {
         _ if observed.unreachable_brokers.contains(&broker) => {

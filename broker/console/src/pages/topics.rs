@@ -26,7 +26,7 @@ use cairn_access::Operation;
 use cairn_durable::TopicRole;
 use cairn_proto::v1::Availability;
 use cairn_values::format::bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<TopicsQuery>) -> Result<View> {
     let shows_internal = query.internal == Some(true);
@@ -77,7 +77,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<T
     Ok(View::new("Topics", body))
 }
 
-fn state(topic: &TopicSummary, observed: &Availability) -> Markup {
+fn state(topic: &TopicSummary, observed: &Availability) -> Html {
     match (outage_of(observed, &topic.name), topic.under_replicated_partitions) {
         (Some(outage), _) => html! {
             (badge(Tone::Critical, format!("{} unwritable", outage.unwritable.len())))
@@ -103,7 +103,7 @@ pub(super) fn retention(retention: Option<Retention>) -> String {
     if limits.is_empty() { "unlimited".into() } else { limits.join(", ") }
 }
 
-fn row(caller: &Caller, topic: &TopicSummary, observed: &Availability) -> Markup {
+fn row(caller: &Caller, topic: &TopicSummary, observed: &Availability) -> Html {
     let usage = topic.usage.unwrap_or_default();
     let state = state(topic, observed);
     html! {

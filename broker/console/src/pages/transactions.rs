@@ -19,7 +19,7 @@ use crate::{
 };
 use cairn_access::{Operation, ResourceType};
 use cairn_values::format::duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let (page, observed) =
@@ -48,7 +48,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Transactions", body))
 }
 
-fn row(caller: &Caller, transaction: &Transaction) -> Markup {
+fn row(caller: &Caller, transaction: &Transaction) -> Html {
     let id = &transaction.transactional_id;
     let is_open = transaction.open_ms.is_some();
     let abort = Action::new("POST", format!("transactions/{}/abort", escape(id)))

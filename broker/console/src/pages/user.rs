@@ -17,7 +17,7 @@ use crate::{
 use axum::extract::Query;
 use cairn_access::AclMode;
 use cairn_proto::v1;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -60,7 +60,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<U
     Ok(View::new(name, body))
 }
 
-fn grants(name: &str, principal: &str, is_allowed: bool) -> Markup {
+fn grants(name: &str, principal: &str, is_allowed: bool) -> Html {
     let fields = |role: &str| {
         html! {
             input type="hidden" name="principal" value=(principal);

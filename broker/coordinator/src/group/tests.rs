@@ -1,7 +1,7 @@
 //! Rebalances of one classic group, tested through its API: which response each request gets, and when.
 
 use super::*;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 const fn at(seconds: u64) -> Monotonic {

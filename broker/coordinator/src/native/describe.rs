@@ -76,7 +76,7 @@ impl NativeGroup {
             kind: GroupKind::Native,
             generation: self.epoch,
             protocol_type: Some(CONSUMER_PROTOCOL.to_owned()),
-            protocol: Some(assignor.to_owned()).filter(|_| !self.members.is_empty()),
+            protocol: (!self.members.is_empty()).then(|| assignor.to_owned()),
             leader: None,
             members: members.collect(),
         }

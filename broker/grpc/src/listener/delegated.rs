@@ -9,7 +9,7 @@ use cairn_proto::{framing::PREFIX_BYTES, transactions::TRANSACTIONAL_ID_HEADER, 
 use cairn_service::{Broker, Context, TopicAccessError, admin_threads};
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tonic::{
     Code, Status,
     codegen::Service as _,
@@ -70,7 +70,7 @@ impl DelegatedServices {
         }
         let mut request = Request::post(method)
             .header("grpc-timeout", format!("{}m", timeout.as_millis()))
-            .body(Body::from_stream(tokio_stream::iter([prefix, message].map(Ok::<_, Infallible>))))
+            .body(Body::from_stream(tokio_stream::iter([prefix, message].map(Ok::<_, !>))))
             .map_err(|error| Status::invalid_argument(format!("invalid method: {error}")))?;
         request.headers_mut().extend(metadata.into_headers());
         let mut routes = self.routes.clone();

@@ -21,10 +21,7 @@ use cairn_proto::{
 use cairn_replication::{ImportRequest, Imported, ProduceError};
 use cairn_service::{self as service, ImportError, PendingImport};
 use futures_util::future::join_all;
-use std::{
-    convert::Infallible,
-    task::{Context, Poll},
-};
+use std::task::{Context, Poll};
 use tonic::{
     Request, Status,
     body::Body,
@@ -167,10 +164,10 @@ fn parse_request(request: v1::ImportRequest) -> Result<ImportRequest, InvalidFie
 
 impl Service<http::Request<Body>> for ImportsService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -26,7 +26,6 @@ use cairn_proto::v1::{
 use cairn_service::{queues::QueueError, response_memory::SendProgress};
 use http_body_util::BodyExt as _;
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -120,10 +119,10 @@ impl QueuesService {
 
 impl Service<http::Request<Body>> for QueuesService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

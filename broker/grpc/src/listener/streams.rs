@@ -6,7 +6,6 @@ use crate::peers::Messages;
 use cairn_proto::v1::log_server::LogServer;
 use cairn_service as service;
 use std::{
-    convert::Infallible,
     future::ready,
     task::{Context, Poll},
 };
@@ -69,10 +68,10 @@ impl LogService {
 
 impl Service<http::Request<Body>> for LogService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

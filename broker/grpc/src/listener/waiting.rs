@@ -12,7 +12,6 @@ use cairn_service::{Readiness, WaitingBroker, socket::BoundListener};
 use cairn_telemetry::metrics::Metrics;
 use futures_util::future::BoxFuture;
 use std::{
-    convert::Infallible,
     future::{pending, ready},
     io,
     os::fd::AsFd as _,
@@ -109,10 +108,10 @@ struct StatusOnly(ClusterServer<WaitingService>);
 
 impl Service<axum::extract::Request> for StatusOnly {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Self::Response, !>>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -97,7 +97,7 @@ impl Client {
     /// See [`Store::create`](crate::Store::create).
     pub(super) async fn create(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
         let count_down = |left: u32| left.checked_sub(1);
-        if self.unconditional_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok() {
+        if self.unconditional_left.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok() {
             match self.put_if_free(path, payload.clone()).await {
                 // The bucket's policy may require the condition.
                 Err(error) if error.kind() == ErrorKind::Denied => {

@@ -210,7 +210,7 @@ async fn stalled_response_times_out() {
         let server = async {
             let (_, mut socket) = fixture.receive().await;
             let _ = socket.write_all(sent.as_bytes()).await;
-            std::future::pending::<std::convert::Infallible>().await
+            std::future::pending::<!>().await
         };
         tokio::select! {
             result = transport.exchange(request) => assert_eq!(result.unwrap_err().kind(), ErrorKind::Timeout),

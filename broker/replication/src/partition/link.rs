@@ -170,7 +170,7 @@ impl Partition {
         // A restore ends the open transactions itself, with their real outcomes.
         let epoch = match &state.role {
             Role::Leader(leading) if leading.link.as_ref().is_some_and(|link| link.is_promoted) => {
-                Some(leading.state.epoch()).filter(|_| !state.tier.is_restoring())
+                (!state.tier.is_restoring()).then(|| leading.state.epoch())
             }
             _ => None,
         };

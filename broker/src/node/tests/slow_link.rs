@@ -8,7 +8,7 @@ use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_grpc::peers::GrpcRangeSource;
 use cairn_metadata::ClusterState;
 use cairn_replication::{RangeRequest, RangeSource as _};
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 /// Relays one connection, limiting data from the broker to 200 kB/s.
-async fn relay(listener: TcpListener, broker: SocketAddr) -> Infallible {
+async fn relay(listener: TcpListener, broker: SocketAddr) -> ! {
     let (mut client, _) = listener.accept().await.expect("a connection");
     let mut server = TcpStream::connect(broker).await.expect("it listens");
     let (mut client_read, mut client_write) = client.split();

@@ -81,7 +81,7 @@ impl FileHeader {
         page.resize(COVERED_BYTES, 0);
         let checksum = crc32fast::hash(page.get(4..).unwrap_or_default());
         out.fill(0);
-        for copy in out.chunks_exact_mut(PAGE_BYTES).take(2) {
+        for copy in out.as_chunks_mut::<PAGE_BYTES>().0.iter_mut().take(2) {
             for (to, from) in copy.iter_mut().zip(checksum.to_le_bytes().iter().chain(page.iter().skip(4))) {
                 *to = *from;
             }

@@ -57,12 +57,12 @@ impl Files {
         let mode = if is_new { OpenMode::CreateNew } else { OpenMode::ReadWrite };
         let file = self.disk.open(&path, mode, Caching::Buffered)?;
         let end = file.len()?;
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if let Some(position) = end.checked_sub(1) {
             file.read_at(position, &mut last)?;
         }
         // Terminate a torn line, so that it does not spoil the next one.
-        let mut content = if last == [b'\n'] { Vec::new() } else { vec![b'\n'] };
+        let mut content = if last == *b"\n" { Vec::new() } else { vec![b'\n'] };
         let room = FILE_BYTES_MAX.saturating_sub(usize::try_from(end).unwrap_or(usize::MAX));
         let mut count = 0;
         for line in lines {

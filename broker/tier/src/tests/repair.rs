@@ -33,7 +33,7 @@ impl Node {
     /// Appends a record whose value repeats its key, or a tombstone.
     fn write(&self, key: &str, is_tombstone: bool) {
         let value = format!("<{key}>").repeat(10_000 / (key.len() + 2));
-        let value = Some(value.as_bytes()).filter(|_| !is_tombstone);
+        let value = (!is_tombstone).then_some(value.as_bytes());
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(self.tier.context().clock.wall_ms(), Some(key.as_bytes()), value, &[]).unwrap();
         let batch = builder.finish().unwrap();

@@ -16,7 +16,7 @@ use crate::support::{
 use metrics::Metrics;
 use probe::TOPIC;
 use serde_json::json;
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
@@ -74,7 +74,7 @@ async fn refresh_targets(
     global: &GlobalArgs,
     metrics: &Metrics,
     publish: watch::Sender<Targets>,
-) -> Infallible {
+) -> ! {
     let mut topic = CanaryTopic::new(global, args.timeout.0);
     let mut last_error = None;
     loop {
@@ -89,11 +89,7 @@ async fn refresh_targets(
     }
 }
 
-async fn start_probes(
-    args: &CanaryArgs,
-    metrics: &Arc<Metrics>,
-    targets: watch::Receiver<Targets>,
-) -> Infallible {
+async fn start_probes(args: &CanaryArgs, metrics: &Arc<Metrics>, targets: watch::Receiver<Targets>) -> ! {
     let limit = args.timeout.0;
     let mut probes = JoinSet::new();
     let mut ticks = tokio::time::interval(args.interval.0);

@@ -5,7 +5,7 @@ use cairn_client::{ConsumeError, StartAt};
 use cairn_pool::{
     DEFINITIONS_PARTITION, Definition, Pool, RedriveRequest, TableDefinition, definitions_topic,
 };
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 /// How often the worker checks for a pool that does not exist.
@@ -27,7 +27,7 @@ pub(super) struct Definitions {
 }
 
 /// Publishes the definitions whenever they change.
-pub(super) async fn follow(shared: &Shared, publish: &watch::Sender<Definitions>) -> Infallible {
+pub(super) async fn follow(shared: &Shared, publish: &watch::Sender<Definitions>) -> ! {
     let topic = definitions_topic(&shared.options.pool);
     let mut last_problem = String::new();
     loop {
@@ -50,7 +50,7 @@ async fn read(
     topic: &str,
     publish: &watch::Sender<Definitions>,
     last_problem: &mut String,
-) -> Result<Infallible, ConsumeError> {
+) -> Result<!, ConsumeError> {
     let builder = shared.client.consumer().assign(topic, [DEFINITIONS_PARTITION]).from(StartAt::Beginning);
     let mut consumer = builder.buffer_bytes(1 << 20).build().await?;
     let end = consumer.end_offset(topic, DEFINITIONS_PARTITION);

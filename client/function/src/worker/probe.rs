@@ -6,7 +6,7 @@ use super::{
     function::Function,
     progress::{BLOCKED_AFTER, Offsets},
 };
-use std::{collections::BTreeMap, convert::Infallible, fmt::Display, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -22,7 +22,7 @@ pub(super) struct Probe {
 }
 
 /// Publishes each probe.
-pub(super) async fn run(function: &Function, publish: &watch::Sender<Option<Probe>>) -> Infallible {
+pub(super) async fn run(function: &Function, publish: &watch::Sender<Option<Probe>>) -> ! {
     loop {
         let started_at = Instant::now();
         let (ends, committed) = tokio::join!(ends(function), committed(function));

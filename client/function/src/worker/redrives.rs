@@ -11,11 +11,11 @@ use crate::{PoolError, Redrive, RedriveOptions, RedriveSummary, RedriveTrust, re
 use cairn_client::dead_letter::TrustedCopies;
 use cairn_pool::{RedriveProgress, RedriveRequest};
 use cairn_values::text::printable;
-use std::{collections::BTreeMap, convert::Infallible, future::pending};
+use std::{collections::BTreeMap, future::pending};
 use tokio::sync::watch;
 
 /// Runs each request once.
-pub(super) async fn serve(shared: &Shared, mut definitions: watch::Receiver<Definitions>) -> Infallible {
+pub(super) async fn serve(shared: &Shared, mut definitions: watch::Receiver<Definitions>) -> ! {
     let mut started: BTreeMap<String, RedriveRequest> = BTreeMap::new();
     loop {
         let requests = definitions.borrow_and_update().redrives.clone();
@@ -26,7 +26,7 @@ pub(super) async fn serve(shared: &Shared, mut definitions: watch::Receiver<Defi
             }
             None => {
                 if definitions.changed().await.is_err() {
-                    return pending().await;
+                    pending::<!>().await;
                 }
             }
         }

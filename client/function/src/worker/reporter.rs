@@ -8,7 +8,7 @@ use cairn_pool::{
     HEARTBEAT_INTERVAL, Heartbeat, STATUS_REFRESH_INTERVAL, heartbeat_key, status_key, status_topic,
 };
 use futures_util::future::join_all;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
@@ -27,7 +27,7 @@ const ENCRYPTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn run(
     shared: &Shared,
     mut definitions: watch::Receiver<Definitions>,
-    finished: oneshot::Receiver<Infallible>,
+    finished: oneshot::Receiver<!>,
 ) {
     let builder = shared.client.producer().idempotent(false).delivery_timeout(HEARTBEAT_INTERVAL);
     // Without idempotence this sends no request, and the options are valid.

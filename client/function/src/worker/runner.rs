@@ -19,7 +19,7 @@ use crate::load_module;
 use cairn_client::{GroupConsumer, OffsetReset};
 use cairn_pool::WorkerState;
 use cairn_sandbox::{Sandbox, Spec};
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 /// How long a revision may take to commit and leave its group.
@@ -178,7 +178,7 @@ async fn position_moved(function: &Function, position: Option<(u32, i64)>) {
 }
 
 /// Restarts the retention time of the group's offsets at intervals. Committing them again instead could undo a reset.
-async fn keep_offsets(function: &Function) -> Infallible {
+async fn keep_offsets(function: &Function) -> ! {
     loop {
         sleep(KEEP_OFFSETS_INTERVAL).await;
         // Joining would recreate a group that has expired, and so hide the loss. After an error, the next attempt is soon enough.

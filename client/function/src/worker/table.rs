@@ -33,7 +33,7 @@ use super::{EventKind, definitions::Definitions, failure::Failure, function::Sha
 use cairn_pool::WorkerState;
 use election::Election;
 use session::Session;
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use task::Task;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
@@ -149,8 +149,8 @@ async fn write(task: &Task<'_>, probes: watch::Receiver<Option<input::Probe>>) {
 }
 
 /// Picks up rotated credentials of the warehouse. After a failure, the previous ones stay in use.
-pub(super) async fn reload_credentials(shared: &Shared) -> Infallible {
-    let Some(options) = &shared.options.tables else { return std::future::pending().await };
+pub(super) async fn reload_credentials(shared: &Shared) -> ! {
+    let Some(options) = &shared.options.tables else { std::future::pending::<!>().await };
     let mut last_problem = String::new();
     loop {
         sleep(RELOAD_INTERVAL).await;

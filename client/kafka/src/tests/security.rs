@@ -97,7 +97,7 @@ fn client(broker: &Broker, mechanism: &str, secret: &str) -> Client {
          sasl.jaas.config=Module required username=\"link\" password=\"{secret}\";"
     );
     let command = format!("echo {secret}");
-    Client::new(broker.config(&properties, Some(command.as_str()).filter(|_| mechanism == "OAUTHBEARER")))
+    Client::new(broker.config(&properties, (mechanism == "OAUTHBEARER").then_some(command.as_str())))
 }
 
 #[tokio::test]

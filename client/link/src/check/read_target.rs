@@ -33,7 +33,7 @@ pub(super) async fn read(
 fn free_bytes(broker: &BrokerStatus) -> Option<u64> {
     let healthy = broker.directories.iter().filter(|directory| directory.healthy);
     let free = healthy.map(|directory| directory.free_bytes).fold(0, u64::saturating_add);
-    Some(free).filter(|_| !broker.directories.is_empty())
+    (!broker.directories.is_empty()).then_some(free)
 }
 
 fn new_topic(topic: &Topic) -> NewTopic {

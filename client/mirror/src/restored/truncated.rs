@@ -17,14 +17,14 @@ use crate::{
 };
 use cairn_client::OffsetAt;
 use futures_util::{StreamExt as _, stream};
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 use tokio::time::sleep;
 
 /// The target's topics are polled once in this many refresh intervals. A partition that gets records shows a loss at once.
 const POLL_REFRESHES: u32 = 6;
 
 /// Notices the loss events of partitions that get no records.
-pub(crate) async fn watch(context: &Context) -> Infallible {
+pub(crate) async fn watch(context: &Context) -> ! {
     loop {
         sleep(context.options.refresh_interval.saturating_mul(POLL_REFRESHES)).await;
         let topics = context.status.state().unwrap_or_default().topics;

@@ -1,7 +1,7 @@
 //! Measures the detectors on seeded, generated series with noise and daily cycles. `docs/internals/testing.md` has the figures.
 
 use super::*;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::f64::consts::TAU;
 
 const STEP_S: usize = 5;
@@ -105,7 +105,7 @@ impl Histories {
         };
         Self {
             recent: points.chunks(1).map(sum).collect(),
-            long: points.chunks_exact(LONG_STEP).map(sum).collect(),
+            long: points.as_chunks::<LONG_STEP>().0.iter().map(|points| sum(points)).collect(),
         }
     }
 

@@ -6,7 +6,7 @@ use super::{
     directory::{Directory, Node},
     inode::Inode,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 use super::{Call, FaultyDisk, Operation, PAGE_BYTES, Shared, State, error, failed};
 use bytes::Bytes;
 use cairn_disk::{Caching, DiskErrorKind, DiskFile, DiskResult, check_alignment};
-use rand::Rng;
+use rand::RngExt;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,

@@ -17,7 +17,7 @@ use cairn_base::{
 };
 use cairn_metadata::{ClusterState, Command, Durability, Reason, explain};
 use rand::{
-    Rng,
+    RngExt,
     seq::{IndexedRandom, SliceRandom},
 };
 use std::{collections::BTreeMap, time::Duration};

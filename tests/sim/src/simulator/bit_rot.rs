@@ -18,7 +18,7 @@ use cairn_record::Batch;
 use cairn_replication::{FetchError, Isolation, Range, RangeRequest, RangeSource, ReadRequest};
 use cairn_storage::{Log, Residency};
 use parking_lot::Mutex;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},

@@ -23,7 +23,7 @@ use cairn_replication::{
     APPEND_DIGEST_HEADER, APPEND_ID_HEADER, Acks, FetchError, Isolation, ProduceError, ReadRequest,
     StoredWrite, identify_write,
 };
-use rand::Rng;
+use rand::RngExt;
 use std::{sync::Arc, time::Duration};
 
 /// The key of all records in a compacted topic. No other producer uses it.

@@ -14,7 +14,7 @@ use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_record::{Batch, BatchHeader};
 use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
-use rand::Rng;
+use rand::RngExt;
 use std::{sync::Arc, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -15,7 +15,7 @@ use cairn_disk::{
     replace_file,
 };
 use cairn_storage::Store;
-use rand::Rng;
+use rand::RngExt;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,

@@ -14,7 +14,7 @@ use super::{
     transactions::History,
 };
 use cairn_base::ids::BrokerId;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
 

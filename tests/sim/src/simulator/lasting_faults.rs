@@ -11,7 +11,7 @@ use super::{
 use anyhow::{Context as _, Result, ensure};
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::PartitionRecord;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The fault begins at this time, when all topics exist.

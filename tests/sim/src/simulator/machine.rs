@@ -14,7 +14,7 @@ use anyhow::Result;
 use cairn_base::ids::BrokerId;
 use cairn_disk::dir::SavedClock;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{path::Path, sync::Arc, time::Duration};
 

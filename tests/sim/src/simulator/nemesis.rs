@@ -15,7 +15,7 @@ use crate::faulty_disk::CrashPolicy;
 use anyhow::Result;
 use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_metadata::{ClusterState, Durability, PartitionRecord};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
 /// The state of fault injection.

@@ -3,7 +3,7 @@
 //! duplicated or reordered.
 
 use super::event::Endpoint;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,7 +9,7 @@ use super::{event::Event, machine::Crash, settings::Settings, world::World};
 use anyhow::{Context as _, Result, ensure};
 use cairn_base::{ids::BrokerId, levels::FeatureLevel};
 use cairn_metadata::{ClusterState, Command, PartitionRecord};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::{sync::Arc, time::Duration};
 
 /// How long one stage may take.

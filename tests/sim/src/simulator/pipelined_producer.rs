@@ -14,7 +14,7 @@ use bytes::Bytes;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_replication::{Acks, ProduceError};
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 /// Producer ids that each client of this kind may use.

@@ -14,7 +14,7 @@ use cairn_base::ids::TopicPartition;
 use cairn_metadata::ClusterState;
 use cairn_record::{BatchBuilder, BatchHeader, BatchOptions};
 use cairn_replication::{Acks, ProduceError};
-use rand::{Rng, RngCore, seq::IndexedRandom};
+use rand::{Rng, RngExt, seq::IndexedRandom};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 /// Size of the send window, counted from the oldest unacknowledged batch. A broker remembers this many batches.

@@ -9,7 +9,7 @@ use crate::faulty_disk::{CrashPolicy, FaultyDisk};
 use anyhow::{Context as _, Result};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_metadata::PartitionRecord;
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 /// The probability of a snapshot after each event on the machine.

@@ -13,7 +13,7 @@ use cairn_base::ids::BrokerId;
 use cairn_metadata::Command;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},

@@ -5,7 +5,7 @@ use crate::storage::{planted::DiskPlant, small_store_options};
 use cairn_base::{ids::BrokerId, levels::FeatureLevel};
 use cairn_replication::ReplicasOptions;
 use cairn_tier::TierOptions;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 

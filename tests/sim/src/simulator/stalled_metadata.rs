@@ -3,7 +3,7 @@
 
 use super::{event::Event, world::World};
 use cairn_metadata::Command;
-use rand::{Rng as _, seq::IteratorRandom};
+use rand::{RngExt as _, seq::IteratorRandom};
 use std::time::Duration;
 
 /// Long enough for the new leader to shrink the ISR, and to commit records that the old one lacks.

@@ -12,7 +12,7 @@ use cairn_replication::{
     Replicas,
     stream::{Push, ReplicaReceiver, ReplicaSender, Report, StreamWaker},
 };
-use rand::Rng;
+use rand::RngExt;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{

@@ -10,7 +10,7 @@ use super::{
 use crate::faulty_disk::CrashPolicy;
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{BrokerSet, Command};
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 /// Probability that an ISR proposal is targeted.

@@ -28,7 +28,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use cairn_base::ids::{BrokerId, ClusterId, MetadataIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command};
 use cairn_replication::PartitionStatus;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},

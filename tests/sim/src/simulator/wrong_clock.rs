@@ -13,7 +13,7 @@ use cairn_base::{
     ids::{BrokerId, Offset, TopicPartition},
 };
 use cairn_quorum::ClockPoll;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use cairn_record::{Batch, BatchBuilder, BatchOptions, Compression};
-use rand::{Rng, RngCore, seq::IndexedRandom};
+use rand::{Rng, RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 /// The producer and base sequence of a batch.

@@ -7,7 +7,7 @@ use crate::faulty_disk::{Call, CrashPolicy, FaultyDisk, Observer, Operation};
 use anyhow::{Context, Error, Result, anyhow};
 use cairn_disk::SharedDisk;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},

@@ -10,7 +10,7 @@ use crate::faulty_disk::{CrashPolicy, Fault, FaultKind, FaultyDisk};
 use anyhow::{Context, Result, ensure};
 use cairn_base::ids::{LogId, Offset};
 use cairn_storage::{AppendError, Residency};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Exceeds the number of files in the journal ring.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
 use cairn_record::{Batch, HEADER_BYTES};
 use cairn_storage::{Log, MissingRange, ReadError, RepairError, Residency, Store};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{ops::Range, path::PathBuf};
 

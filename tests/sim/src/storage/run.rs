@@ -22,7 +22,7 @@ use cairn_storage::{
     AppendError, Appended, CommitDriver, Log, LogOptions, ReadError, Store, StoreFailure, StoreSetup,
     TruncateError,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -13,7 +13,7 @@ use cairn_base::{
 };
 use cairn_record::Batch;
 use cairn_storage::{AppendError, Appended, DeletionCause, Log, Residency, TruncateError, Urgency};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::time::Duration;
 
 /// Maximum number of read slices held at once.

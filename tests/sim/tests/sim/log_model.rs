@@ -7,7 +7,7 @@ use cairn_sim::{
     seed,
     storage::{Run, Settings, SharedModel, Tolerance},
 };
-use rand::Rng;
+use rand::RngExt;
 use std::path::{Path, PathBuf};
 
 /// `faulty_disk` is the faulty disk, if the test may corrupt it.

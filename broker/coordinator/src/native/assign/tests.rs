@@ -5,7 +5,7 @@ use crate::native::{
     numbering::{self, Numbering},
 };
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;

@@ -21,7 +21,7 @@ use cairn_base::{
     ids::{TopicId, TopicPartition},
 };
 use client::{Client, Kind, Phase, Request, Response, TOPICS};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,7 @@
 
 use super::*;
 use cairn_record::subject::{context_of, qualify};
-use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 
 const SUBJECTS: [&str; 3] = ["s", "t", ":.c:s"];

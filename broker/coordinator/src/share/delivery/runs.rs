@@ -112,7 +112,7 @@ impl<T: Copy + Eq> Runs<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use std::collections::BTreeMap;
 
     fn flatten(runs: &[Run<bool>]) -> Vec<(i64, bool)> {

@@ -4,7 +4,6 @@
 use crate::listener::{DelegatedServices, ENVELOPE_BYTES_MAX, Services, guard, streams::LogService};
 use cairn_service::{Broker, Principal, Session};
 use std::{
-    convert::Infallible,
     future::ready,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
@@ -43,10 +42,10 @@ impl ForwardedLog {
 
 impl Service<http::Request<Body>> for ForwardedLog {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -11,7 +11,6 @@ use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_proto::internal_v1::{self as wire, replica_server::ReplicaServer};
 use cairn_replication::stream::{Push, ReplicaSender};
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -81,10 +80,10 @@ async fn until_stopped<T>(
 
 impl Service<http::Request<Body>> for ReplicaService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -16,7 +16,6 @@ use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -111,7 +110,7 @@ impl RecordsService {
         RecordsServer::from_arc(Arc::clone(&self.handler)).max_decoding_message_size(bytes_max)
     }
 
-    async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+    async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, !> {
         let (head, body) = request.into_parts();
         let mut chunks = axum::body::Body::new(body).into_data_stream();
         let body = match self.receive(&mut chunks).await {
@@ -139,7 +138,7 @@ impl RecordsService {
             .await
     }
 
-    async fn read(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+    async fn read(self, request: http::Request<Body>) -> Result<http::Response<Body>, !> {
         let connection = request.extensions().get::<Arc<SendProgress>>().cloned();
         let memory = Arc::clone(self.handler.services.broker.admission().response_memory());
         let track = move |frame: http_body::Frame<Bytes>| {
@@ -180,10 +179,10 @@ impl RecordsService {
 
 impl Service<http::Request<Body>> for RecordsService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 
@@ -205,10 +204,10 @@ pub(in crate::listener) struct AppendsService(RecordsService);
 
 impl Service<http::Request<Body>> for AppendsService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

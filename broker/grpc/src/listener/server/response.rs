@@ -4,13 +4,13 @@ use bytes::Bytes;
 use h2::{Reason, SendStream, server::SendResponse};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use std::{convert::Infallible, future::poll_fn, time::Duration};
+use std::{future::poll_fn, time::Duration};
 use tonic::{Status, body::Body, codegen::http::Response};
 
 /// Cancels a call that has not begun its response within the client's timeout.
 pub(super) async fn within(
     timeout: Option<Duration>,
-    call: impl Future<Output = Result<Response<Body>, Infallible>>,
+    call: impl Future<Output = Result<Response<Body>, !>>,
 ) -> Response<Body> {
     let outcome = match timeout {
         Some(timeout) => tokio::time::timeout(timeout, call).await,

@@ -8,7 +8,7 @@ use crate::{
     testing::{Cluster, map, partition, set},
 };
 use cairn_base::ids::LeaderEpoch;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 

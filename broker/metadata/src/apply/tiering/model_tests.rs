@@ -6,7 +6,7 @@ use crate::{
     testing::{Cluster, partition, topic_id},
 };
 use cairn_base::levels::FeatureLevel;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Returns how often the pointer moved, or the first rule that a move broke.

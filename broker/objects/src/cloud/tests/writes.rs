@@ -55,7 +55,7 @@ async fn store_that_fails_every_tenth_request_receives_at_most_a_fifth_more_byte
     let body = "0123456789".repeat(100);
     let mut received = 0;
     let server = async {
-        for number in 1_usize.. {
+        for number in 1..usize::MAX {
             let status = if number % 10 == 1 { "503" } else { "200" };
             received += fixture.respond(status, "").await.matches(&body).count();
         }

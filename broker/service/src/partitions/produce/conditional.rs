@@ -36,7 +36,7 @@ impl Partitions {
         let batch = self.base.admission.request_memory(batch.len()).await?.attach(batch);
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
         let (sender, receiver) = oneshot::channel();
-        let expected = Some(expected).filter(|_| !self.base.planted.is(ServiceBug::ConditionIgnored));
+        let expected = (!self.base.planted.is(ServiceBug::ConditionIgnored)).then_some(expected);
         self.append(context, request, expected, None, self.base.clock.now(), move |outcome| {
             drop(sender.send(outcome))
         });

@@ -1,7 +1,7 @@
 //! Generates incompressible record values cheaply, as slices at varying positions in one pool of random bytes.
 
 use bytes::Bytes;
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 /// The pool's size, not counting one extra value. It exceeds any compression window within a batch.
 const POOL_BYTES: usize = 16 * 1024 * 1024;

@@ -3,7 +3,7 @@
 use super::{args::RunArgs, fault::Fault};
 use crate::support::failure::Failure;
 use clap::ValueEnum as _;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::time::Duration;
 
 /// One fault to inject.

@@ -161,7 +161,7 @@ impl Report<'_> {
             if self.output.is_json() {
                 self.buffer.extend(output::json_line(&record::json(&record, topic, line))?);
             } else {
-                record::write_text(&record, Some(topic).filter(|_| self.topics.len() > 1), &mut self.buffer);
+                record::write_text(&record, (self.topics.len() > 1).then_some(topic), &mut self.buffer);
             }
         }
         if self.buffer.len() > BLOCK_BYTES { self.flush() } else { Ok(()) }

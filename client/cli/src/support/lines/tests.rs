@@ -1,7 +1,7 @@
 //! Tests of line splitting with input that arrives in arbitrary pieces.
 
 use super::*;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// A reader that returns at most `step` bytes per read and fails every other read with `Interrupted`.
 struct ChunkedReader<'a> {

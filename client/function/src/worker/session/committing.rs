@@ -15,7 +15,7 @@ use crate::worker::{
     writer::WriteError,
 };
 use cairn_pool::{Counters, Fault, OnError};
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The function is failing when this many consecutive transactions were aborted.
@@ -72,7 +72,7 @@ impl Session<'_, '_> {
             while sandbox_failure.is_none() {
                 sandbox_failure = receive(&mut self.sandbox, &mut later).await.err();
             }
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let result = tokio::select! {
             biased;

@@ -8,10 +8,9 @@ use super::task::Task;
 use crate::worker::failure::{Cause, Failure};
 use cairn_pool::EXPIRY_SUSPENDED;
 use cairn_table::iceberg::Audit;
-use std::convert::Infallible;
 use tokio::time::sleep;
 
-pub(super) async fn repeat(task: &Task<'_>) -> Infallible {
+pub(super) async fn repeat(task: &Task<'_>) -> ! {
     let destination = &task.definition.spec.destination;
     let mut has_failed = false;
     loop {

@@ -4,7 +4,7 @@ use super::{pacing::Ends, positions::Position, task::Task};
 use crate::worker::{failure::Failure, function::now_ms, progress::BLOCKED_AFTER};
 use cairn_client::{AdminError, OffsetAt, epochs};
 use cairn_pool::TableProgress;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -138,7 +138,7 @@ impl Probe {
 
 /// Publishes the input's ends at intervals. The consumer retries an unavailable leader indefinitely and without an error, so only
 /// this reveals such an outage.
-pub(super) async fn probe(task: &Task<'_>, publish: &watch::Sender<Option<Probe>>) -> Infallible {
+pub(super) async fn probe(task: &Task<'_>, publish: &watch::Sender<Option<Probe>>) -> ! {
     loop {
         match timeout(BLOCKED_AFTER, Box::pin(request_probe(task))).await {
             Ok(Ok(probe)) => {

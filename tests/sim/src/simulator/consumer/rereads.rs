@@ -6,7 +6,7 @@ use crate::simulator::{env::Env, event::Request};
 use anyhow::{Result, ensure};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_replication::{OffsetLookup, OffsetQuery};
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 impl Consumer {
     /// Sometimes moves the position back, or returns a lookup to send instead of the next fetch.

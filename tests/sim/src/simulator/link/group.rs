@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use cairn_link_state::{Committed, OffsetSteps, SeenOffset};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 const REWIND_PROBABILITY: f64 = 0.3;

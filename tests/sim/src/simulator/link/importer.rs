@@ -16,7 +16,7 @@ use cairn_metadata::ClusterState;
 use cairn_record::import::{FOREIGN_PRODUCER_BIT, SourceBatches};
 use cairn_replication::{Acks, ImportRequest, Imported, LinkRejection, ProduceError};
 use cairn_service::ImportError;
-use rand::Rng;
+use rand::RngExt;
 use std::{sync::Arc, time::Duration};
 
 /// One in this many imports skips a batch, unless that batch is a marker.

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use cairn_base::{ids::TopicPartition, levels::Feature};
 use cairn_metadata::{ClusterState, Command};
 use cairn_replication::Isolation;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 

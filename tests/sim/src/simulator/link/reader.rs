@@ -17,7 +17,7 @@ use cairn_record::{
     import::{AbortedFilter, AbortedTransaction},
 };
 use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// One reader.

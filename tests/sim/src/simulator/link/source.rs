@@ -8,7 +8,7 @@ use cairn_record::{
     Batch, BatchBuilder, BatchOptions, DecompressLimit, Marker, Record, Retained,
     import::{AbortedTransaction, SourceBatches},
 };
-use rand::{Rng, RngCore, seq::IndexedRandom};
+use rand::{Rng, RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, ops::Range};
 

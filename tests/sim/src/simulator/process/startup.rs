@@ -15,7 +15,7 @@ use cairn_disk::{
 use cairn_metadata::{Endpoints, Registration};
 use cairn_quorum::{ClockOptions, ClusterClock};
 use cairn_replication::{AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},

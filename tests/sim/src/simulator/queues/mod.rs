@@ -24,7 +24,7 @@ use super::{transactions::Port, world::World};
 use anyhow::{Result, ensure};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_coordinator::OFFSETS_TOPIC;
-use rand::Rng;
+use rand::RngExt;
 use std::{rc::Rc, time::Duration};
 
 const GROUP: &str = "workers";

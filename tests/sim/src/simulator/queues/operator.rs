@@ -15,7 +15,7 @@ use cairn_coordinator::{
     transaction::TRANSACTION_TOPIC,
 };
 use cairn_metadata::{Command, group_config, topic_config};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, time::Duration};
 

@@ -10,7 +10,7 @@ use crate::simulator::{
 use anyhow::{Context as _, Result, ensure};
 use cairn_base::ids::{BrokerId, Offset};
 use cairn_metadata::{ClusterState, Command};
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 use std::time::Duration;
 
 /// The script ends before this time.

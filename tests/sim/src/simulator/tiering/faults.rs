@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::Command;
 use cairn_objects::ErrorKind;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::time::Duration;
 
 const FAULTS: &[StoreFault] = &[
@@ -74,8 +74,8 @@ impl World {
             return Some(Condition { fault: StoreFault::Corrupt, fraction: 0.4, broker: None });
         }
         let random = &mut self.env.random;
-        let broker = Some(BrokerId(random.random_range(1..=self.env.settings.brokers)))
-            .filter(|_| random.random_bool(0.2));
+        let broker = BrokerId(random.random_range(1..=self.env.settings.brokers));
+        let broker = random.random_bool(0.2).then_some(broker);
         let fault = *FAULTS.choose(random)?;
         let fraction = *[0.1, 0.3, 1.0].choose(random)?;
         random.random_bool(0.6).then_some(Condition { fault, fraction, broker })

@@ -21,7 +21,7 @@ use cairn_tier::{
     format::{Kind, ObjectName},
     restore::VerifyOptions,
 };
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 const GONE: Condition =

@@ -10,7 +10,7 @@ use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterState, Command};
 use cairn_tier::restore::AdoptOptions;
 use rand::{
-    Rng,
+    RngExt,
     seq::{IndexedRandom, IteratorRandom, SliceRandom},
 };
 use std::{collections::BTreeMap, sync::Arc};

@@ -24,7 +24,7 @@ use cairn_objects::Error;
 use cairn_replication::{AppendWorkers, CommitDriver, Replicas, ReplicasSetup};
 use cairn_tier::{Tier, TierSetup};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rand::Rng;
+use rand::RngExt;
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use uuid::Uuid;

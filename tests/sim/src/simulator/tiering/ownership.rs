@@ -16,7 +16,7 @@ use cairn_tier::{
     format::ObjectName,
     restore::{AdoptOptions, RestoreOptions},
 };
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 use std::time::Duration;
 
 /// Names all outsiders in the trace.

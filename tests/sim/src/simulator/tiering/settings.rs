@@ -2,7 +2,7 @@
 
 use crate::simulator::{Scenario, settings::Settings};
 use cairn_tier::{TierOptions, read::ReadOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cairn_base::ids::BrokerId;
 use cairn_objects::{Error, ErrorKind, Object};
 use cairn_tier::format::ObjectName;
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -11,7 +11,7 @@ use crate::simulator::{
 use anyhow::{Result, ensure};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{Command, PartitionRecord, TierKind};
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 use std::{ops::Range, time::Duration};
 
 /// Free space that is below a simulated broker's headroom, so that it frees segments, but enough for some appends.

@@ -23,7 +23,7 @@ use cairn_coordinator::{
 };
 use cairn_service::{Groups, PeerRouter, Topics, Transactions};
 use cairn_tier::Host as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

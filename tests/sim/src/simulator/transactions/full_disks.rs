@@ -6,7 +6,7 @@
 use crate::simulator::{event::Event, machine::Crash, world::World};
 use anyhow::{Result, ensure};
 use cairn_base::ids::{BrokerId, TopicPartition};
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 /// The operator starts deleting after this long, when the segments' preallocated space is used up.

@@ -33,7 +33,7 @@ use cairn_base::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition}
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::ClusterState;
 use member::{Member, Protocol};
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{
     cell::RefCell,

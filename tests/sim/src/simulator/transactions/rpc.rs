@@ -18,7 +18,7 @@ use cairn_coordinator::{
 };
 use cairn_metadata::ClusterState;
 use cairn_replication::{FetchError, OffsetLookup, ProduceError, Produced, Read, TransactionalWriter};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::{
     cell::{RefCell, RefMut},

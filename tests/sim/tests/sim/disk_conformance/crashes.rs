@@ -2,7 +2,7 @@
 
 use cairn_disk::{Caching, Disk, DiskErrorKind, DiskFile, OpenMode, replace_file};
 use cairn_sim::faulty_disk::{CrashPolicy, Fault, FaultKind, FaultyDisk, PAGE_BYTES};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::BTreeSet,

@@ -2,7 +2,7 @@
 
 use super::{super::compaction::RUNS_MAX, *};
 use cairn_record::{Compression, Retained};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //! expiries, failed writes, retention and failovers. Both must deliver the same records and store the same state.
 
 use super::*;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 const RECORDS: i64 = 120;

@@ -9,7 +9,7 @@ use cairn_schema::{Format, Schema, wire};
 use cairn_values::Position;
 use rand::{random_range, seq::IndexedRandom as _};
 use serde_json::{Value, json};
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 const ORDERS: &str = "demo.orders";
 const PAYMENTS: &str = "demo.payments";
@@ -84,7 +84,7 @@ pub(super) async fn deploy_function(client: &Client) -> Result<(), PoolError> {
 }
 
 /// Produces and consumes until the caller drops the future.
-pub(super) async fn run(client: &Client) -> Infallible {
+pub(super) async fn run(client: &Client) -> ! {
     tokio::select! {
         never = repeat(|| produce(client, order, 300)) => never,
         never = repeat(|| produce(client, page_view, 100)) => never,
@@ -98,7 +98,7 @@ pub(super) async fn run(client: &Client) -> Infallible {
     }
 }
 
-async fn repeat<Work: Future>(start: impl Fn() -> Work) -> Infallible {
+async fn repeat<Work: Future>(start: impl Fn() -> Work) -> ! {
     loop {
         Box::pin(start()).await;
         tokio::time::sleep(RESTART_DELAY).await;
