@@ -26,19 +26,30 @@ jobs:
     container: {image: "rust:bookworm", options: --privileged --init}
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # A release's version must be newer than every other tag.
           persist-credentials: false
-      - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
-      - uses: actions/setup-node@v4
-        with: {node-version: 20}
+      - uses: actions/setup-go@v7
+        with: {go-version: "1.27", cache: false}
+      - uses: actions/setup-node@v7
+        with: {node-version: 26}
+      - uses: actions/setup-java@v6
+        with: {distribution: temurin, java-version: 25}
+      # setup-python has no builds for Debian. uv reads .python-version.
+      - name: Install Python and Maven
+        env: {MAVEN: 3.10.3}
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq pipx
+          pipx run uv python install --default
+          curl -fsSL "https://archive.apache.org/dist/maven/maven-3/$MAVEN/binaries/apache-maven-$MAVEN-bin.tar.gz" | tar -xz -C /opt
+          printf '%s\n' "$HOME/.local/bin" "/opt/apache-maven-$MAVEN/bin" >>"$GITHUB_PATH"
       - name: Install the tools and the oldest supported Rust
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
-          apt-get install -y -qq cmake default-jdk-headless jq python3-dev python3-venv
+          apt-get install -y -qq cmake jq
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
@@ -61,13 +72,13 @@ jobs:
     container: {image: "rust:bookworm", options: --privileged --init}
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The version must be newer than every other tag.
           persist-credentials: false
-      - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
-      - uses: azure/setup-helm@v4
+      - uses: actions/setup-go@v7
+        with: {go-version: "1.27", cache: false}
+      - uses: azure/setup-helm@v5
       - name: Install the tools and the image's Rust
         run: |
           git config --global --add safe.directory "$PWD"
@@ -79,7 +90,7 @@ jobs:
       - name: Build and test the files
         env: {BUILDER: buildah, BUILDAH_ISOLATION: chroot, STORAGE_DRIVER: vfs}
         run: .ci/release files
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: target/dist/*/*
@@ -92,7 +103,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: built
       # Both architectures pack the same chart, so one copy replaces the other.
