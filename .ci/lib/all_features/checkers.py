@@ -8,7 +8,6 @@ import json
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from http import HTTPStatus
-from typing import TypeVar
 
 from .history import (
     AppendHistory,
@@ -24,7 +23,6 @@ from .history import (
 )
 
 Anomalies = dict[str, Sequence[object]]
-Item = TypeVar("Item", bound=Hashable)
 VERIFICATION_FAILED = 7
 
 
@@ -177,12 +175,12 @@ def _keys(records: Iterable[Record]) -> list[str]:
     return [record.key for record in records]
 
 
-def _without(items: Iterable[Item], others: Iterable[Hashable]) -> list[Item]:
+def _without[Item: Hashable](items: Iterable[Item], others: Iterable[Hashable]) -> list[Item]:
     excluded = set(others)
     return [item for item in items if item not in excluded]
 
 
-def _repeated(items: Iterable[Item]) -> list[Item]:
+def _repeated[Item: Hashable](items: Iterable[Item]) -> list[Item]:
     return [item for item, count in Counter(items).items() if count > 1]
 
 

@@ -39,7 +39,7 @@ class Fault:
     def __str__(self) -> str:
         return f"{self.kind} {'-'.join(map(str, self.brokers))}".strip()
 
-    def with_controller(self, controller: int) -> "Fault":
+    def with_controller(self, controller: int) -> Fault:
         return replace(self, brokers=tuple((number + controller - 2) % len(BROKERS) + 1 for number in self.brokers))
 
 
@@ -55,7 +55,7 @@ class Cycle:
     def __str__(self) -> str:
         return f"{self.first} + {self.second}"
 
-    def with_controller(self, controller: int) -> "Cycle":
+    def with_controller(self, controller: int) -> Cycle:
         return replace(self, first=self.first.with_controller(controller), second=self.second.with_controller(controller))
 
     def may_stop(self, dependencies: Collection[Kind]) -> bool:

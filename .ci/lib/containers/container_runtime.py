@@ -39,7 +39,7 @@ class Image:
         self.apply(Path("deploy/Containerfile"))
 
     @classmethod
-    def development(cls, root: Path) -> "Image":
+    def development(cls, root: Path) -> Image:
         image = cls(root)
         image.apply(Path("deploy/dev.Containerfile"))
         return image

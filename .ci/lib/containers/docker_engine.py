@@ -41,7 +41,7 @@ def free_port() -> int:
 class Instance:
     """One container, from its creation to its removal."""
 
-    def __init__(self, engine: "Engine", request: Json) -> None:
+    def __init__(self, engine: Engine, request: Json) -> None:
         image = engine.image
         self.id = uuid.uuid4().hex * 2
         self.request = request

@@ -54,13 +54,13 @@ class Kind(Enum):
 @dataclass(frozen=True)
 class Container:
     kind: Kind
-    element: "Type"
+    element: Type
 
 
 @dataclass(frozen=True)
 class Struct:
     # The field with the number N has the name fN.
-    fields: Mapping[int, "Type"]
+    fields: Mapping[int, Type]
 
 
 Type = Leaf | Container | Struct

@@ -40,7 +40,7 @@ class Traffic:
     written_bytes: int
     operations: int
 
-    def __sub__(self, earlier: "Traffic") -> "Traffic":
+    def __sub__(self, earlier: Traffic) -> Traffic:
         return Traffic(self.read_bytes - earlier.read_bytes, self.written_bytes - earlier.written_bytes, self.operations - earlier.operations)
 
 

@@ -36,7 +36,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         return longest
 
     @contextmanager
-    def serving(self) -> Iterator["Proxy"]:
+    def serving(self) -> Iterator[Proxy]:
         threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
         try:
             yield self
