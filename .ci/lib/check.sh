@@ -166,7 +166,6 @@ conda_packages() {
 
 # maven_packages NAME POM: copies the POM's dependencies into $tools/NAME.
 maven_packages() {
-  need javac default-jdk-headless mvn maven
   install_once "$1" mvn --quiet --batch-mode -f "$2" dependency:copy-dependencies -DoutputDirectory="$tools/$1" -DincludeScope=runtime
 }
 

@@ -134,7 +134,7 @@ start_link_source() {
 # has_record TOPIC VALUE COMMAND...
 has_record() { "${@:3}" consume "$1" --from beginning --exit-at-end | grep -x "$2"; }
 
-install_librdkafka() { python_packages librdkafka confluent-kafka==2.16.1; }
+install_librdkafka() { python_packages librdkafka confluent-kafka==2.16.2; }
 
 # start_timed_writes LIBRDKAFKA_SETTINGS_JSON COMMAND...: writes with librdkafka and this `cairn` command, on the containers'
 # network, until `check_timed_writes`.

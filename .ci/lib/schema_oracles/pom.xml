@@ -20,7 +20,7 @@
     <dependency>
       <groupId>com.squareup.wire</groupId>
       <artifactId>wire-schema-jvm</artifactId>
-      <version>6.4.7</version>
+      <version>7.2.2</version>
     </dependency>
   </dependencies>
 </project>
