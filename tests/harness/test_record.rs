@@ -23,10 +23,10 @@ static RUN_DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
     if let Some(directory) = std::env::var_os("TEST_RUN_DIR") {
         return directory.into();
     }
-    // The program is `target/PROFILE/deps/NAME-HASH`, unless it was copied.
+    // The program is `target/PROFILE/build/PACKAGE/HASH/out/NAME-HASH`, unless it was copied.
     let program = std::env::current_exe().unwrap_or_default();
-    let deps = program.parent().filter(|parent| parent.ends_with("deps"));
-    let target = deps.and_then(|deps| deps.ancestors().nth(2));
+    let build = program.ancestors().nth(4).filter(|build| build.ends_with("build"));
+    let target = build.and_then(|build| build.ancestors().nth(2));
     let runs = target.map_or_else(|| std::env::temp_dir().join("cairn-test-runs"), |at| at.join("test-runs"));
     delete_old_runs(&runs);
     let name = program.file_name().unwrap_or_default().to_string_lossy();
