@@ -28,7 +28,8 @@ make_root() {
   cp -r --no-preserve=mode deploy/image/etc "$1"
   for program in "${@:2}"; do
     install "$program" "$1/usr/local/bin"
-    { ldd "$program" || true; } | { grep -o '/[^ ]*' || true; } | xargs -r cp --dereference --parents -t "$1"
+    # The loader needs its cache to find a library outside the default directories, such as that of a newer GCC.
+    { ldd "$program" || true; } | { ! grep -o '/[^ ]*' || echo /etc/ld.so.cache; } | xargs -r cp --dereference --parents -t "$1"
   done
 }
 
