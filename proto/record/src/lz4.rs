@@ -33,6 +33,8 @@ pub(crate) fn compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, out);
     encoder.write_all(plain)?;
+    // Without this, `finish` adds the optional content size to the header of a frame with one block.
+    encoder.flush()?;
     encoder.finish().map_err(io::Error::other).map(drop)
 }
 

@@ -231,7 +231,8 @@ fn build(
             let builder = with_credentials(GoogleCloudStorageBuilder::with_config, access)?
                 .with_http_connector(transport)
                 .with_base_url(&access.endpoint)
-                .with_bucket_name(&bucket.name);
+                .with_bucket_name(&bucket.name)
+                .with_disable_bulk_delete(true);
             (Box::new(builder.build()?), Dialect::Gcs)
         }
         Provider::Azure => {
