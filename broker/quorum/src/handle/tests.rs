@@ -110,6 +110,19 @@ fn committed_commands_survive_restart() {
 }
 
 #[test]
+fn single_voter_uses_one_term_per_startup_and_no_voter_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for term in 1..=3 {
+        let handle = open(directory.path());
+        let view = handle.quorum().borrow().clone();
+        assert_eq!((view.term, view.is_leader), (term, true));
+        handle.close().expect("closed");
+        let record = VoterRecord::read(&*OsDisk::shared(), &directory.path().join(METADATA_DIRECTORY));
+        assert_eq!(record.expect("readable"), None);
+    }
+}
+
+#[test]
 fn drop_without_close_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());

@@ -383,6 +383,40 @@ mod tests {
         assert!(Request::decode(append.slice(..append.len() - 1)).is_err());
     }
 
+    fn assert_bytes(message: &[u8], expected: &str) {
+        let hex: String = message.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, expected.replace(' ', ""));
+    }
+
+    /// Brokers of different releases form one quorum, so these bytes must not change.
+    #[test]
+    fn raft_requests_keep_their_released_encoding() {
+        let expected = [
+            "01 0000000000000007 01 0000000000000004 01 0000000000000009 00 01 0000000000000003 0000000000000005",
+            "02 0000000000000007 01 0000000000000003 01 0000000000000009 01 01 0000000000000002 0000000000000005 00 \
+             0000000000000003 0000000000000006 00000002 0200 \
+             0000000000000003 0000000000000007 0000002c 0201 00000001 00000001 0000000000000009 \
+             00000001 0000000000000009 00000004 00000006 686f73743a31 \
+             0000000000000003 0000000000000008 00000020 0202 0000000000000003 \
+             0000000000000008 0000000000000001 00000002 7b7d",
+            "03 0000000000000007 01 0000000000000003 01 0000000000000009 01 \
+             0000000000000001 0000000000000002 0000000000000009 00000003 616263",
+        ];
+        for (request, expected) in samples().iter().zip(expected) {
+            assert_bytes(&request.encode(), expected);
+        }
+    }
+
+    #[test]
+    fn vote_response_keeps_its_released_encoding() {
+        let reply = VoteResponse { vote: Vote::new(4, 9), vote_granted: true, last_log_id: None };
+        assert_bytes(&encode_vote_reply(&reply), "01 0000000000000004 01 0000000000000009 00 01 00");
+        // Term 0, no candidate, not committed, not granted, empty log.
+        let without_candidate = Bytes::from([&[1][..], &[0; 20]].concat());
+        let reply = decode_vote_reply(without_candidate.clone()).expect("a response");
+        assert_eq!(encode_vote_reply(&reply), without_candidate);
+    }
+
     proptest! {
         #[test]
         fn any_bytes_end_in_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..8_u8) {

@@ -284,6 +284,23 @@ async fn only_the_isolated_broker_reports_the_lost_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leader_commits_when_the_round_trip_exceeds_its_lease() {
+    let cluster = Cluster::formed_with(1..=3, stable_options()).await;
+    let leader = &cluster.running[&cluster.leader().await];
+    cluster.network.set_round_trip(cluster.options.election_timeout * 11 / 20);
+    // The first proposal may still find an acknowledgement from the fast link.
+    for first in [0, 10] {
+        assert_eq!(allocate(leader).await.expect("accepted"), first);
+    }
+    with_timeout(async {
+        while leader.confirm_leadership().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn state_survives_a_restart_of_all_voters() {
     let mut cluster = Cluster::formed(1..=3).await;
     allocate(&cluster.running[&2]).await.expect("accepted");
@@ -341,11 +358,13 @@ async fn single_voter_quorum_grows_and_shrinks_again() {
     let mut cluster = Cluster { options: stable_options(), ..Cluster::of([1]) };
     let first = cluster.start(1).await;
     form(&first).await;
+    let term = first.quorum().borrow().term;
     for broker in 2..=3 {
         cluster.start(broker).await;
         with_timeout(first.add_voter(voter(broker))).await.expect("it votes");
     }
     assert_eq!(first.quorum().borrow().voters.len(), 3);
+    assert_eq!(first.quorum().borrow().term, term, "the first peer causes no election");
     assert_eq!(allocate(&cluster.running[&3]).await.expect("accepted"), 0);
     cluster.wait_for_convergence().await;
     cluster.kill(1).await;

@@ -24,6 +24,7 @@ pub(crate) struct Network {
     frozen: Mutex<BTreeSet<String>>,
     inbound_blocked: Mutex<BTreeSet<String>>,
     has_dropped_snapshot: AtomicBool,
+    round_trip: Mutex<Duration>,
 }
 
 impl Network {
@@ -57,6 +58,11 @@ impl Network {
 
     pub(crate) fn unblock_inbound(&self) {
         self.inbound_blocked.lock().clear();
+    }
+
+    /// Delays every call by `round_trip`.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        *self.round_trip.lock() = round_trip;
     }
 
     /// Whether a disconnected link has dropped a part of a snapshot.
@@ -97,6 +103,10 @@ impl PeerTransport for MemoryTransport {
                 }
                 tokio::time::sleep(timeout).await;
                 return Err(no_response(&to));
+            }
+            let round_trip = *network.round_trip.lock();
+            if !round_trip.is_zero() {
+                tokio::time::sleep(round_trip).await;
             }
             let handle = network.listening.lock().get(&to).cloned();
             let Some(handle) = handle else {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::raft::{election::raise_term, store::voter_file::VoterRecord};
+use openraft::EntryPayload;
 use std::{collections::BTreeSet, future::poll_fn, task::Poll};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -13,6 +14,25 @@ async fn winner_of_an_election_does_not_skip_terms() {
     let node = cluster.running[&leader].shared().node();
     assert!(!raise_term(&node, 100_000, node.log.last()).await);
     cluster.assert_all_can_commit().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_grants_a_vote_only_after_the_lease_expires() {
+    // The lease outlasts a stall of two seconds between two heartbeats.
+    let options = MetadataOptions { election_timeout: Duration::from_secs(12), ..stable_options() };
+    let cluster = Cluster::formed_with(1..=3, options).await;
+    let follower = cluster.leader().await % 3 + 1;
+    let node = cluster.running[&follower].shared().node();
+    let last = cluster.running[&1].shared().node().log.last();
+    with_timeout(node.machine.wait_until_applied(last)).await;
+    assert!(!raise_term(&node, 100_000, node.log.last()).await);
+    cluster.network.isolate(&voter(follower).address, true);
+    with_timeout(async {
+        while !raise_term(&node, 100_000, node.log.last()).await {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,6 +110,31 @@ async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
     cluster.assert_all_can_commit().await;
     let mut quorum = cluster.running[&leader].quorum();
     with_timeout(quorum.wait_for(|view| view.voters.len() == 2)).await.expect("it runs");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_voter_keeps_leading_without_acknowledgements() {
+    let cluster = Cluster::formed(1..=2).await;
+    cluster.remove(2).await;
+    // A leader with peers gives up after two election timeouts without an acknowledgement.
+    tokio::time::sleep(cluster.options.election_timeout * 4).await;
+    cluster.assert_all_can_commit().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_removal_passes_through_a_joint_configuration() {
+    let cluster = Cluster::formed_with(1..=3, stable_options()).await;
+    let leader = cluster.leader().await;
+    let log = cluster.running[&leader].shared().node().log.clone();
+    cluster.remove(leader % 3 + 1).await;
+    let mut sizes = Vec::new();
+    for entry in log.read(0, u64::MAX, usize::MAX).expect("readable") {
+        if let EntryPayload::Membership(members) = entry.payload {
+            let voters: Vec<usize> = members.get_joint_config().iter().map(BTreeSet::len).collect();
+            sizes.push((voters, members.nodes().count()));
+        }
+    }
+    assert_eq!(sizes, [(vec![3], 3), (vec![3, 2], 3), (vec![2], 2)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
