@@ -491,7 +491,7 @@ async fn commands_of_one_plan_are_batched() {
     let mut controller = Controller::new(metadata.clone(), None, options, clock);
     *controller.receiver.liveness.lock() = Some(liveness);
     let term = metadata.quorum().borrow().term;
-    let last = || metadata.shared().node.borrow().log.last().map_or(0, |last| last.index);
+    let last = || metadata.shared().node.log.last().map_or(0, |last| last.index);
     let before = last();
     controller.step(term).await.expect("it leads");
     let reassigning = metadata.image().topics[&topic_id(1)]

@@ -14,9 +14,8 @@ pub(crate) async fn run(shared: Arc<Shared>, mut submissions: Submissions) {
 }
 
 async fn write(shared: &Shared, mut group: CommandBatch, bytes: usize) {
-    let _write_guard = shared.write_lock.lock().await;
     let node = shared.node();
-    if node.is_single_voter {
+    if node.is_single_voter() {
         // No other node can change the state, so rejected commands need no entry and no sync.
         let rejections = node.machine.applied_copy().take_rejected(&mut group);
         shared.publisher.complete_proposals(rejections, 0);
@@ -39,7 +38,7 @@ async fn write(shared: &Shared, mut group: CommandBatch, bytes: usize) {
     }
     // The proposer gets the outcome from the state machine or, after a leader change, from the new leader's first
     // entry.
-    if let Err(error) = node.raft.client_write(group).await {
+    if let Err(error) = node.write(|| node.raft.client_write(group.clone())).await {
         tracing::debug!("metadata: the proposals were not committed: {error}");
     }
 }

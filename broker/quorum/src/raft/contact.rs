@@ -16,9 +16,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 pub(crate) fn time_without_contact(shared: &Shared) -> Option<Duration> {
     let node = shared.node();
     let timeout = shared.options.election_timeout;
-    let elapsed = shared.now().since(node.last_contact().max(*shared.last_observed.lock()));
+    let elapsed = shared.now().since(node.last_contact(shared.now()).max(*shared.last_observed.lock()));
     let has_contact =
-        node.is_single_voter || node.receives_commits(shared.now(), timeout) || elapsed < timeout * 2;
+        node.is_single_voter() || node.receives_commits(shared.now(), timeout) || elapsed < timeout * 2;
     (!has_contact).then_some(elapsed)
 }
 

@@ -64,7 +64,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             // This task has nothing to do until the view changes.
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter => {}
+                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter() => {}
             }
             continue;
         }
@@ -125,7 +125,7 @@ async fn skip_terms(node: &Node) -> bool {
     let last_log_id = node.log.last().max(node.machine.applied_copy().last);
     let last_term = last_log_id.map_or(0, |last| last.leader_id.term);
     let term = last_term + TERM_GAP;
-    let current_term = node.raft.metrics().borrow().current_term;
+    let current_term = node.metrics().current_term;
     // A quorum that is still forming has only an entry of term 0.
     if node.has_seen_leader() || last_term == 0 || current_term >= term {
         return true;
@@ -143,8 +143,8 @@ pub(super) async fn raise_term(node: &Node, term: u64, last_log_id: Option<LogId
         return false;
     }
     // The Raft library has no call that sets the term, so this node grants itself a vote.
-    let request = VoteRequest { vote: Vote::new(term, node.id), last_log_id };
-    node.raft.vote(request).await.is_ok_and(|reply| reply.vote_granted)
+    let request = VoteRequest::new(Vote::new(term, node.id), last_log_id);
+    node.vote(request).await.is_ok_and(|reply| reply.vote_granted)
 }
 
 async fn start_election(shared: &Shared, node: &Node, observed_contact: Monotonic) {
@@ -164,7 +164,7 @@ async fn start_election(shared: &Shared, node: &Node, observed_contact: Monotoni
     }
     tracing::info!("metadata: no contact with a quorum leader, starting an election");
     // This fails only if the Raft core has stopped.
-    let _ = node.raft.trigger().elect().await;
+    let _ = node.raft.trigger().elect(false).await;
 }
 
 /// Whether the leader's port is closed, or its process reports that it does not lead. Leadership never survives a

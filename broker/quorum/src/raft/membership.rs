@@ -5,22 +5,24 @@
 use super::{
     codec::{
         messages::{Identity, Request},
-        types::{NodeId, StoredMembership},
+        types::{Membership, NodeId, StoredMembership},
     },
     contact,
-    node::{Node, NodeParts},
+    node::Node,
     shared::Shared,
     store::reset::reserved_node_id,
-    view,
 };
 use crate::{LeadershipError, MembershipError, Voter};
 use cairn_base::ids::BrokerId;
 use openraft::{
-    ChangeMembers,
-    error::{CheckIsLeaderError, RaftError},
-    storage::RaftLogStorage,
+    ChangeMembers, EntryPayload, LinearizerOption, Precondition, ReadPolicy,
+    errors::{LinearizableReadError, RaftError},
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long a new voter may take to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,9 +78,10 @@ pub(super) async fn replace(
     if let Some(reason) = find_duplicate_process(shared, id, &voter).await {
         return Err(MembershipError::Rejected(reason));
     }
-    let node = enable_replication(shared).await?;
+    node.enable_replication(shared.now()).map_err(unknown_outcome)?;
     // Catch up as a learner first. A voter without the log counts towards the majority, and could stall commits.
-    let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, node.raft.add_learner(id, voter, true));
+    let add_learner = || node.raft.add_learner(id, voter.clone(), true);
+    let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, node.write(add_learner));
     caught_up.await.map_err(unknown_outcome)?.map_err(|error| change_error(&node, error))?;
     let members = node.members();
     let of_broker = |node: &NodeId| members.membership().get_node(node).map(|known| known.broker);
@@ -96,7 +99,7 @@ async fn release_reservation(node: &Node, broker: BrokerId) -> Result<(), Member
         return Ok(());
     }
     let removal = ChangeMembers::RemoveNodes(BTreeSet::from([reserved_node_id(broker)]));
-    node.raft.change_membership(removal, false).await.map(drop).map_err(unknown_outcome)
+    node.write(|| node.raft.change_membership(removal.clone(), false)).await.map_err(unknown_outcome)
 }
 
 /// Returns an error message if another running process has this broker id. Two processes may be started with the same
@@ -191,9 +194,37 @@ fn no_majority_message(broker: BrokerId, unresponsive: &[BrokerId]) -> String {
     )
 }
 
+/// Replaces the voters by joint consensus. openraft would skip the joint configuration where that is safe, but a voter learns
+/// from it that it is being removed.
 async fn change_voters(node: &Node, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
-    let changed = node.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
-    changed.map(|_| ()).map_err(unknown_outcome)
+    begin_joint_change(node, &voters).await?;
+    let change = || node.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.clone()), false);
+    node.write(change).await.map_err(unknown_outcome)
+}
+
+/// Commits the joint configuration of the newest voters and `voters`, unless the membership has `voters` already.
+pub(super) async fn begin_joint_change(
+    node: &Node,
+    voters: &BTreeSet<NodeId>,
+) -> Result<(), MembershipError> {
+    let members = node.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
+    let members = members.await.map_err(unknown_outcome)?;
+    if members.get_joint_config().contains(voters) {
+        return Ok(());
+    }
+    let current: BTreeSet<NodeId> = next_voters(&members).collect();
+    // Learners stay. The voters that an unfinished change was removing do not.
+    let stays = |id: &NodeId| {
+        current.contains(id) || voters.contains(id) || members.voter_ids().all(|old| old != *id)
+    };
+    let nodes: BTreeMap<NodeId, Voter> =
+        members.nodes().filter(|(id, _)| stays(id)).map(|(id, voter)| (*id, voter.clone())).collect();
+    let joint = Membership::new(vec![current, voters.clone()], nodes).map_err(unknown_outcome)?;
+    let append = || {
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *members.log_id() };
+        node.raft.append_membership(joint.clone(), EntryPayload::Blank, [unchanged])
+    };
+    node.write(append).await.map_err(unknown_outcome)
 }
 
 /// The voters after the change in progress, if any, is complete.
@@ -226,47 +257,26 @@ pub(super) fn resume_interrupted_change(shared: &Arc<Shared>) {
     });
 }
 
-/// Returns a node that can replicate to others. A single voter is restarted with heartbeats enabled, after its vote is
-/// written to disk.
-async fn enable_replication(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError> {
-    let node = shared.node();
-    if !node.is_single_voter {
-        return Ok(node);
-    }
-    let _write_guard = shared.write_lock.lock().await;
-    let mut log = node.log.clone();
-    // A single voter keeps its vote in memory. Write it before there are peers, or the next startup would
-    // reject the directory.
-    if let Some(vote) = log.record().vote {
-        log.save_vote(&vote).await.map_err(unknown_outcome)?;
-    }
-    // Stop the old node. The new one continues from the same log and state.
-    node.raft.shutdown().await.map_err(unknown_outcome)?;
-    node.machine.wait_until_applied(node.log.last()).await;
-    let parts = NodeParts { id: node.id, log, machine: node.machine.clone(), is_single_voter: false };
-    let node = Node::start(parts, shared.network.clone(), &shared.options, shared.now())
-        .await
-        .map_err(unknown_outcome)?;
-    let node = Arc::new(node);
-    shared.node.send_replace(Arc::clone(&node));
-    view::refresh(shared, &node);
-    Ok(node)
-}
-
 /// Confirms with a majority of the voters that this node still leads. A single voter needs no round trip.
 pub(crate) async fn confirm_leadership(shared: &Shared) -> Result<u64, LeadershipError> {
     let node = shared.node();
     let term = node.leader_term().ok_or(LeadershipError::NotLeader)?;
-    if node.is_single_voter {
+    if node.is_single_voter() {
         return Ok(term);
     }
-    let response =
-        tokio::time::timeout(shared.options.election_timeout, node.raft.ensure_linearizable()).await;
+    // The confirming heartbeat waits for the one in flight, and each may take an election timeout.
+    let timeout = shared.options.election_timeout * 2;
+    let fresh_round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
+    let response = tokio::time::timeout(timeout, node.raft.ensure_linearizable(fresh_round)).await;
     match response.or(Err(LeadershipError::Unconfirmed))? {
         Ok(_) if node.leader_term() == Some(term) => Ok(term),
         Ok(_) => Err(LeadershipError::NotLeader),
-        Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => Err(LeadershipError::Unconfirmed),
-        Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(LeadershipError::NotLeader),
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Err(LeadershipError::Unconfirmed)
+        }
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
+            Err(LeadershipError::NotLeader)
+        }
         Err(RaftError::Fatal(_)) => Err(LeadershipError::Closed),
     }
 }

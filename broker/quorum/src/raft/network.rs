@@ -1,9 +1,11 @@
 //! Sends the Raft core's RPCs to the other voters over the [`PeerTransport`]. Each message names its target node, so
 //! that a broker with a new directory never responds for its old node.
 //!
-//! An RPC may take one election timeout, plus the time that its bytes need on a slow link.
+//! An RPC may take one election timeout, plus the time that its bytes need on a slow link. openraft cancels no RPC at its own,
+//! shorter deadlines.
 //!
-//! One batch is in flight for each voter, which limits catch-up to 256 KiB per round trip.
+//! One batch is in flight for each voter, which limits catch-up to 256 KiB per round trip. Heartbeats do not wait for it, so a
+//! long transfer causes no election.
 
 use super::codec::{
     messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},
@@ -14,17 +16,18 @@ use super::codec::{
 use crate::{PeerAddress, PeerTransport, TransportError, Voter, snapshot};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, ClusterId};
+use cairn_metadata::ClusterState;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
-    OptionalSend, RaftNetwork, RaftNetworkFactory,
-    error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
+    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
+    error::Error,
     future::Future,
     sync::{
         Arc,
@@ -207,25 +210,11 @@ impl Peer {
         self.network.call(&self.voter, request, timeout).await
     }
 
-    /// Sends empty appends until it is dropped. openraft sends no heartbeat while an append or a snapshot is in flight, so a
-    /// long transfer would make the voter start an election.
-    async fn keep_alive(&self, vote: Vote) -> Infallible {
-        let timeout = self.network.election_timeout;
-        let empty =
-            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        let heartbeat = Request::Append(self.node, empty);
-        tokio::time::sleep(timeout / 5).await;
-        loop {
-            // The transfer in flight reports a failure or a higher vote.
-            let _ = tokio::join!(self.call(&heartbeat, timeout), tokio::time::sleep(timeout / 5));
-        }
-    }
-
     async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> Result<SnapshotResponse<NodeId>, SendSnapshotError> {
+    ) -> Result<SnapshotResponse<Types>, SendSnapshotError> {
         let encoded = tokio::task::spawn_blocking(move || {
             let position =
                 snapshot.meta.last_log_id.map(|last| LogPosition::new(last, &snapshot.meta.last_membership));
@@ -259,7 +248,7 @@ impl Peer {
 /// The timeout for the part that ends at byte `end` of a snapshot of `total` bytes. The voter responds to the last part only
 /// after it has installed the snapshot.
 ///
-/// If a part is lost, the voter gets no metadata until this timeout expires: the leader sends it only keepalives, and those
+/// If a part is lost, the voter gets no metadata until this timeout expires: the leader sends it only heartbeats, and those
 /// stop it from following another voter as an observer. A timeout that expires during the installation costs only a second
 /// transfer, which the voter acknowledges once the first is installed.
 fn part_timeout(election_timeout: Duration, end: usize, total: usize) -> Duration {
@@ -286,42 +275,36 @@ impl Malformed {
     }
 }
 
-type CallError = RPCError<NodeId, Voter, RaftError<NodeId>>;
-
 /// Reports every error as `Unreachable`, so that openraft backs off. Otherwise it would retry a rejected request in a
 /// tight loop.
-fn call_error(error: TransportError) -> CallError {
+fn call_error(error: impl Error + 'static) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-fn reply_error(error: Malformed) -> CallError {
-    RPCError::Unreachable(Unreachable::new(&error))
-}
+// The protocol has no message for openraft's pre-vote or leadership transfer. `election.rs` has its own pre-vote, and a transfer
+// fails without being sent.
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = ClusterState;
 
-impl RaftNetwork<Types> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        let vote = rpc.vote;
-        let has_entries = !rpc.entries.is_empty();
-        let request = Request::Append(self.node, rpc);
-        let reply = tokio::select! {
-            reply = self.call(&request, self.network.election_timeout) => reply.map_err(call_error)?,
-            never = self.keep_alive(vote), if has_entries => match never {},
-        };
-        messages::decode_append_reply(reply).map_err(reply_error)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let prev = rpc.prev_log_id;
+        let last = rpc.last_log_id();
+        let reply = self.call(&Request::Append(self.node, rpc), self.network.election_timeout).await;
+        messages::decode_append_reply(reply.map_err(call_error)?, prev, last).map_err(call_error)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<NodeId>,
+        rpc: VoteRequest<Types>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, CallError> {
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let own_last = rpc.last_log_id;
         let reply = self.call(&Request::Vote(self.node, rpc), self.network.election_timeout).await;
-        let reply = messages::decode_vote_reply(reply.map_err(call_error)?).map_err(reply_error)?;
+        let reply = messages::decode_vote_reply(reply.map_err(call_error)?).map_err(call_error)?;
         if reply.last_log_id > own_last {
             self.network.saw_newer_log.store(true, Ordering::Relaxed);
         }
@@ -334,18 +317,17 @@ impl RaftNetwork<Types> for Peer {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            never = self.keep_alive(vote) => match never {},
             sent = self.send_snapshot(vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 

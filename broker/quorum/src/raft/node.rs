@@ -4,19 +4,32 @@
 use super::{
     codec::{
         messages::SnapshotPart,
-        types::{NodeId, Raft, StoredMembership},
+        types::{LogId, NodeId, StoredMembership, Types, next_index},
     },
     network::Network,
     store::{log_store::LogStore, reset::reserved_node_id, state_machine::StateMachine},
 };
 use crate::{MetadataError, MetadataOptions, Voter};
 use cairn_base::{clock::Monotonic, ids::BrokerId};
-use openraft::{Config, LogId, SnapshotPolicy};
+use cairn_disk::DiskResult;
+use openraft::{
+    Config, Instant as _, SnapshotPolicy, StepDownPolicy,
+    async_runtime::WatchReceiver as _,
+    errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError},
+    raft::{ClientWriteResponse, VoteRequest, VoteResponse},
+};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
+use tokio::sync::watch;
 
-/// The timeout of a single voter, which sends no heartbeats, so its core need not wake up.
-const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
+type Raft = openraft::Raft<Types, StateMachine>;
+type Metrics = openraft::RaftMetrics<Types>;
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
+
+/// The lease that openraft is given. Its leader rejects writes once the last acknowledged request is older than the lease, so a
+/// real lease would delay commits on a slow link, and stop them at a round trip of that length. [`Node::vote`] enforces the
+/// real lease for elections. Reads rely on no lease.
+const UNLIMITED_LEASE: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Maximum size of a snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
@@ -26,8 +39,9 @@ pub(crate) struct Node {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) machine: StateMachine,
-    /// The node was started as the only voter, without heartbeats.
-    pub(crate) is_single_voter: bool,
+    /// See [`Node::is_single_voter`].
+    single_voter: watch::Sender<bool>,
+    lease: Duration,
     /// When this node last heard from a leader or granted a vote.
     pub(super) last_heard: Mutex<Monotonic>,
     /// When this incarnation last heard from a leader.
@@ -61,27 +75,52 @@ pub(super) fn lease(election_timeout: Duration) -> Duration {
     election_timeout / 2
 }
 
+/// The time between two heartbeats of the leader.
+pub(super) fn heartbeat_interval(election_timeout: Duration) -> Duration {
+    election_timeout * 3 / 10
+}
+
 fn config(is_single_voter: bool, options: &MetadataOptions) -> Config {
-    let timeout = if is_single_voter { NEVER } else { options.election_timeout };
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
     Config {
         cluster_name: "metadata".into(),
-        heartbeat_interval: ms(timeout / 5),
-        // The maximum is the leader's lease. None of these three is an RPC deadline: `network.rs` sets those.
-        election_timeout_min: ms(lease(timeout)),
-        election_timeout_max: ms(lease(timeout)) + 1,
+        // None of these times is an RPC deadline: `network.rs` sets those.
+        heartbeat_interval: ms(heartbeat_interval(options.election_timeout)),
+        election_timeout_min: ms(lease(options.election_timeout)),
+        election_timeout_max: ms(UNLIMITED_LEASE),
         install_snapshot_timeout: 60_000,
         max_payload_entries: 1000,
+        // Replicate an entry as soon as it is synced, before the Raft core handles its other requests.
+        broadcast_submitted_on_append: Some(true),
+        // `view.rs` triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: if is_single_voter { 0 } else { options.retained_entries },
+        max_in_snapshot_log_to_keep: options.retained_entries,
+        // A single voter sends no heartbeats, so its core need not wake up.
         enable_tick: !is_single_voter,
-        // `election.rs` triggers elections, with timeouts that are redrawn for each attempt.
+        // `election.rs` triggers all elections, after its own pre-vote.
         enable_elect: false,
+        enable_pre_vote: Some(false),
+        enable_leader_restore: Some(false),
+        // A removed leader stops its heartbeats at once, and steps down one heartbeat interval later.
+        removed_leader_step_down: StepDownPolicy::After(0),
+        // A voter whose disk was restored from a snapshot has a shorter log than it confirmed. The leader must replicate to it
+        // again.
+        allow_log_reversion: Some(true),
         ..Config::default()
     }
 }
 
+/// Whether a leader rejected a write only because a majority has not yet acknowledged its term or its latest membership.
+fn is_too_early(error: &WriteError) -> bool {
+    match error.api_error() {
+        Some(ClientWriteError::ForwardToLeader(forward)) => forward.reason == ForwardReason::LeaseExpired,
+        Some(ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_))) => true,
+        _ => false,
+    }
+}
+
 impl Node {
+    /// Starts the Raft core. A single voter leads when this returns.
     pub(crate) async fn start(
         parts: NodeParts,
         network: Network,
@@ -93,27 +132,108 @@ impl Node {
         let raft = Raft::new(id, config, network, log.clone(), machine.clone())
             .await
             .map_err(|error| MetadataError::Quorum(error.to_string()))?;
-        let last_heard = Mutex::new(now);
-        let last_leader_contact = Mutex::default();
-        let reported_members = Mutex::default();
-        let incoming = Mutex::default();
-        Ok(Self {
+        let node = Self {
             id,
             raft,
             log,
             machine,
-            is_single_voter,
-            last_heard,
-            last_leader_contact,
+            single_voter: watch::Sender::new(is_single_voter),
+            lease: lease(options.election_timeout),
+            last_heard: Mutex::new(now),
+            last_leader_contact: Mutex::default(),
             started: now,
             metrics_at: Mutex::new(now),
-            reported_members,
-            incoming,
+            reported_members: Mutex::default(),
+            incoming: Mutex::default(),
+        };
+        if is_single_voter {
+            node.elect_single_voter().await?;
+        }
+        Ok(node)
+    }
+
+    /// Starts a single voter's next term, and waits until its first entry is applied.
+    async fn elect_single_voter(&self) -> Result<(), MetadataError> {
+        let first_index = next_index(self.log.last().as_ref());
+        self.log.keep_votes_in_memory(true);
+        // This fails only if the Raft core has stopped, which ends the wait too.
+        let _ = self.raft.trigger().elect(false).await;
+        let applied = self.raft.wait(None).applied_index_at_least(Some(first_index), "first entry").await;
+        self.log.keep_votes_in_memory(false);
+        applied.map(drop).map_err(|_stopped| {
+            let cause = self.metrics().running_state.err().unwrap_or(Fatal::Stopped);
+            MetadataError::Quorum(format!("the Raft core stopped: {cause}"))
         })
     }
 
+    /// Whether the node was started as the only voter and has had no peer since. It sends no heartbeats.
+    pub(super) fn is_single_voter(&self) -> bool {
+        *self.single_voter.borrow()
+    }
+
+    /// Waits until the node is no longer a single voter.
+    pub(super) async fn wait_for_peers(&self) {
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.single_voter.subscribe().wait_for(|is_single| !is_single).await;
+    }
+
+    /// Prepares a single voter for its first peer. It keeps its term.
+    pub(super) fn enable_replication(&self, now: Monotonic) -> DiskResult<()> {
+        if !self.is_single_voter() {
+            return Ok(());
+        }
+        // A single voter keeps its vote in memory. Write it before there are peers, or the next startup would
+        // reject the directory.
+        self.log.write_record()?;
+        // The idle Raft core has published no metrics, which must not look like a stall.
+        *self.metrics_at.lock() = now;
+        self.single_voter.send_replace(false);
+        self.raft.runtime_config().tick(true);
+        Ok(())
+    }
+
+    /// Handles a vote request. A node rejects it during the lease that follows its last message from a leader, its own
+    /// election or its startup. A single voter always rejects it.
+    pub(super) async fn vote(
+        &self,
+        mut request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, RaftError<Types>> {
+        let (vote, renewed) =
+            self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
+        if !self.is_single_voter() && renewed.is_none_or(|renewed| renewed.elapsed() > self.lease) {
+            // openraft waives its `UNLIMITED_LEASE` for a transfer from the current leader, and still checks the term and the
+            // log. If the vote changes in the meantime, the waiver does not apply to the new one.
+            request.leadership_transfer_from = Some(vote);
+        }
+        self.raft.vote(request).await
+    }
+
+    /// Runs a write on the Raft core, and repeats it while a new leader is not ready. A rejected attempt has no effect.
+    pub(super) async fn write<F>(&self, attempt: impl Fn() -> F) -> Result<(), WriteError>
+    where
+        F: Future<Output = Result<ClientWriteResponse<Types>, WriteError>>,
+    {
+        let progress =
+            |metrics: &Metrics| (metrics.state, metrics.cluster_committed, metrics.last_quorum_acked);
+        loop {
+            let before = progress(&self.raft.metrics().borrow_watched());
+            match attempt().await {
+                Err(error) if is_too_early(&error) => {
+                    // If the Raft core stops, the next attempt reports it.
+                    let _ = self.raft.wait(None).metrics(|now| progress(now) != before, "progress").await;
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    /// Returns a copy of the metrics that the Raft core published last.
+    pub(super) fn metrics(&self) -> Metrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
     pub(super) fn members(&self) -> Arc<StoredMembership> {
-        Arc::clone(&self.raft.metrics().borrow().membership_config)
+        Arc::clone(&self.raft.metrics().borrow_watched().membership_config)
     }
 
     /// Whether some node of the broker has a vote.
@@ -168,7 +288,7 @@ impl Node {
 
     /// Whether a candidate's log includes this node's removal. If it still requests a vote, it knows a later
     /// membership.
-    pub(super) fn may_be_readded(&self, known: Option<LogId<NodeId>>) -> bool {
+    pub(super) fn may_be_readded(&self, known: Option<LogId>) -> bool {
         known >= *self.reported_members.lock().log_id()
     }
 
@@ -198,18 +318,18 @@ impl Node {
 
     pub(super) fn is_leader(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(self.id)
     }
 
     /// The term, if this node leads in it.
     pub(super) fn leader_term(&self) -> Option<u64> {
-        self.is_leader().then(|| self.raft.metrics().borrow().current_term)
+        self.is_leader().then(|| self.raft.metrics().borrow_watched().current_term)
     }
 
     /// The leader, as this node knows it.
     pub(super) fn leader(&self) -> Option<Voter> {
-        let leader = self.raft.metrics().borrow().current_leader?;
+        let leader = self.raft.metrics().borrow_watched().current_leader?;
         self.members().membership().get_node(&leader).cloned()
     }
 
@@ -224,23 +344,28 @@ impl Node {
     }
 
     /// When this node last heard from a leader or, on the leader, from a majority.
-    pub(super) fn last_contact(&self) -> Monotonic {
-        let acked = self.last_quorum_ack().filter(|_| self.is_leader());
+    pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
+        let acked = self.last_quorum_ack(now).filter(|_| self.is_leader());
         acked.unwrap_or_else(|| self.last_leader_contact.lock().unwrap_or(self.started))
     }
 
     /// When a majority last acknowledged this leader.
-    fn last_quorum_ack(&self) -> Option<Monotonic> {
-        let ago = self.raft.metrics().borrow().millis_since_quorum_ack?;
-        Some(Monotonic(self.metrics_at.lock().0.saturating_sub(Duration::from_millis(ago))))
+    fn last_quorum_ack(&self, now: Monotonic) -> Option<Monotonic> {
+        // A leader that is a majority by itself gets no acknowledgements. It is in contact while its Raft core runs.
+        if self.members().voter_ids().eq([self.id]) {
+            return Some(*self.metrics_at.lock());
+        }
+        let acked = self.raft.metrics().borrow_watched().last_quorum_acked?;
+        Some(Monotonic(now.0.saturating_sub(acked.elapsed())))
     }
 
     /// Whether this node leads and a majority responded recently. An isolated leader learns of its successor only
     /// later.
     fn has_recent_quorum_ack(&self, now: Monotonic, election_timeout: Duration) -> bool {
-        let acked =
-            self.last_quorum_ack().unwrap_or_else(|| (*self.last_heard.lock()).min(*self.metrics_at.lock()));
-        self.is_leader() && (self.is_single_voter || now.since(acked) < election_timeout * 2)
+        let acked = self
+            .last_quorum_ack(now)
+            .unwrap_or_else(|| (*self.last_heard.lock()).min(*self.metrics_at.lock()));
+        self.is_leader() && (self.is_single_voter() || now.since(acked) < election_timeout * 2)
     }
 
     /// Whether this node leads and a majority acknowledges it.

@@ -49,7 +49,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if node.receives_commits(shared.now(), timeout) {
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter => {}
+                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter() => {}
             }
             continue;
         }

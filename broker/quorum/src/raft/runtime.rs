@@ -107,9 +107,8 @@ async fn open(
         view: watch::Sender::new(QuorumView::default()),
         leader_log: Mutex::default(),
         last_observed: Mutex::new(now),
-        node: watch::Sender::new(Arc::new(node)),
+        node: Arc::new(node),
         queue,
-        write_lock: tokio::sync::Mutex::new(()),
         membership_lock: tokio::sync::Mutex::new(()),
         runtime,
         tasks: TaskTracker::new(),
@@ -117,13 +116,6 @@ async fn open(
     });
     // This is the only place that sets it.
     let _ = shared_slot.set(Arc::downgrade(&shared));
-    if is_single_voter {
-        let is_leader =
-            |metrics: &openraft::RaftMetrics<u64, Voter>| metrics.state == openraft::ServerState::Leader;
-        let mut metrics = shared.node().raft.metrics();
-        let elected = metrics.wait_for(is_leader).await.map(|_| ());
-        elected.map_err(|_ended| MetadataError::Quorum("the Raft core stopped".into()))?;
-    }
     view::refresh(&shared, &shared.node());
     spawn_tasks(&shared, submissions, incarnation);
     Ok(shared)
@@ -160,8 +152,11 @@ fn network(
 /// Completes the proposals in flight and makes everything durable.
 async fn close(shared: &Arc<Shared>) {
     let started = shared.now();
-    let timeout =
-        if shared.node().is_single_voter { Duration::from_secs(10) } else { shared.options.election_timeout };
+    let timeout = if shared.node().is_single_voter() {
+        Duration::from_secs(10)
+    } else {
+        shared.options.election_timeout
+    };
     // Wait before stopping the tasks, because they forward and commit the pending proposals.
     while shared.publisher.proposals.lock().len() > 0 && shared.now().since(started) < timeout {
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -3,7 +3,7 @@
 use super::{
     codec::{
         messages::{self, ForwardedProposals, LeaderReply, Request, SnapshotPart},
-        types::{NodeId, Snapshot, SnapshotMeta, Types, Vote},
+        types::{LogId, NodeId, Snapshot, SnapshotMeta, Types, Vote},
     },
     commit_queue::Queue,
     membership,
@@ -16,7 +16,10 @@ use crate::{Voter, snapshot};
 use bytes::Bytes;
 use cairn_metadata::Command;
 use cairn_storage::AppendError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{
+    AppendEntriesRequest, AppendError as AppendRejection, AppendResult, VoteRequest, VoteResponse,
+};
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
@@ -93,7 +96,7 @@ fn check_target_and_vote(node: &Node, to: NodeId, vote: &Vote) -> Result<(), Str
     if to != node.id {
         return Err("this broker has a new directory and a different node id".into());
     }
-    let own_vote = node.raft.metrics().borrow().vote;
+    let own_vote = node.raft.metrics().borrow_watched().vote;
     let same_term = own_vote.leader_id.term == vote.leader_id.term;
     if same_term && own_vote.committed && vote.committed && own_vote.leader_id != vote.leader_id {
         return Err("invalid vote: two leaders in one term".into());
@@ -104,13 +107,13 @@ fn check_target_and_vote(node: &Node, to: NodeId, vote: &Vote) -> Result<(), Str
 async fn vote(
     shared: &Shared,
     node: &Node,
-    request: VoteRequest<NodeId>,
-) -> Result<VoteResponse<NodeId>, String> {
+    request: VoteRequest<Types>,
+) -> Result<VoteResponse<Types>, String> {
     if node.is_removed() && !node.may_be_readded(request.last_log_id) {
         // This node's term may have risen before it learned of its removal, and must not spread to the others.
         return Err("this broker is no longer a voter".into());
     }
-    let reply = node.raft.vote(request).await.map_err(|error| error.to_string())?;
+    let reply = node.vote(request).await.map_err(|error| error.to_string())?;
     if reply.vote_granted {
         *node.last_heard.lock() = shared.now();
     }
@@ -121,18 +124,15 @@ async fn append(
     shared: &Shared,
     node: &Node,
     request: AppendEntriesRequest<Types>,
-) -> Result<AppendEntriesResponse<NodeId>, String> {
-    if !request.entries.is_empty() {
-        node.log.wait_for_snapshot().await;
-    }
+) -> Result<AppendResult<Types>, String> {
     let reply = node.raft.append_entries(request).await.map_err(|error| error.to_string())?;
-    if !matches!(reply, AppendEntriesResponse::HigherVote(_)) && node.record_leader_contact(shared.now()) {
+    if !matches!(reply, Err(AppendRejection::HigherVote(_))) && node.record_leader_contact(shared.now()) {
         view::refresh(shared, node);
     }
     Ok(reply)
 }
 
-async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<VoteResponse<NodeId>, String> {
+async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<VoteResponse<Types>, String> {
     let vote = part.vote;
     node.record_leader_contact(shared.now());
     let Some(file) = node.receive_snapshot_part(&part)? else {
@@ -144,14 +144,26 @@ async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<Vot
         Ok(_) => return Err("the snapshot has no log position".into()),
         Err(error) => return Err(format!("not a snapshot that this build reads: {error:?}")),
     };
-    let meta = SnapshotMeta {
-        last_log_id: Some(position.last()),
-        last_membership: position.members(),
-        snapshot_id: position.last().to_string(),
-    };
-    let snapshot = Snapshot { meta, snapshot: Box::new(state) };
+    let committed = node.raft.with_raft_state(|state| state.local_committed().copied()).await;
+    check_snapshot_position(position.last(), &vote, committed.map_err(|error| error.to_string())?)?;
+    let meta = SnapshotMeta { last_log_id: Some(position.last()), last_membership: position.members() };
+    let snapshot = Snapshot { meta, snapshot: state };
     let reply = node.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
     Ok(VoteResponse { vote: reply.vote, vote_granted: true, last_log_id: None })
+}
+
+/// Rejects a snapshot that ends at `last` if the Raft core would panic on it. A correct leader sends one only after a majority
+/// has lost committed entries (decision 100).
+fn check_snapshot_position(last: LogId, vote: &Vote, committed: Option<LogId>) -> Result<(), String> {
+    if last.leader_id.term > vote.leader_id.term {
+        return Err(format!("the snapshot ends at entry {last}, after its sender's term"));
+    }
+    match committed.filter(|committed| last > *committed && last.index <= committed.index) {
+        Some(committed) => {
+            Err(format!("the snapshot ends at entry {last}, which contradicts committed entry {committed}"))
+        }
+        None => Ok(()),
+    }
 }
 
 fn propose(
@@ -215,8 +227,18 @@ async fn join(shared: &Arc<Shared>, node: &Node, id: NodeId, voter: Voter) -> Le
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::codec::types::log_id;
     use cairn_disk::{DiskError, DiskErrorKind};
     use cairn_storage::StoreFailure;
+
+    #[test]
+    fn snapshot_must_fit_its_term_and_the_committed_log() {
+        let vote = Vote::new_committed(5, 1);
+        let is_valid =
+            |term, index| check_snapshot_position(log_id(term, index), &vote, Some(log_id(3, 20))).is_ok();
+        assert!(is_valid(5, 21) && is_valid(3, 20) && is_valid(2, 10));
+        assert!(!is_valid(6, 21) && !is_valid(5, 20) && !is_valid(5, 10));
+    }
 
     #[test]
     fn failing_leader_never_rejects_permanently() {

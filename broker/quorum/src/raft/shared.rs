@@ -31,11 +31,9 @@ pub(crate) struct Shared {
     pub(crate) leader_log: parking_lot::Mutex<LeaderLog>,
     /// When this broker last received a frame from a voter that is in contact with the leader.
     pub(crate) last_observed: parking_lot::Mutex<Monotonic>,
-    /// This broker's Raft node. It is replaced when a single voter gets its first peer.
-    pub(crate) node: watch::Sender<Arc<Node>>,
+    /// This broker's Raft node.
+    pub(crate) node: Arc<Node>,
     pub(crate) queue: Queue,
-    /// Held while an entry is in flight, so that the node is replaced only between entries.
-    pub(crate) write_lock: Mutex<()>,
     /// Serializes membership changes.
     pub(crate) membership_lock: Mutex<()>,
     /// The runtime on which the quorum's tasks run.
@@ -46,7 +44,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn node(&self) -> Arc<Node> {
-        Arc::clone(&self.node.borrow())
+        Arc::clone(&self.node)
     }
 
     /// A broker's addresses, in this order: configured here, last registered, and recorded in the membership.

@@ -1,15 +1,18 @@
 //! Maintains the view of the quorum, triggers snapshots when they are due, purges damaged entries, and detects when the
 //! Raft core stops.
 
-use super::{node::Node, shared::Shared};
+use super::{
+    node::{Node, heartbeat_interval},
+    shared::Shared,
+};
 use crate::{QuorumView, Voter};
 use cairn_metadata::{MetadataFailure, ProposeError};
-use openraft::error::Fatal;
+use openraft::async_runtime::WatchReceiver as _;
 use std::sync::Arc;
 
 /// A node's view of the quorum. It omits a leader without a responsive majority, and a leader known only from disk.
 fn view_of_node(shared: &Shared, node: &Node) -> QuorumView {
-    let metrics = node.raft.metrics().borrow().clone();
+    let metrics = node.metrics();
     let members = metrics.membership_config.membership();
     let broker_of = |id: &u64| members.get_node(id).map(|voter| voter.broker);
     let mut voters: Vec<Voter> =
@@ -60,36 +63,39 @@ pub(super) fn refresh(shared: &Shared, node: &Node) {
 
 /// The view task. Runs for the lifetime of the quorum.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut nodes = shared.node.subscribe();
+    let node = shared.node();
+    let mut metrics = node.raft.metrics();
+    let mut snapshot_trigger = SnapshotTrigger::default();
+    let mut last_snapshot = node.metrics().snapshot;
     loop {
-        let node = Arc::clone(&nodes.borrow_and_update());
-        let mut metrics = node.raft.metrics();
-        let mut snapshot_trigger = SnapshotTrigger::default();
-        loop {
-            let running = metrics.borrow_and_update().running_state.clone();
-            *node.metrics_at.lock() = shared.now();
-            refresh(&shared, &node);
-            match running {
-                Ok(()) => {}
-                // The node was stopped, for shutdown or to be restarted.
-                Err(Fatal::Stopped) => break,
-                Err(error) => return fail(&shared, MetadataFailure::Log(error.to_string())),
-            }
-            let damaged = node.log.last_damaged();
-            // These fail only if the Raft core has stopped, which is detected above.
-            if snapshot_trigger.is_due(&shared, &node, damaged) {
-                let _ = node.raft.trigger().snapshot().await;
-            }
-            if let Some(damaged) = damaged.filter(|damaged| node.machine.is_snapshotted(*damaged)) {
-                let _ = node.raft.trigger().purge_log(damaged).await;
-            }
-            tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { break },
-                () = shared.flushes.wait_for_damage() => {}
-            }
+        let running = metrics.borrow_and_update().running_state.clone();
+        *node.metrics_at.lock() = shared.now();
+        refresh(&shared, &node);
+        // A shutdown ends this task before the Raft core, so even a stop without a cause is a failure.
+        if let Err(error) = running {
+            return fail(&shared, MetadataFailure::Log(error.to_string()));
         }
-        if nodes.changed().await.is_err() {
-            return;
+        let damaged = node.log.last_damaged();
+        // These fail only if the Raft core has stopped, which is detected above.
+        if snapshot_trigger.is_due(&shared, &node, damaged) {
+            let _ = node.raft.trigger().snapshot().await;
+        }
+        if let Some(damaged) = damaged.filter(|damaged| node.machine.is_snapshotted(*damaged)) {
+            let _ = node.raft.trigger().purge_log(damaged).await;
+        }
+        let snapshot = metrics.borrow_watched().snapshot;
+        if let Some(covered) = snapshot.filter(|_| snapshot != last_snapshot && node.is_single_voter()) {
+            // A single voter retains no entries for followers.
+            let _ = node.raft.trigger().purge_log(covered.index).await;
+        }
+        last_snapshot = snapshot;
+        // Only a leader's Raft core has a timer. Any other node must replace a view that it got as an observer, once that
+        // source has gone silent.
+        let interval = heartbeat_interval(shared.options.election_timeout);
+        tokio::select! {
+            changed = metrics.changed() => if changed.is_err() { return },
+            () = shared.flushes.wait_for_damage() => {}
+            () = tokio::time::sleep(interval), if !node.is_leader() => {}
         }
     }
 }

@@ -19,9 +19,7 @@ const POLL_TIMEOUTS: u32 = 2;
 
 /// Polls the other voters as long as the quorum runs. Also logs when the quorum is down because voters lost their directories.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    if shared.node.subscribe().wait_for(|node| !node.is_single_voter).await.is_err() {
-        return;
-    }
+    shared.node.wait_for_peers().await;
     // A node id never moves to another generation, so one check of each is enough.
     let mut cleared = BTreeSet::new();
     let mut reported = Vec::new();

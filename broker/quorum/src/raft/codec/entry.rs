@@ -10,7 +10,7 @@
 //! The leading 2 is the format number. A higher number comes from a newer version.
 
 use super::{
-    types::{CommandBatch, Entry, LogId, Membership, ProposalId, Proposed},
+    types::{CommandBatch, Entry, LogId, Membership, Payload, ProposalId, Proposed},
     wire::{Malformed, Reader, Writer},
 };
 use crate::Voter;
@@ -30,7 +30,7 @@ pub(in crate::raft) const PROPOSED_HEADER_BYTES: usize = 20;
 pub(in crate::raft) const ENTRY_BYTES_MAX: usize = (2 << 20) + PROPOSED_HEADER_BYTES;
 
 /// Encodes an entry's payload as a record value.
-pub(in crate::raft) fn encode(payload: &EntryPayload<super::types::Types>) -> Bytes {
+pub(in crate::raft) fn encode(payload: &Payload) -> Bytes {
     let mut writer = Writer::default();
     writer.u8(ENTRY_FORMAT);
     match payload {
@@ -108,8 +108,6 @@ pub(in crate::raft) fn read_membership(reader: &mut Reader) -> Result<Membership
         let node = reader.u64()?;
         nodes.insert(node, Voter { broker: BrokerId(reader.u32()?), address: reader.text()? });
     }
-    if configs.iter().any(|config| config.is_empty() || !config.iter().all(|node| nodes.contains_key(node))) {
-        return Err(Malformed("invalid membership"));
-    }
-    Ok(Membership::new(configs, nodes))
+    let has_empty_config = configs.iter().any(BTreeSet::is_empty);
+    Membership::new(configs, nodes).ok().filter(|_| !has_empty_config).ok_or(Malformed("invalid membership"))
 }

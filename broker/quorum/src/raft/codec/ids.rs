@@ -1,15 +1,18 @@
 //! Encodes votes, log ids, terms and indexes. Messages and the voter file share these encodings.
 
 use super::{
-    types::{LogId, Vote, log_id},
+    types::{LogId, NodeId, Vote, log_id},
     wire::{Malformed, Reader, Writer},
 };
+
+/// Stands for the candidate of a vote that names none, which the format allows. No node has this id.
+pub(super) const NO_CANDIDATE: NodeId = 0;
 
 pub(in crate::raft) fn write_vote(writer: &mut Writer, vote: Option<&Vote>) {
     writer.flag(vote.is_some());
     if let Some(vote) = vote {
-        writer.u64(vote.leader_id.term).flag(vote.leader_id.voted_for.is_some());
-        writer.u64(vote.leader_id.voted_for.unwrap_or_default()).flag(vote.committed);
+        writer.u64(vote.leader_id.term).flag(vote.leader_id.voted_for != NO_CANDIDATE);
+        writer.u64(vote.leader_id.voted_for).flag(vote.committed);
     }
 }
 
@@ -20,8 +23,7 @@ pub(in crate::raft) fn read_vote(reader: &mut Reader) -> Result<Option<Vote>, Ma
     let term = read_term(reader)?;
     let has_voted = reader.flag()?;
     let node = reader.u64()?;
-    let mut vote = Vote::new(term, node);
-    vote.leader_id.voted_for = has_voted.then_some(node);
+    let mut vote = Vote::new(term, if has_voted { node } else { NO_CANDIDATE });
     vote.committed = reader.flag()?;
     Ok(Some(vote))
 }

@@ -3,14 +3,14 @@
 
 use super::{
     entry,
-    ids::{read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
+    ids::{NO_CANDIDATE, read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
     types::{Entry, LogId, NodeId, ProposalId, Proposed, Types, Vote, log_id},
     wire::{Malformed, Reader, Writer},
 };
 use crate::Voter;
 use bytes::Bytes;
 use cairn_base::ids::BrokerId;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 
 /// Target size of a message that carries entries, proposals or part of a snapshot. It occupies a 10 Mbit/s link for 0.2 s. Only a
 /// single larger command exceeds it.
@@ -20,7 +20,7 @@ pub(in crate::raft) const BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(in crate::raft) enum Request {
     /// A candidate's vote request to a node.
-    Vote(NodeId, VoteRequest<NodeId>),
+    Vote(NodeId, VoteRequest<Types>),
     /// The leader's AppendEntries request to a node.
     Append(NodeId, AppendEntriesRequest<Types>),
     /// A part of the leader's snapshot for a node.
@@ -132,7 +132,7 @@ impl Request {
             1 => {
                 let to = reader.u64()?;
                 let vote = read_required_vote(&mut reader)?;
-                Self::Vote(to, VoteRequest { vote, last_log_id: read_log_id(&mut reader)? })
+                Self::Vote(to, VoteRequest::new(vote, read_log_id(&mut reader)?))
             }
             2 => Self::Append(reader.u64()?, read_append(&mut reader)?),
             3 => {
@@ -156,7 +156,7 @@ impl Request {
 
 fn read_required_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
     let vote = read_vote(reader)?.ok_or(Malformed("a vote is missing"))?;
-    if vote.leader_id.voted_for.is_none() {
+    if vote.leader_id.voted_for == NO_CANDIDATE {
         return Err(Malformed("a vote without a candidate"));
     }
     Ok(vote)
@@ -222,7 +222,7 @@ pub(in crate::raft) fn decode_call_back_reply(reply: Bytes) -> Result<bool, Malf
     Reader(reply).flag()
 }
 
-pub(in crate::raft) fn encode_vote_reply(reply: &VoteResponse<NodeId>) -> Bytes {
+pub(in crate::raft) fn encode_vote_reply(reply: &VoteResponse<Types>) -> Bytes {
     let mut writer = Writer::default();
     write_vote(&mut writer, Some(&reply.vote));
     writer.flag(reply.vote_granted);
@@ -230,39 +230,47 @@ pub(in crate::raft) fn encode_vote_reply(reply: &VoteResponse<NodeId>) -> Bytes 
     writer.finish()
 }
 
-pub(in crate::raft) fn decode_vote_reply(reply: Bytes) -> Result<VoteResponse<NodeId>, Malformed> {
+pub(in crate::raft) fn decode_vote_reply(reply: Bytes) -> Result<VoteResponse<Types>, Malformed> {
     let mut reader = Reader(reply);
     let vote = read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?;
     let vote_granted = reader.flag()?;
     Ok(VoteResponse { vote, vote_granted, last_log_id: read_log_id(&mut reader)? })
 }
 
-pub(in crate::raft) fn encode_append_reply(reply: &AppendEntriesResponse<NodeId>) -> Bytes {
+/// Encodes the result of an append. A success covers the whole request, because the Raft core never accepts only a part. The
+/// format has no room for a conflict hint, so the leader finds the matching entry by binary search.
+pub(in crate::raft) fn encode_append_reply(reply: &AppendResult<Types>) -> Bytes {
     let mut writer = Writer::default();
     match reply {
-        AppendEntriesResponse::Success => {
+        Ok(_) => {
             writer.u8(0);
         }
-        AppendEntriesResponse::PartialSuccess(matching) => {
-            write_log_id(writer.u8(1), matching.as_ref());
-        }
-        AppendEntriesResponse::Conflict => {
+        Err(AppendError::Conflict { .. }) => {
             writer.u8(2);
         }
-        AppendEntriesResponse::HigherVote(vote) => write_vote(writer.u8(3), Some(vote)),
+        Err(AppendError::HigherVote(vote)) => write_vote(writer.u8(3), Some(vote)),
     }
     writer.finish()
 }
 
-pub(in crate::raft) fn decode_append_reply(reply: Bytes) -> Result<AppendEntriesResponse<NodeId>, Malformed> {
+/// Decodes the response to an append whose entries follow `prev` and end at `last`. Without entries, the two are equal.
+pub(in crate::raft) fn decode_append_reply(
+    reply: Bytes,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<Types>, Malformed> {
     let mut reader = Reader(reply);
     Ok(match reader.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(read_log_id(&mut reader)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => {
-            AppendEntriesResponse::HigherVote(read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?)
+        0 => Ok(last),
+        1 => match read_log_id(&mut reader)? {
+            matching if (prev..=last).contains(&matching) => Ok(matching),
+            _ => return Err(Malformed("a partial success outside the request's entries")),
+        },
+        2 => {
+            let log_id = prev.ok_or(Malformed("a conflict before the first entry"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
+        3 => Err(AppendError::HigherVote(read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?)),
         _ => return Err(Malformed("unknown response type")),
     })
 }
@@ -348,13 +356,13 @@ mod tests {
         let members = Membership::new(vec![BTreeSet::from([9])], BTreeMap::from([(9, voter.clone())]));
         let payloads = [
             EntryPayload::Blank,
-            EntryPayload::Membership(members),
+            EntryPayload::Membership(members.expect("valid")),
             EntryPayload::Normal(CommandBatch { term: 3, commands: proposed.clone() }),
         ];
         let entries = (6..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(3, index), payload });
         let part = SnapshotPart { vote, transfer: 1, offset: 2, total: 9, bytes: Bytes::from_static(b"abc") };
         vec![
-            Request::Vote(7, VoteRequest { vote: Vote::new(4, 9), last_log_id: Some(log_id(3, 5)) }),
+            Request::Vote(7, VoteRequest::new(Vote::new(4, 9), Some(log_id(3, 5)))),
             Request::Append(
                 7,
                 AppendEntriesRequest {
@@ -417,6 +425,34 @@ mod tests {
         assert_eq!(encode_vote_reply(&reply), without_candidate);
     }
 
+    #[test]
+    fn append_responses_keep_their_released_encoding() {
+        let prev = log_id(2, 5);
+        let last = log_id(3, 8);
+        let cases = [
+            (Ok(Some(last)), "00"),
+            (Err(AppendError::Conflict { log_id: prev, hint: None }), "02"),
+            (Err(AppendError::HigherVote(Vote::new(4, 9))), "03 01 0000000000000004 01 0000000000000009 00"),
+        ];
+        for (reply, expected) in cases {
+            let encoded = encode_append_reply(&reply);
+            assert_bytes(&encoded, expected);
+            assert_eq!(decode_append_reply(encoded, Some(prev), Some(last)), Ok(reply));
+        }
+    }
+
+    #[test]
+    fn append_response_must_fit_its_request() {
+        let partial = |index| {
+            let mut writer = Writer::default();
+            write_log_id(writer.u8(1), Some(&log_id(3, index)));
+            decode_append_reply(writer.finish(), Some(log_id(3, 5)), Some(log_id(3, 8)))
+        };
+        assert_eq!(partial(6), Ok(Ok(Some(log_id(3, 6)))));
+        assert!(partial(4).is_err() && partial(9).is_err());
+        assert!(decode_append_reply(Bytes::from_static(&[2]), None, None).is_err());
+    }
+
     proptest! {
         #[test]
         fn any_bytes_end_in_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..8_u8) {
@@ -427,7 +463,7 @@ mod tests {
             let _ = Identity::decode(message.clone());
             let _ = LeaderReply::decode(message.clone());
             let _ = crate::raft::codec::observer_frames::Frame::decode(message.clone());
-            let _ = (decode_vote_reply(message.clone()), decode_append_reply(message));
+            let _ = (decode_vote_reply(message.clone()), decode_append_reply(message, None, None));
         }
 
         #[test]

@@ -23,7 +23,7 @@ pub(crate) struct LogPosition {
 
 impl LogPosition {
     pub(crate) fn new(last: LogId, members: &StoredMembership) -> Self {
-        let at = members.log_id().unwrap_or_default();
+        let at = members.log_id().unwrap_or(log_id(0, 0));
         Self {
             index: last.index,
             term: last.leader_id.term,
@@ -46,7 +46,9 @@ impl LogPosition {
         if self.voters.is_empty() {
             return StoredMembership::default();
         }
-        let membership = Membership::new(self.voters.clone(), self.nodes.clone());
+        let Ok(membership) = Membership::new(self.voters.clone(), self.nodes.clone()) else {
+            panic!("every voter of a valid position has a node: {self:?}");
+        };
         StoredMembership::new(Some(log_id(self.members_term, self.members_index)), membership)
     }
 }

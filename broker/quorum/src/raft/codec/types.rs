@@ -1,40 +1,33 @@
 //! The openraft type configuration: entries, members and snapshots. Each term has at most one leader.
 
-mod async_runtime;
-
 use crate::Voter;
 use bytes::Bytes;
 use cairn_metadata::ClusterState;
-use openraft::{CommittedLeaderId, impls::OneshotResponder};
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
+use std::fmt;
 
 /// Identifies a metadata directory, and is chosen at random when it first joins. A broker whose disk was wiped returns
 /// as a different node.
 pub(crate) type NodeId = u64;
-pub(crate) type LogId = openraft::LogId<NodeId>;
-pub(crate) type Vote = openraft::Vote<NodeId>;
-pub(crate) type Entry = openraft::Entry<Types>;
+pub(crate) type LogId = openraft::LogId<CommittedTerm>;
+pub(crate) type Vote = openraft::Vote<LeaderId<u64, NodeId>>;
+pub(crate) type Payload = openraft::EntryPayload<CommandBatch, Membership>;
+pub(crate) type Entry = openraft::Entry<CommittedTerm, Payload>;
 pub(crate) type Membership = openraft::Membership<NodeId, Voter>;
-pub(crate) type StoredMembership = openraft::StoredMembership<NodeId, Voter>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Voter>;
-pub(crate) type Snapshot = openraft::Snapshot<Types>;
-pub(crate) type Raft = openraft::Raft<Types>;
-pub(crate) type StorageError = openraft::StorageError<NodeId>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedTerm, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedTerm, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedTerm, Membership, ClusterState>;
+type CommittedTerm = CommittedLeaderId<u64>;
 
-/// The type configuration for openraft.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Types;
-
-impl openraft::RaftTypeConfig for Types {
-    type D = CommandBatch;
-    // Proposers get their outcome from the state machine.
-    type R = ();
-    type NodeId = NodeId;
-    type Node = Voter;
-    type Entry = Entry;
-    type SnapshotData = ClusterState;
-    type AsyncRuntime = async_runtime::LongTimeouts;
-    type Responder = OneshotResponder<Types>;
-}
+openraft::declare_raft_types!(
+    /// The type configuration for openraft. `R` is empty, because proposers get their outcome from the state machine.
+    pub(crate) Types:
+        D = CommandBatch,
+        R = (),
+        NodeId = NodeId,
+        Node = Voter,
+        LeaderId = LeaderId<u64, NodeId>,
+);
 
 /// Identifies a proposal by the proposer's incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -60,9 +53,15 @@ pub(crate) struct CommandBatch {
     pub(crate) commands: Vec<Proposed>,
 }
 
+impl fmt::Display for CommandBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands for term {}", self.commands.len(), self.term)
+    }
+}
+
 /// Builds the log id of an entry.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 0), index)
+    LogId::new(CommittedLeaderId::new(term), index)
 }
 
 /// The index after `last`, or 0 for an empty log.

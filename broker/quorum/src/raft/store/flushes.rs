@@ -1,18 +1,16 @@
 //! Tracks the appends that wait for the metadata journal. An append completes only after the journal has synced it. The
 //! journal thread reports syncs and failures here, and readers report damaged entries.
 
-use crate::raft::codec::types::Types;
 use cairn_base::ids::{LogId, Offset};
 use cairn_metadata::MetadataFailure;
 use cairn_storage::{DamagedRange, Log, StoreFailure, StoreListener};
-use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, io};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
-/// Flush callbacks, in ascending order of the exclusive end offset that each waits for.
+/// Waiting appends, in ascending order of the exclusive end offset that each waits for.
 pub(crate) struct Flushes {
-    waiting: Mutex<VecDeque<(Offset, LogFlushed<Types>)>>,
+    waiting: Mutex<VecDeque<(Offset, oneshot::Sender<io::Result<()>>)>>,
     failures: watch::Sender<Option<MetadataFailure>>,
     damage: Notify,
 }
@@ -27,18 +25,24 @@ impl Flushes {
         self.damage.notified().await;
     }
 
-    /// Calls back once the log is durable up to `end`.
-    pub(in crate::raft) fn when_durable(&self, log: &Log, end: Offset, callback: LogFlushed<Types>) {
-        self.waiting.lock().push_back((end, callback));
-        // The sync may have completed already.
+    /// Waits until the log is durable up to `end`. Fails if the store does.
+    pub(in crate::raft) async fn wait_until_durable(&self, log: &Log, end: Offset) -> io::Result<()> {
+        let (waiter, result) = oneshot::channel();
+        self.waiting.lock().push_back((end, waiter));
+        // The sync may have completed or failed already.
         self.advance(log.durable());
+        if let Some(failure) = log.failure() {
+            return Err(io::Error::other(failure.to_string()));
+        }
+        result.await.map_err(io::Error::other)?
     }
 
     fn advance(&self, durable: Offset) {
         let mut waiting = self.waiting.lock();
         while waiting.front().is_some_and(|(end, _)| *end <= durable) {
-            if let Some((_, callback)) = waiting.pop_front() {
-                callback.log_io_completed(Ok(()));
+            if let Some((_, waiter)) = waiting.pop_front() {
+                // The Raft core may have stopped.
+                let _ = waiter.send(Ok(()));
             }
         }
     }
@@ -74,8 +78,9 @@ impl StoreListener for Flushes {
 
     fn store_failed(&self, failure: &StoreFailure) {
         self.fail(failure.clone().into());
-        for (_, callback) in self.waiting.lock().drain(..) {
-            callback.log_io_completed(Err(io::Error::other(failure.to_string())));
+        for (_, waiter) in self.waiting.lock().drain(..) {
+            // The Raft core may have stopped.
+            let _ = waiter.send(Err(io::Error::other(failure.to_string())));
         }
     }
 }

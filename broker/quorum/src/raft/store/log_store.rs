@@ -1,16 +1,17 @@
 //! Stores the Raft log in a [`Log`] with its own journal. A batch's offset is its entry's index, and its leader epoch
-//! is the term. Votes and entries become durable in the order in which they are written. An append's callback runs
-//! after the journal has synced it.
-
-#![expect(clippy::result_large_err, reason = "the Raft library's storage traits return this error")]
-
-mod purge;
+//! is the term.
+//!
+//! Votes, appends and truncations are durable when they return. openraft would let an append return earlier, but waiting blocks
+//! the Raft core, and Cairn relies on that:
+//! * Votes and entries become durable in the order in which they are written, although they are in different files.
+//! * A node replicates and applies only entries that it has synced.
+//! * A leader whose disk hangs sends no heartbeats, so the other voters replace it.
 
 use super::{flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord};
 use crate::raft::codec::{
     entry,
     messages::BATCH_BYTES,
-    types::{Entry, LogId, StorageError, Types, Vote, log_id, next_index},
+    types::{Entry, LogId, Types, Vote, log_id, next_index},
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -19,14 +20,15 @@ use cairn_base::{
 };
 use cairn_disk::{DiskResult, SharedDisk};
 use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions};
-use cairn_storage::{AppendError, CommitDriver, Log, Store};
+use cairn_storage::{AppendError, CommitDriver, DeletionCause, Log, Store};
 use openraft::{
-    AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError,
-    storage::{LogFlushed, RaftLogStorage},
+    LogState, OptionalSend, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::Mutex;
 use std::{
     fmt::Debug,
+    io,
     ops::{Bound, RangeBounds},
     path::PathBuf,
     sync::Arc,
@@ -35,6 +37,8 @@ use std::{
 
 /// The retry interval while waiting for disk space.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
+/// An upper bound on the size of a blank entry's batch.
+const BLANK_BATCH_BYTES: usize = 128;
 
 /// The dependencies of a log store.
 pub(crate) struct LogParts {
@@ -46,8 +50,6 @@ pub(crate) struct LogParts {
     pub(crate) driver: CommitDriver,
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) record: VoterRecord,
-    /// The last entry that the snapshot on disk covers.
-    pub(crate) snapshot_last: Option<LogId>,
 }
 
 /// The Raft log and vote storage. Cheap to clone. Any task may read it, but only the Raft core writes.
@@ -68,36 +70,16 @@ struct LogStoreState {
     /// The content of the voter file.
     record: VoterRecord,
     last: Option<LogId>,
-    /// The last entry that the Raft core has purged. An incoming snapshot advances it before that snapshot is on disk.
-    purged: Option<LogId>,
-    /// The last entry that the snapshot on disk covers.
-    snapshot_last: Option<LogId>,
-}
-
-pub(in crate::raft) fn storage_error(
-    subject: ErrorSubject<u64>,
-    verb: ErrorVerb,
-    error: impl std::fmt::Display,
-) -> StorageError {
-    StorageIOError::new(subject, verb, AnyError::error(error.to_string())).into()
-}
-
-fn read_error(error: impl std::fmt::Display) -> StorageError {
-    storage_error(ErrorSubject::Logs, ErrorVerb::Read, error)
-}
-
-fn write_error(error: impl std::fmt::Display) -> StorageError {
-    storage_error(ErrorSubject::Logs, ErrorVerb::Write, error)
+    /// See [`LogStore::keep_votes_in_memory`].
+    keeps_votes_in_memory: bool,
 }
 
 impl LogStore {
-    pub(crate) fn open(parts: LogParts) -> Result<Self, StorageError> {
-        let maintenance =
-            MaintenanceThread::start(parts.store.clone(), Arc::clone(&parts.clock)).map_err(read_error)?;
+    pub(crate) fn open(parts: LogParts) -> io::Result<Self> {
+        let maintenance = MaintenanceThread::start(parts.store.clone(), Arc::clone(&parts.clock))
+            .map_err(io::Error::other)?;
         let record = parts.record;
-        let purged = parts.record.purged;
-        let state =
-            Mutex::new(LogStoreState { record, last: purged, purged, snapshot_last: parts.snapshot_last });
+        let state = Mutex::new(LogStoreState { record, last: record.purged, keeps_votes_in_memory: false });
         let this = Self { inner: Arc::new(Inner { parts, maintenance, state, record_lock: Mutex::new(()) }) };
         let last = this.last_before(u64::MAX)?;
         this.inner.state.lock().last = last;
@@ -113,7 +95,7 @@ impl LogStore {
     }
 
     fn purged(&self) -> Option<LogId> {
-        self.inner.state.lock().purged
+        self.record().purged
     }
 
     /// The index of the last damaged entry, if any.
@@ -130,7 +112,7 @@ impl LogStore {
     }
 
     /// Reads the existing entries in `from..to`, stopping at about `bytes_max` bytes.
-    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let log = &self.inner.parts.log;
         let first = next_index(self.purged().as_ref()).max(from);
         let mut next = offset(first)?.max(log.start());
@@ -140,14 +122,14 @@ impl LogStore {
         while next < end && read_bytes < bytes_max {
             let run = log
                 .read(next, end, bytes_max - read_bytes, cairn_storage::Residency::MayBlock)
-                .map_err(read_error)?;
+                .map_err(io::Error::other)?;
             if run.next_offset <= next {
                 break;
             }
             next = run.next_offset;
             read_bytes += run.bytes.len();
             let mut bytes = run.bytes;
-            while let Some(batch) = Batch::split_first(&mut bytes).map_err(read_error)? {
+            while let Some(batch) = Batch::split_first(&mut bytes).map_err(io::Error::other)? {
                 entries.push(decode_batch(&batch)?);
             }
         }
@@ -155,7 +137,7 @@ impl LogStore {
     }
 
     /// The id of the last entry before `index`, whether in the log or purged.
-    fn last_before(&self, index: u64) -> Result<Option<LogId>, StorageError> {
+    fn last_before(&self, index: u64) -> io::Result<Option<LogId>> {
         let log = &self.inner.parts.log;
         let purged = self.purged();
         let end = offset(index.min(1 << 62))?.min(log.end());
@@ -163,13 +145,18 @@ impl LogStore {
         if last < log.start() || last.get() < 0 || purged.is_some_and(|purged| offset_of(&purged) >= last) {
             return Ok(purged);
         }
-        let index = u64::try_from(last.get()).map_err(read_error)?;
+        let index = u64::try_from(last.get()).map_err(io::Error::other)?;
         Ok(self.read(index, index + 1, 1)?.first().map(|entry| entry.log_id))
     }
 
     /// Reserves space for the next entry, so that a full disk rejects the proposal instead of failing the store.
     pub(crate) fn reserve_space(&self, bytes: usize) -> Result<(), AppendError> {
         self.inner.parts.log.preallocate(bytes + 4096)
+    }
+
+    /// Reserves space for a leader's first entry and no more, so that a broker can start on a nearly full disk.
+    pub(crate) fn reserve_blank_entry(&self) -> Result<(), AppendError> {
+        self.inner.parts.log.preallocate(BLANK_BATCH_BYTES)
     }
 
     /// Appends one entry; it is durable after a sync.
@@ -204,6 +191,17 @@ impl LogStore {
         Ok(())
     }
 
+    /// Sets whether a vote bypasses the voter file. That is safe only while a single voter elects itself: its first entry
+    /// records the term, and anything that others could observe is synced after that entry.
+    pub(crate) fn keep_votes_in_memory(&self, in_memory: bool) {
+        self.inner.state.lock().keeps_votes_in_memory = in_memory;
+    }
+
+    /// Writes the current node id, vote and purge point to the voter file.
+    pub(crate) fn write_record(&self) -> DiskResult<()> {
+        self.update_record(|_| {})
+    }
+
     fn update_record(&self, change: impl FnOnce(&mut VoterRecord)) -> DiskResult<()> {
         let parts = &self.inner.parts;
         let _guard = self.inner.record_lock.lock();
@@ -225,8 +223,8 @@ impl LogStore {
     }
 }
 
-fn offset(index: u64) -> Result<Offset, StorageError> {
-    i64::try_from(index).map(Offset).map_err(read_error)
+fn offset(index: u64) -> io::Result<Offset> {
+    i64::try_from(index).map(Offset).map_err(io::Error::other)
 }
 
 pub(in crate::raft) fn offset_of(id: &LogId) -> Offset {
@@ -244,21 +242,21 @@ fn encode_batch(entry: &Entry, wall_ms: i64) -> Result<Batch, BatchError> {
     Batch::parse(builder.finish()?)
 }
 
-fn decode_batch(batch: &Batch) -> Result<Entry, StorageError> {
-    batch.check_crc().map_err(read_error)?;
+fn decode_batch(batch: &Batch) -> io::Result<Entry> {
+    batch.check_crc().map_err(io::Error::other)?;
     let header = batch.header();
-    let term = u64::try_from(header.leader_epoch).map_err(read_error)?;
-    let index = u64::try_from(header.base_offset).map_err(read_error)?;
-    let value: Bytes = crate::raft::codec::value::single_value(batch).map_err(read_error)?;
+    let term = u64::try_from(header.leader_epoch).map_err(io::Error::other)?;
+    let index = u64::try_from(header.base_offset).map_err(io::Error::other)?;
+    let value: Bytes = crate::raft::codec::value::single_value(batch).map_err(io::Error::other)?;
     entry::decode(log_id(term, index), value)
-        .map_err(|error| read_error(format!("entry {index} of the metadata log: {error}")))
+        .map_err(|error| io::Error::other(format!("entry {index} of the metadata log: {error}")))
 }
 
 impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -272,33 +270,39 @@ impl RaftLogReader<Types> for LogStore {
         self.read(from, to, usize::MAX)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end, BATCH_BYTES)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.record().vote)
     }
 }
 
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let state = self.inner.state.lock();
-        Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
+        Ok(LogState { last_purged_log_id: state.record.purged, last_log_id: state.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let saved = self.update_record(|record| record.vote = Some(*vote));
-        saved.map_err(|error| storage_error(ErrorSubject::Vote, ErrorVerb::Write, error))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        {
+            let mut state = self.inner.state.lock();
+            if state.keeps_votes_in_memory {
+                state.record.vote = Some(*vote);
+                return Ok(());
+            }
+        }
+        self.update_record(|record| record.vote = Some(*vote)).map_err(io::Error::other)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.record().vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -306,11 +310,10 @@ impl RaftLogStorage<Types> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let parts = &self.inner.parts;
         let mut end = parts.log.end();
-        self.wait_for_snapshot().await;
         for entry in &entries {
             if offset_of(&entry.log_id) < parts.log.end() {
                 // Only entries that a snapshot has replaced can still be at this offset.
-                parts.log.truncate(offset_of(&entry.log_id)).map_err(write_error)?;
+                parts.log.truncate(offset_of(&entry.log_id)).map_err(io::Error::other)?;
             }
             end = loop {
                 match self.append_one(entry) {
@@ -319,31 +322,45 @@ impl RaftLogStorage<Types> for LogStore {
                         tracing::warn!("metadata: no space for the log, waiting for it: {error}");
                         tokio::time::sleep(SPACE_RETRY).await;
                     }
-                    Err(error) => return Err(write_error(error)),
+                    Err(error) => return Err(io::Error::other(error)),
                 }
             };
         }
-        parts.flushes.when_durable(&parts.log, end, callback);
         if parts.driver == CommitDriver::Stepped {
-            parts.store.sync().map_err(write_error)?;
+            parts.store.sync().map_err(io::Error::other)?;
         }
+        parts.flushes.wait_until_durable(&parts.log, end).await?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, id: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
         let log = &self.inner.parts.log;
-        let end = offset_of(&id).max(log.start());
+        let first_removed = next_index(last_kept.as_ref());
+        let end = offset(first_removed)?.max(log.start());
         // Read the last remaining entry first. If it is unreadable, fail: truncation would cut at the start of the
         // damage.
-        let last = self.last_before(id.index)?;
+        let last = self.last_before(first_removed)?;
         if end < log.end() {
-            log.truncate(end).map_err(write_error)?;
+            log.truncate(end).map_err(io::Error::other)?;
         }
         self.inner.state.lock().last = last;
         Ok(())
     }
 
-    async fn purge(&mut self, id: LogId) -> Result<(), StorageError> {
-        self.request_purge(id)
+    /// Removes the entries up to and including `id`. The Raft core calls this only after the state machine has written a
+    /// snapshot that covers them, so a voter that crashes during an installation keeps its old log and snapshot.
+    async fn purge(&mut self, id: LogId) -> io::Result<()> {
+        if id.index < next_index(self.purged().as_ref()) {
+            return Ok(());
+        }
+        // Record the purge first. Otherwise a crash could leave the Raft core expecting entries that the log has deleted.
+        self.update_record(|record| record.purged = Some(id)).map_err(io::Error::other)?;
+        if next_index(self.last().as_ref()) <= id.index {
+            self.inner.state.lock().last = Some(id);
+        }
+        let log = &self.inner.parts.log;
+        let start = offset_of(&id).next().min(log.end());
+        log.advance_start(start, DeletionCause::Snapshot).map_err(io::Error::other)
     }
 }

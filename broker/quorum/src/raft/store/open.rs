@@ -21,11 +21,7 @@ use cairn_base::ids::{ClusterId, LogId as StoreLogId, Offset};
 use cairn_disk::DiskErrorKind;
 use cairn_storage::{Log, RecoveryReport, Store};
 use openraft::EntryPayload;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 use uuid::Uuid;
 
 /// The log id in a new metadata store. If there are several logs, the one with the highest id is current.
@@ -79,11 +75,11 @@ pub(crate) fn open(
             return Err(damaged("there is a snapshot, but the log after it is missing"));
         }
         let voter = Voter { broker: setup.broker, address: setup.address.clone() };
-        start_single_voter_term(&log, &mut replayed, id, is_new.then_some(voter))?;
+        prepare_single_voter(&log, &mut replayed, id, is_new.then_some(voter))?;
     } else {
         // Leadership does not survive a restart: the new process must win an election like any other voter.
         let vote = record.vote.map(|mut vote| {
-            vote.committed &= vote.leader_id.voted_for != Some(id);
+            vote.committed &= vote.leader_id.voted_for != id;
             vote
         });
         log.set_record(VoterRecord { node: id, vote, ..record }, !has_record)?;
@@ -117,9 +113,9 @@ fn is_only_voter(setup: &MetadataSetup, record: &VoterRecord, replayed: &Applied
     }
 }
 
-/// Starts a single voter's next term by appending an entry. The vote needs no file: the entry records the term, and
-/// anything that others could observe is synced after that entry.
-fn start_single_voter_term(
+/// Prepares the election that starts a single voter's next term. A `founder` first appends the membership, in the last term
+/// that its directory has seen.
+fn prepare_single_voter(
     log: &LogStore,
     machine: &mut AppliedState,
     id: NodeId,
@@ -127,19 +123,16 @@ fn start_single_voter_term(
 ) -> Result<(), MetadataError> {
     let last = log.last();
     let voted = log.record().vote.map_or(0, |vote| vote.leader_id.term);
-    let term = last.map_or(0, |last| last.leader_id.term).max(voted) + 1;
-    let payload = match founder {
-        Some(voter) => EntryPayload::Membership(Membership::new(
-            vec![BTreeSet::from([id])],
-            BTreeMap::from([(id, voter)]),
-        )),
-        None => EntryPayload::Blank,
-    };
-    let entry = Entry { log_id: log_id(term, next_index(last.as_ref())), payload };
-    log.append_one(&entry)?;
-    machine.apply(&entry, &mut Vec::new()).map_err(MetadataError::Quorum)?;
-    let vote = Some(Vote::new_committed(term, id));
-    log.set_record(VoterRecord { node: id, vote, ..log.record() }, false)?;
+    let term = last.map_or(0, |last| last.leader_id.term).max(voted);
+    if let Some(voter) = founder {
+        let payload = EntryPayload::Membership(Membership::from(BTreeMap::from([(id, voter)])));
+        let entry = Entry { log_id: log_id(term, next_index(last.as_ref())), payload };
+        log.append_one(&entry)?;
+        machine.apply(&entry, &mut Vec::new()).map_err(MetadataError::Quorum)?;
+    }
+    // On a full disk the Raft core would wait indefinitely with the term's first entry, so fail here.
+    log.reserve_blank_entry()?;
+    log.set_record(VoterRecord { node: id, vote: Some(Vote::new(term, id)), ..log.record() }, false)?;
     Ok(())
 }
 
@@ -206,7 +199,6 @@ pub(in crate::raft) fn load(
         driver: setup.driver,
         flushes: Arc::clone(flushes),
         record: voter_record,
-        snapshot_last,
     })
     .map_err(|error| damaged(path, error.to_string()))?;
     let replayed = replay(path, &log, snapshotted.clone().unwrap_or_default())?;

@@ -75,7 +75,9 @@ pub(crate) fn reset(
         |voter: &Voter| if voter.broker == setup.broker { node } else { reserved_node_id(voter.broker) };
     let nodes: BTreeMap<NodeId, Voter> =
         stored.voters.iter().map(|voter| (node_of(voter), voter.clone())).collect();
-    let members = StoredMembership::new(Some(last), Membership::new(vec![BTreeSet::from([node])], nodes));
+    let membership = Membership::new(vec![BTreeSet::from([node])], nodes)
+        .map_err(|_not_listed| MetadataError::Quorum(format!("broker {} is not a voter", setup.broker)))?;
+    let members = StoredMembership::new(Some(last), membership);
     let file = snapshot::encode(state, Some(&LogPosition::new(last, &members)));
     reset_file::commit(setup, &file)?;
     read(setup).map(drop)

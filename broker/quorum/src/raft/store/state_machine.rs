@@ -1,23 +1,23 @@
 //! A voter's state machine. It applies committed entries, writes snapshots and installs the leader's snapshots. Both
 //! copies of a snapshot are durable before the entries that it covers are purged.
 
-#![expect(clippy::result_large_err, reason = "the Raft library's storage traits return this error")]
-
 use super::{
     applier::{AppliedState, StatePublisher},
-    log_store::{LogStore, storage_error},
+    log_store::LogStore,
 };
 use crate::{
-    raft::codec::types::{
-        Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types, next_index,
-    },
+    raft::codec::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, next_index},
     snapshot,
 };
 use cairn_disk::{DiskErrorKind, SharedDisk};
 use cairn_metadata::ClusterState;
-use openraft::{ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder, storage::RaftStateMachine};
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::{
+    OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
+};
 use parking_lot::Mutex;
-use std::{path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
 
 /// The state machine. Cheap to clone.
@@ -71,6 +71,7 @@ impl StateMachine {
     }
 
     /// Returns once everything up to `last` is applied.
+    #[cfg(test)]
     pub(crate) async fn wait_until_applied(&self, last: Option<LogId>) {
         let end = next_index(last.as_ref());
         // This cannot fail, because `self` owns the sender.
@@ -97,11 +98,11 @@ impl StateMachine {
         self.inner.applied.borrow().saturating_sub(snapshotted)
     }
 
-    fn apply_all(&self, entries: Vec<Entry>) -> Result<usize, StorageError> {
+    fn apply_all(&self, entries: &[Entry]) -> io::Result<()> {
         let mut outcomes = Vec::new();
         let mut machine = self.inner.machine.lock();
-        for entry in &entries {
-            self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(apply_error)?;
+        for entry in entries {
+            self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(io::Error::other)?;
         }
         // Publish before completing the proposals: a proposer expects to find its command in the image.
         self.inner.publisher.publish(&machine.state);
@@ -110,13 +111,12 @@ impl StateMachine {
         drop(machine);
         self.inner.applied.send_replace(next);
         self.inner.publisher.complete_proposals(outcomes, last.map_or(0, |last| last.leader_id.term));
-        Ok(entries.len())
+        Ok(())
     }
 
     /// Writes a snapshot durably. Returns `false` if the disk is full.
-    async fn write(&self, machine: AppliedState) -> Result<bool, StorageError> {
+    async fn write(&self, machine: AppliedState) -> io::Result<bool> {
         let this = self.clone();
-        let last = machine.last;
         let written = tokio::task::spawn_blocking(move || {
             let Inner { log, disk, path, write_lock, snapshotted, .. } = &*this.inner;
             let _guard = write_lock.lock();
@@ -131,13 +131,13 @@ impl StateMachine {
             }
             written
         });
-        match written.await.map_err(write_error)? {
-            Ok(()) => self.inner.log.record_snapshot(last).map(|()| true),
+        match written.await.map_err(io::Error::other)? {
+            Ok(()) => Ok(true),
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 tracing::warn!("metadata: no space for a snapshot, the log grows meanwhile: {error}");
                 Ok(false)
             }
-            Err(error) => Err(write_error(error)),
+            Err(error) => Err(io::Error::other(error)),
         }
     }
 
@@ -146,28 +146,17 @@ impl StateMachine {
     }
 }
 
-fn apply_error(problem: String) -> StorageError {
-    storage_error(ErrorSubject::StateMachine, ErrorVerb::Write, problem)
-}
-
-fn write_error(error: impl std::fmt::Display) -> StorageError {
-    storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Write, error)
-}
-
 fn snapshot_of(machine: &AppliedState) -> Snapshot {
-    let snapshot_id = machine.last.map(|last| last.to_string()).unwrap_or_default();
     Snapshot {
-        meta: SnapshotMeta {
-            last_log_id: machine.last,
-            last_membership: machine.members.clone(),
-            snapshot_id,
-        },
-        snapshot: Box::new(machine.state.clone()),
+        meta: SnapshotMeta { last_log_id: machine.last, last_membership: machine.members.clone() },
+        snapshot: machine.state.clone(),
     }
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = ClusterState;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let machine = self.applied_copy();
         if self.write(machine.clone()).await? {
             return Ok(snapshot_of(&machine));
@@ -178,37 +167,33 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = ClusterState;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let machine = self.inner.machine.lock();
         Ok((machine.last, machine.members.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let count = self.apply_all(entries.into_iter().collect())?;
-        Ok(vec![(); count])
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        self.apply_all(&entries)?;
+        for responder in responders.into_iter().flatten() {
+            responder.send(());
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<ClusterState>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<ClusterState>,
-    ) -> Result<(), StorageError> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: ClusterState) -> io::Result<()> {
         let installed =
-            AppliedState { state: *snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
+            AppliedState { state: snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
         while !self.write(installed.clone()).await? {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
@@ -219,7 +204,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.stored_snapshot())
     }
 }

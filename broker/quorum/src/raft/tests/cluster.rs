@@ -179,7 +179,7 @@ impl Cluster {
     fn describe(&self) -> String {
         let mut lines = Vec::new();
         for (broker, handle) in &self.running {
-            let metrics = handle.shared().node().raft.metrics().borrow().clone();
+            let metrics = handle.shared().node().metrics();
             lines.push(format!("broker {broker}: image {:?}, {metrics:?}", handle.image().index));
         }
         lines.join("\n")

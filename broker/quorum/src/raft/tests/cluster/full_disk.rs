@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::raft::{
-    codec::types::log_id,
+    codec::types::{log_id, next_index},
     store::{flushes::Flushes, open, voter_file::VoterRecord},
 };
 use cairn_base::ids::LogId;
@@ -49,9 +49,13 @@ async fn voter_restarts_after_a_crash_during_snapshot_installation() {
     let (mut cluster, lagging) = with_lagging_voter(0).await;
     let (rejections, mut rejected) = watch::channel(0);
     cluster.disk = without_snapshots(rejections);
-    cluster.start(lagging).await;
+    let log = cluster.start(lagging).await.shared().node().log.clone();
     // After several retries the voter has done everything that it does without the snapshot.
     with_timeout(rejected.wait_for(|rejected| *rejected > 2)).await.expect("it runs");
+    assert_eq!(log.record().purged, None, "the snapshot is not on disk");
+    let entries = log.read(0, u64::MAX, usize::MAX).expect("readable");
+    assert_eq!(entries.len() as u64, next_index(log.last().as_ref()), "nothing is appended after a gap");
+    drop(log);
     with_timeout(cluster.kill(lagging)).await;
     cluster.disk = OsDisk::shared();
     cluster.start(lagging).await;

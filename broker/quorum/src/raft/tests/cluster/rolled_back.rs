@@ -22,7 +22,7 @@ async fn forgotten_terms_are_not_used_again() {
 
     cluster.kill(lagging).await;
     allocate(&cluster.running[&intact]).await.expect("two are enough");
-    let forgotten = cluster.running[&intact].shared().node().raft.metrics().borrow().current_term;
+    let forgotten = cluster.running[&intact].shared().node().metrics().current_term;
     cluster.kill(intact).await;
     cluster.kill(restored).await;
 
@@ -30,7 +30,7 @@ async fn forgotten_terms_are_not_used_again() {
     cluster.start(restored).await;
     cluster.start(lagging).await;
     cluster.assert_all_can_commit().await;
-    let term = cluster.running[&lagging].shared().node().raft.metrics().borrow().current_term;
+    let term = cluster.running[&lagging].shared().node().metrics().current_term;
     assert!(term > forgotten, "term {term} follows term {forgotten}");
     cluster.start(intact).await;
     cluster.assert_all_can_commit().await;

@@ -1,14 +1,14 @@
 //! Tests removing, restoring and replacing voters while brokers crash and return.
 
 use super::*;
-use crate::raft::{election::raise_term, store::voter_file::VoterRecord};
+use crate::raft::{election::raise_term, membership::begin_joint_change, store::voter_file::VoterRecord};
 use openraft::EntryPayload;
 use std::{collections::BTreeSet, future::poll_fn, task::Poll};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn winner_of_an_election_does_not_skip_terms() {
     let cluster = Cluster::formed_with(1..=3, stable_options()).await;
-    // The Raft core rejects all votes during the first lease.
+    // A node rejects all votes during the first lease.
     tokio::time::sleep(cluster.options.election_timeout * 3 / 5).await;
     let leader = cluster.leader().await;
     let node = cluster.running[&leader].shared().node();
@@ -68,7 +68,7 @@ async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
     cluster.remove(removed).await;
     let node = cluster.running[&removed].shared().node();
     for _ in 0..20 {
-        node.raft.trigger().elect().await.expect("it runs");
+        node.raft.trigger().elect(false).await.expect("it runs");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.network.isolate(&voter(removed).address, false);
@@ -146,13 +146,11 @@ async fn leader_completes_an_interrupted_voter_change() {
     let removed_node = cluster.running[&removed].shared().node().id;
     let node = cluster.running[&leader].shared().node();
     let next: BTreeSet<_> = node.members().voter_ids().filter(|id| *id != removed_node).collect();
-    // The caller of a change also drives its second step. Dropping the future leaves that step undone.
-    let mut change = Box::pin(node.raft.change_membership(next.clone(), false));
-    assert!(poll_fn(|context| Poll::Ready(change.as_mut().poll(context).is_pending())).await);
-    drop(change);
-    let mut metrics = node.raft.metrics();
-    let finished = metrics
-        .wait_for(|metrics| *metrics.membership_config.membership().get_joint_config() == [next.clone()]);
+    // The caller of a change also drives its second step, which is left undone here.
+    with_timeout(begin_joint_change(&node, &next)).await.expect("committed");
+    let wait = node.raft.wait(None);
+    let finished =
+        wait.metrics(|metrics| *metrics.membership_config.get_joint_config() == [next.clone()], "");
     with_timeout(finished).await.expect("it runs");
     cluster.assert_all_can_commit().await;
 }
@@ -192,7 +190,7 @@ async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
     record.write(&*cluster.disk, &first.path().join("metadata")).expect("written");
     cluster.directories.insert(2, first);
     let node = cluster.start(2).await.shared().node();
-    assert_eq!((node.id, node.is_single_voter, node.is_leader()), (second, false, false));
+    assert_eq!((node.id, node.is_single_voter(), node.is_leader()), (second, false, false));
 }
 
 #[tokio::test(flavor = "multi_thread")]
