@@ -197,15 +197,18 @@ require_listed() {
 
 # build_tests PROGRAM: builds the Rust test program for `run_tests`.
 build_tests() {
-  cargo_test=(cargo test --workspace --locked --test "$1")
-  outside "${cargo_test[@]}" --no-run
+  local package=tests
+  [ "$1" != sim ] || package=tests/sim
+  outside link_tests "$1" "$work/tests"
+  # As many threads as .cargo/config.toml sets.
+  test_command=(env --chdir "$package" "RUST_TEST_THREADS=${RUST_TEST_THREADS:-5}" "$(readlink "$work/tests")")
 }
 
 # run_tests PATTERN [FLAG...]: runs the scenario's part of the tests whose names match the Perl pattern. The tests start
 # the programs in $CAIRN_BIN, or else those of the test build.
 run_tests() {
   local names
-  mapfile -t names < <("${cargo_test[@]}" --quiet -- --list "${@:2}" | sed -n 's/: test$//p' | grep -P "$1" | select_part)
+  mapfile -t names < <("${test_command[@]}" --list "${@:2}" | sed -n 's/: test$//p' | grep -P "$1" | select_part)
   [ "${#names[@]}" -gt 0 ] || fail "no test matches $1"
-  CAIRN_BIN=${CAIRN_BIN:+$(realpath -m "$CAIRN_BIN")} "${cargo_test[@]}" -- --nocapture --exact "${@:2}" "${names[@]}"
+  CAIRN_BIN=${CAIRN_BIN:+$(realpath -m "$CAIRN_BIN")} "${test_command[@]}" --nocapture --exact "${@:2}" "${names[@]}"
 }

@@ -17,6 +17,15 @@ need() {
     fail "install these packages, or run as root: ${packages[*]}"
 }
 
+# link_tests PROGRAM LINK: builds a Rust test program and links to it. Running it through Cargo would lock the build directory.
+link_tests() {
+  local program
+  program=$(cargo test --workspace --locked --no-run --test "$1" --message-format json-render-diagnostics |
+    sed -n 's|.*"executable":"\([^"]*/'"$1"'-[0-9a-f]*\)".*|\1|p')
+  [ -x "$program" ] || fail "Cargo did not report the path of the tests $1"
+  ln -sf "$program" "$2"
+}
+
 # The gate leaves the tests with these prefixes to `.ci/extended nemesis`.
 # shellcheck disable=SC2034
 long_faults=(nemesis::{cut_,one_direction,a_third_of,disks_are_full,a_cable,a_broker_stands_still,all_brokers_are_restarted})

@@ -45,7 +45,7 @@ jobs:
           pipx run uv python install --default
           curl -fsSL "https://archive.apache.org/dist/maven/maven-3/$MAVEN/binaries/apache-maven-$MAVEN-bin.tar.gz" | tar -xz -C /opt
           printf '%s\n' "$HOME/.local/bin" "/opt/apache-maven-$MAVEN/bin" >>"$GITHUB_PATH"
-      - name: Install the tools and the oldest supported Rust
+      - name: Install the tools and Rust
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
