@@ -65,7 +65,7 @@ fn invariants_hold_when_most_brokers_are_observers() {
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    run(Scenario::default(), 1000);
+    run(Scenario::default(), 400);
 }
 
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.
