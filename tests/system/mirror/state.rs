@@ -2,7 +2,7 @@
 
 use super::Site;
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{NewTopic, Record, TopicAlteration};
+use cairn_client::{NewTopic, Record, SettingsChange, TopicAlteration};
 use cairn_tests::{
     mirror::{numbered, numbers, write},
     reading::read_all,
@@ -49,6 +49,8 @@ async fn released_state_keeps_its_positions_offsets_and_losses_and_stays_readabl
     source.client.producer().build().await?.send_and_wait(Record::to("t").value("no key")).await?;
     source.client.admin().set_group_offsets("billing", [("t".to_owned(), 0, 15)]).await?;
     restore_released_state(&source, &target).await?;
+    let compact = TopicAlteration::of("t").config("cleanup.policy", "compact");
+    target.client.admin().change_settings(SettingsChange::topic(compact).allow_data_loss(true)).await?;
     source.copy_to(&target, "t --name old --groups .* --config cleanup.policy=compact", 0).await?;
     assert_eq!(numbers(&read_all(&target.client, "t").await?), Vec::from_iter(2..40));
     assert_eq!(target.client.admin().describe_group("billing").await?.offsets[0].offset, 14);

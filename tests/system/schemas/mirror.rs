@@ -56,8 +56,10 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
     ensure!(standby.register("t-value", &new).await? > uncopied);
 
     producer.send_and_wait(Record::to("t").value(framed(uncopied, &[0]))).await?;
+    // The adopted registry lacks that id, which would stop the topic.
+    let arguments = format!("{arguments} --ignore-schema-ids");
     let mirror =
-        MirrorProcess::start(crate::programs::cairn(), &source.addresses(), &target.addresses(), arguments)?;
+        MirrorProcess::start(crate::programs::cairn(), &source.addresses(), &target.addresses(), &arguments)?;
     assert_eq!(mirror.wait_for_copy(&from, "t", &to, "t").await?, 3);
     mirror.wait_for("problem", 1).await?;
     ensure!(mirror.output().contains("has its own schema registry"), "{}", mirror.output());

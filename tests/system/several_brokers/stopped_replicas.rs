@@ -36,7 +36,7 @@ async fn start(fixture: &Fixture) -> Result<(Cluster, Client)> {
     Ok((cluster, client))
 }
 
-/// Moves `topic` to brokers 1 and 2, corrupts the batch with `text` on broker 1, and stops broker 2.
+/// Moves `topic` to brokers 1 and 2, corrupts the batch with `text` on broker 1, and kills broker 2.
 async fn leave_only_a_corrupt_replica(
     cluster: &mut Cluster,
     client: &Client,
@@ -58,7 +58,8 @@ async fn leave_only_a_corrupt_replica(
     });
     let (path, position) = found.context("a segment with the record")?;
     tree::flip_bit(&path, position.try_into()?, 0)?;
-    block_in_place(|| cluster.stop(2))
+    // During a controlled shutdown, broker 1 could still repair the batch from broker 2.
+    block_in_place(|| cluster.kill(2))
 }
 
 /// Waits until the doctor names the command that gives up, and returns it.
