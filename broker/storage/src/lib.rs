@@ -140,6 +140,8 @@ pub trait StoreListener: Send + Sync + 'static {
     fn written_advanced(&self, _advances: &[(LogId, Offset)]) {}
     /// Reports lower bounds for durable offsets, one entry per log.
     fn durable_advanced(&self, advances: &[(LogId, Offset)]);
+    /// [`Log::is_creation_synced`] has become true.
+    fn creation_synced(&self, _log: LogId) {}
     /// A read or the scrubber found offsets that this replica cannot serve (see [`Log::first_damaged`]). Called by the
     /// thread that found them, so it must not take a lock that any thread holds while reading.
     fn damage_found(&self, _log: LogId, _range: &DamagedRange) {}

@@ -91,6 +91,7 @@ impl Store {
             return Err(AppendError::Closed("the log of this id is still being deleted"));
         }
         let core = LogCore::new(id, LogState::new(start, options));
+        core.journaled.mark_new();
         engine.insert(&mut logs, &core);
         let queued = engine.enqueue(id, &mut core.state.lock(), FrameBody::Create { start });
         if let Err(failure) = queued {

@@ -41,7 +41,7 @@ pub(crate) struct Reconciler {
     table: Arc<ReplicaTable>,
     shared: Arc<SharedState>,
     last: Option<ClusterState>,
-    /// Partitions whose logs exist but are not yet synced, or not yet confirmed in the metadata. They have no role yet.
+    /// Partitions whose logs exist but are not yet confirmed in the metadata. The broker does not lead them yet.
     unconfirmed: BTreeSet<TopicPartition>,
     /// Partitions switched to fsync whose earlier records are not yet known to be synced.
     switched: BTreeSet<TopicPartition>,
@@ -53,7 +53,7 @@ pub(crate) struct Reconciler {
     suspect: BTreeSet<LogId>,
     /// A log could not be created, or a forgotten one still occupies its id. This process confirms no more logs.
     creation_failed: bool,
-    /// Logs below `logs_created_below` were created, and are not synced yet.
+    /// New logs have replaced lost ones and are not synced yet.
     has_unsynced_logs: bool,
     /// Problems with individual logs.
     pub(crate) problems: Vec<String>,
@@ -131,8 +131,8 @@ impl Reconciler {
         self.reconcile_tiers(image, &last, record);
         // After the topics: when the flag is cleared, their settings have already taken its place.
         self.shared.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
-        self.replace_diverged(image, record);
         self.activate_confirmed(image, record);
+        self.replace_diverged(image, record);
         let mut commands = self.report_commands(image, record);
         commands.extend(deletion);
         self.last = Some(image.clone());
@@ -206,7 +206,6 @@ impl Reconciler {
         }
         let usable = |replica: &Arc<Partition>| replica.log.is_some() || !self.may_create_missing(partition);
         let replica = self.table.by_log(partition.log).filter(usable);
-        let has_no_role = replica.is_none() || self.unconfirmed.contains(&id);
         let Some(replica) = replica.or_else(|| self.open_log(id, partition, settings, record)) else {
             return;
         };
@@ -215,9 +214,7 @@ impl Reconciler {
         replica.configure(settings);
         replica.update_tier(image);
         replica.update_alignment(image);
-        // A follower of an empty partition joins the ISR at once. Its log must then survive a crash, or it would count as lost.
-        let awaits_sync = has_no_role && self.has_unsynced_logs && !has_unrecorded_loss;
-        if partition.log >= record.logs_created_below || awaits_sync {
+        if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {
             self.unconfirmed.remove(&id);
@@ -278,6 +275,7 @@ impl Reconciler {
         record: &BrokerRecord,
     ) -> Option<Arc<Partition>> {
         let shared = Arc::clone(&self.shared);
+        let is_lost = partition.log < record.logs_created_below && !self.may_start_empty(partition);
         let opened = match self.stores.log(partition.log) {
             Some(log) => Partition::new(id, log, Arc::clone(settings), shared),
             None if partition.log < record.logs_created_below && !self.may_create_missing(partition) => {
@@ -285,23 +283,25 @@ impl Reconciler {
                     partition = id.partition.get(), "{}", missing_log(id));
                 Partition::offline(id, partition.log, missing_log(id), shared)
             }
-            None => match self.create(partition.log, &settings.log) {
-                Ok(log) => {
-                    if partition.log < record.logs_created_below {
-                        self.has_unsynced_logs = true;
-                        self.distrust_replacement(partition);
+            None => {
+                self.has_unsynced_logs |= is_lost;
+                match self.create(partition.log, &settings.log) {
+                    Ok(log) => {
+                        if partition.log < record.logs_created_below {
+                            self.distrust_replacement(partition);
+                        }
+                        Partition::new(id, log, Arc::clone(settings), shared)
                     }
-                    Partition::new(id, log, Arc::clone(settings), shared)
+                    Err(problem) if self.table.has_several_stores && self.stores.failure().is_none() => {
+                        Partition::offline(id, partition.log, problem, shared)
+                    }
+                    Err(problem) => {
+                        self.creation_failed = true;
+                        self.problems.push(problem);
+                        return None;
+                    }
                 }
-                Err(problem) if self.table.has_several_stores && self.stores.failure().is_none() => {
-                    Partition::offline(id, partition.log, problem, shared)
-                }
-                Err(problem) => {
-                    self.creation_failed = true;
-                    self.problems.push(problem);
-                    return None;
-                }
-            },
+            }
         };
         let opened = Arc::new(opened);
         self.table.insert(Arc::clone(&opened));
@@ -322,12 +322,8 @@ impl Reconciler {
         created.map_err(|error| format!("log {log} cannot be created: {error}"))
     }
 
-    /// Assumes the roles for partitions whose logs are now synced, and confirmed in the metadata.
+    /// Assumes the roles for partitions whose logs the metadata has now confirmed.
     fn activate_confirmed(&mut self, image: &ClusterState, record: &BrokerRecord) {
-        if self.has_unsynced_logs && self.stores.sync_working().is_err() {
-            return;
-        }
-        self.has_unsynced_logs = false;
         let confirmed = |partition: Option<&PartitionRecord>| {
             partition.is_none_or(|partition| partition.log < record.logs_created_below)
         };

@@ -148,6 +148,11 @@ impl StoreListener for ReplicaTable {
         self.advance(advances, Partition::on_durable);
     }
 
+    fn creation_synced(&self, log: LogId) {
+        // Zero is a lower bound for any log, and makes a follower report.
+        self.advance(&[(log, Offset::ZERO)], Partition::on_durable);
+    }
+
     fn damage_found(&self, log: LogId, _range: &DamagedRange) {
         self.shared.mark_damage_changed(log);
         self.damage_events.send_modify(|found| *found += 1);

@@ -169,6 +169,11 @@ impl Partition {
             return None;
         }
         followed.is_queued = false;
+        // The follower of an empty partition joins the ISR with its first report. A log that a crash can still remove would
+        // then count as lost. The sync queues the report again.
+        if !log.is_creation_synced() {
+            return None;
+        }
         let FollowerState { leader_epoch, number, next_offset, last_epoch, durability, .. } = followed.state;
         let replicated = replicated_offset(log, durability);
         // Unreadable records must not count as replicated.

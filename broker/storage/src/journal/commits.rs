@@ -25,6 +25,8 @@ pub(crate) struct JournaledEnds {
     tracks_written: AtomicBool,
     /// Whether appends are synced immediately even though `written` is tracked.
     syncs_immediately: AtomicBool,
+    /// The log was just created, and none of its frames is synced yet.
+    is_new: AtomicBool,
     /// Sequence of the last truncate frame. Older frames no longer advance either end.
     truncate_sequence: Mutex<u64>,
 }
@@ -36,6 +38,7 @@ impl JournaledEnds {
             written: AtomicI64::new(end.get()),
             tracks_written: AtomicBool::new(false),
             syncs_immediately: AtomicBool::new(false),
+            is_new: AtomicBool::new(false),
             truncate_sequence: Mutex::new(0),
         })
     }
@@ -46,6 +49,15 @@ impl JournaledEnds {
 
     pub(crate) fn written(&self) -> Offset {
         Offset(self.written.load(Ordering::Acquire))
+    }
+
+    /// Records that the log's create frame is about to be queued.
+    pub(crate) fn mark_new(&self) {
+        self.is_new.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new.load(Ordering::Acquire)
     }
 
     /// Sets whether appends are synced as soon as they are written, even if no caller waits for the sync.
@@ -150,6 +162,14 @@ impl Commits {
         };
     }
 
+    /// Returns the new logs among those with a synced frame. They are no longer new.
+    fn take_created(&self, ends: &[(LogId, JournalEnd)]) -> Vec<LogId> {
+        let logs = self.ends.read();
+        let was_new =
+            |log: &LogId| logs.get(log).is_some_and(|ends| ends.is_new.swap(false, Ordering::AcqRel));
+        ends.iter().map(|(log, _)| *log).filter(was_new).collect()
+    }
+
     /// Applies `raise` to each log and returns the ends that advanced.
     fn advances(
         &self,
@@ -185,10 +205,12 @@ impl CommitListener for Commits {
     }
 
     fn synced(&self, _below: u64, ends: &[(LogId, JournalEnd)]) {
+        let created = self.take_created(ends);
         let advances = self.advances(ends, JournaledEnds::raise_durable);
         if !advances.is_empty() {
             self.listener.durable_advanced(&advances);
         }
+        created.into_iter().for_each(|log| self.listener.creation_synced(log));
     }
 
     fn failed(&self, failure: &StoreFailure) {

@@ -140,6 +140,11 @@ impl Log {
         self.core.journaled.durable()
     }
 
+    /// Returns whether the log still exists after a crash. Takes no lock.
+    pub fn is_creation_synced(&self) -> bool {
+        !self.core.journaled.is_new()
+    }
+
     /// Returns the exclusive end of what the journal has written, if enabled with [`Log::track_written`]. Records below
     /// it survive a process crash. At least [`Log::durable`]. Takes no lock.
     pub fn written(&self) -> Offset {

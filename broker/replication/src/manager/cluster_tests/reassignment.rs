@@ -72,7 +72,7 @@ fn replica_added_while_leaderless_is_not_reported_lost() {
 }
 
 #[test]
-fn added_replica_of_an_empty_partition_has_a_durable_log_when_it_joins_the_isr() {
+fn added_replica_of_an_empty_partition_joins_the_isr_only_once_its_log_is_durable() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 1, &[]);
     let only = cluster.leader(partition);
@@ -81,6 +81,9 @@ fn added_replica_of_an_empty_partition_has_a_durable_log_when_it_joins_the_isr()
     cluster.create(6, 2, &[]);
     cluster.hung.insert(new);
     reassign(&mut cluster, partition, &[only, new]);
+    assert_eq!(cluster.record(partition).isr.len(), 1);
+    cluster.hung.remove(&new);
+    cluster.run_until_idle();
     assert_eq!(cluster.record(partition).isr.len(), 2);
     cluster.kill(new);
     cluster.start_fenced(new);

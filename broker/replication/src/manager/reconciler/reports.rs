@@ -62,12 +62,14 @@ impl Reconciler {
     /// Syncs the store, then returns the commands that confirm created logs and durability switches.
     fn confirmations(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = Vec::new();
-        if self.unconfirmed.is_empty() && self.switched.is_empty() {
+        // Sync before this broker is admitted: once it leads, a missing log counts as corruption again.
+        if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.has_unsynced_logs {
             return commands;
         }
         if self.creation_failed || self.stores.sync_working().is_err() {
             return commands;
         }
+        self.has_unsynced_logs = false;
         if !self.unconfirmed.is_empty() {
             let broker = self.broker;
             let epoch = record.epoch;
