@@ -145,7 +145,7 @@ impl Content {
             Original::Absent => "no record",
         };
         Err(format!(
-            "topic '{topic}' has {contradiction} at its offset, so the letter may be forged; if a mirror or a restore has changed the offsets, run the command with --trust-copies=all"
+            "topic '{topic}' has {contradiction} at its offset, so the letter may be forged; if a mirror, a restore or a forced promotion has changed the offsets, run the command with --trust-copies=all"
         ))
     }
 }
