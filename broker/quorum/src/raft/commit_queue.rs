@@ -43,7 +43,7 @@ pub(crate) fn queue() -> (Queue, Submissions) {
 }
 
 impl Queue {
-    /// Queues proposals. Returns `false`, and queues nothing, if the queue is full.
+    /// Queues proposals. Returns `false`, and queues nothing, if the queue is full or closed.
     pub(super) fn submit(&self, term: u64, proposed: Vec<Proposed>) -> bool {
         let bytes = proposed.iter().map(|proposal| proposal.command.len() + PROPOSED_HEADER_BYTES).sum();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -52,6 +52,11 @@ impl Queue {
             return false;
         }
         self.sender.send(Submission { term, proposed, bytes }).is_ok()
+    }
+
+    /// Whether the commit task has ended, because the broker is stopping.
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
     }
 }
 

@@ -187,6 +187,7 @@ fn propose(
         node.log.reserve_space(bytes).map_err(|error| append_error_reply(&error))?;
         match queue.submit(forwarded.term, forwarded.proposed.clone()) {
             true => Ok(()),
+            false if queue.is_closed() => Err(LeaderReply::NotLeader(None)),
             false => Err(LeaderReply::RetryLater("too many metadata changes are queued".into())),
         }
     })
