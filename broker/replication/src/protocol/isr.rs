@@ -231,8 +231,10 @@ impl LeaderState {
             return false;
         };
         match reply {
+            // A later epoch includes changes that this leader has not seen. If one raised the minimum ISR, the removed
+            // follower is in the ELR, and the high watermark must not advance.
             Reply::Committed { leader_epoch, partition_epoch }
-                if leader_epoch == current.0 && partition_epoch >= current.1 =>
+                if leader_epoch == current.0 && (current.1..=current.1.next()).contains(&partition_epoch) =>
             {
                 self.metadata.isr = pending.isr.iter().map(|(member, _)| *member).collect();
                 self.metadata.partition_epoch = partition_epoch;

@@ -158,6 +158,17 @@ fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
 }
 
 #[test]
+fn response_that_skips_a_partition_epoch_waits_for_the_image() {
+    let mut state = leader(&[1, 2]);
+    report_offset(&mut state, 2, 10, 12, 0);
+    state.observe(Offset(12), context_at(11));
+    assert_eq!(proposed(&mut state, 11), Some(vec![1]));
+    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(7) };
+    assert!(!reply(&mut state, committed, 11));
+    assert_eq!(state.metadata.isr.len(), 2);
+}
+
+#[test]
 fn removed_follower_rejoins_only_after_it_has_advanced() {
     let mut state = leader(&[1, 2]);
     report_offset(&mut state, 2, 10, 12, 0);
