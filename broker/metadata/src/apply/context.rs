@@ -21,6 +21,13 @@ pub(crate) struct PartitionContext<'a> {
     pub(crate) plant: Option<crate::MetadataPlant>,
 }
 
+impl PartitionContext<'_> {
+    /// Whether the broker is unfenced and not shutting down, whatever the state of its disk.
+    pub(crate) fn is_running(&self, broker: BrokerId) -> bool {
+        (self.eligibility)(broker) > Eligibility::Ineligible
+    }
+}
+
 /// A requested change to a partition.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
@@ -56,5 +63,5 @@ pub(crate) fn can_serve(record: &PartitionRecord, context: &PartitionContext<'_>
 
 /// Whether other replicas must take over from a damaged one. A sole replica continues despite damage.
 pub(crate) fn is_unfit(record: &PartitionRecord, broker: BrokerId) -> bool {
-    record.unfit.contains(broker) && record.replicas.len() > 1
+    record.trust(broker).is_corrupt && record.replicas.len() > 1
 }

@@ -1,137 +1,237 @@
-//! Partition leader election. A complete replica is elected whenever one is available. If none can ever be, the
-//! possible loss is recorded permanently and the leader is the sole replica, the highest log end among enough
-//! candidates, or an operator's choice.
+//! Partition leader election. [`decide`] is pure, and [`apply`] writes its result to the record.
+//!
+//! The first row that matches decides:
+//!
+//! | situation | leader | [`Rule`] | loss event |
+//! |---|---|---|---|
+//! | an unclean election names a replica | that replica | `Unclean` | yes |
+//! | the quorum was recovered | the most recent log of all intact brokers | `Recovery` | yes |
+//! | a follower has deposed the leader | one of the two | `Dispute` | unless the follower has every record |
+//! | the ISR has members | one of them | `InSync` | no |
+//! | no other ELR member can replace the running leader | it stays, even if corrupt | `LastResort` | no |
+//! | an ELR member that has not restarted can serve | one such member | `Eligible` | no |
+//! | the only replica is disqualified and running | that replica | `SoleReplica` | yes |
+//! | the ELR has members | by a comparison, if one has restarted | `Confirmed`, `Unconfirmed`, `ResignedLeader` | no |
+//! | enough formerly complete replicas have reported | the most recent of their logs | `LongestLog` | yes |
+//! | another replica can repair the corrupt last leader | the last leader | `CorruptLeader` | no |
+//!
+//! Invariants:
+//! * A new leader from outside the ISR and the ELR leaves a loss event or an `unconfirmed_epoch` in the record.
+//! * A restarted ELR member leads without a loss event only after it has reported its log, or rejoined the ISR.
+//! * While the ELR has members, only the first three rows record a loss.
+//! * Old metadata logs replay through this code, so a changed result needs a new feature level. Prefer to put new policy
+//!   into the controller's planner, as `controller/unclean_election.rs` does.
+
+mod comparison;
+mod log_ends;
 
 use super::context::{Change, PartitionContext, can_serve};
-use crate::{
-    BrokerSet, Durability, LossCause, LossEvent, PartitionRecord, RecoveryState, ReportedLogEnd,
-    model::eligibility::Eligibility,
-};
-use cairn_base::{
-    ids::{BrokerId, MetadataIndex},
-    levels::{Feature, FeatureLevel},
-};
+use crate::{BrokerSet, LossCause, LossEvent, PartitionRecord, RecoveryState, model::trust::Completeness};
+use cairn_base::ids::{BrokerId, LeaderEpoch};
+use std::cmp::Reverse;
 
-/// Keeps a valid leader unless another replica is requested or more eligible. Otherwise elects the first replica, in
-/// assignment order, from the ISR, or from the ELR if the ISR is empty. Leaves restarted ELR members to `comparison.rs`.
-pub(crate) fn elect(
-    before: &PartitionRecord,
-    after: &mut PartitionRecord,
+/// How many leader epochs a comparison skips while a replica is missing. The metadata may have gone back together with a voter's
+/// disk, so that replica can have records of later epochs. In a reused epoch, its log would seem to match the leader's.
+const EPOCH_GAP: i32 = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Wait(Awaited),
+    Elect { leader: BrokerId, rule: Rule, loss: Option<LossCause> },
+}
+
+/// What a partition without a leader waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// More brokers must report their logs.
+    Reports,
+    /// A replica that is stopped or cannot serve must return.
+    Replica,
+    /// No log is trusted enough for an automatic election.
+    UncleanElection,
+}
+
+/// The rule that chose a leader. See the table above.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    Unclean,
+    Recovery,
+    Dispute,
+    InSync,
+    LastResort,
+    Eligible,
+    SoleReplica,
+    Confirmed,
+    Unconfirmed,
+    ResignedLeader,
+    LongestLog,
+    CorruptLeader,
+}
+
+impl Rule {
+    fn elect(self, leader: BrokerId, loss: Option<LossCause>) -> Decision {
+        Decision::Elect { leader, rule: self, loss }
+    }
+}
+
+/// Returns the decision, and the ELR members that the reported logs show to be outdated. `record` has the ISR and the ELR
+/// after `change`, and still the previous leader.
+pub(super) fn decide(
+    record: &PartitionRecord,
     change: &Change,
     context: &PartitionContext<'_>,
-) {
-    keep_last_resort_leader(before, after, context);
-    let from_elr = after.isr.is_empty();
-    let candidates = if from_elr { &after.elr } else { &after.isr };
-    let rank = |broker: &BrokerId| {
-        let is_requested = change.requested_leader == Some(*broker);
-        let has_not_resigned = change.resigned != Some(*broker);
-        let is_fully_eligible = (context.eligibility)(*broker) == Eligibility::Eligible;
-        (is_requested, has_not_resigned, is_fully_eligible, after.leader == Some(*broker))
+) -> (Decision, BrokerSet) {
+    let election = Election { record, change, context };
+    let unclean = change.forced_leader.map(|leader| Rule::Unclean.elect(leader, Some(LossCause::Accepted)));
+    let decision = unclean
+        .or_else(|| record.is_recovering().then(|| election.after_recovery()))
+        .or_else(|| election.dispute())
+        .or_else(|| election.complete_replica())
+        .or_else(|| election.sole_replica());
+    if let Some(decision) = decision {
+        return (decision, BrokerSet::default());
+    }
+    let outdated = record.outdated_members();
+    let mut remaining = record.clone();
+    disqualify(&mut remaining, &outdated);
+    let election = Election { record: &remaining, ..election };
+    let decision = if remaining.elr.is_empty() {
+        match election.longest_log() {
+            wait @ Decision::Wait(_) => election.corrupt_leader().unwrap_or(wait),
+            elect => elect,
+        }
+    } else if record.restarted.is_empty() {
+        Decision::Wait(Awaited::Replica)
+    } else {
+        election.compare()
     };
-    // `max_by_key` returns the last of equal elements, so iterate in reverse.
-    let replicas = after.replicas.as_slice().iter().rev().copied();
-    let resigned = change.resigned.or_else(|| after.leaderless.as_ref()?.resigned);
-    let has_restarted_successor = after.restarted.iter().any(|broker| can_serve(after, context, broker));
-    let awaits_comparison =
-        |broker| after.restarted.contains(broker) || (has_restarted_successor && resigned == Some(broker));
-    let can_lead = |broker: &BrokerId| {
-        candidates.contains(*broker) && can_serve(after, context, *broker) && !awaits_comparison(*broker)
-    };
-    let elected = replicas.filter(can_lead).max_by_key(rank);
-    after.leader = elected.or(after.leader.filter(|leader| after.isr.contains(*leader)));
-    if let Some(leader) = after.leader.filter(|_| from_elr) {
-        after.isr = BrokerSet::one(leader);
-        after.elr = after.elr.without(leader);
+    (decision, outdated)
+}
+
+/// The inputs of the rules. A rule returns `None` if it does not apply.
+struct Election<'a> {
+    record: &'a PartitionRecord,
+    change: &'a Change,
+    context: &'a PartitionContext<'a>,
+}
+
+impl Election<'_> {
+    fn can_serve(&self, broker: BrokerId) -> bool {
+        can_serve(self.record, self.context, broker)
+    }
+
+    fn resigned(&self) -> Option<BrokerId> {
+        self.change.resigned.or_else(|| self.record.leaderless.as_ref()?.resigned)
+    }
+
+    /// The rules `InSync`, `LastResort` and `Eligible`.
+    fn complete_replica(&self) -> Option<Decision> {
+        let Self { record, change, context } = self;
+        let serving = record.replicas.filter(|broker| self.can_serve(broker));
+        let serving_as = |wanted| serving.filter(|broker| record.trust(broker).completeness == wanted);
+        let preference = |broker: &BrokerId| {
+            let is_requested = change.requested_leader == Some(*broker);
+            let is_leader = record.leader == Some(*broker);
+            (is_requested, (context.eligibility)(*broker), is_leader, Reverse(serving.position(*broker)))
+        };
+        if !record.isr.is_empty() {
+            let current = record.leader.filter(|leader| record.isr.contains(*leader));
+            let leader = serving_as(Completeness::InSync).iter().max_by_key(preference).or(current)?;
+            return Some(Rule::InSync.elect(leader, None));
+        }
+        if let Some(leader) = record.leader.filter(|leader| record.replicas.contains(*leader))
+            && context.is_running(leader)
+            && !serving.without(leader).iter().any(|broker| record.trust(broker).is_in_elr())
+        {
+            return Some(Rule::LastResort.elect(leader, None));
+        }
+        // A leader that has resigned yields at once, and for as long as a restarted member may pass a comparison.
+        let has_successor = change.resigned.is_some() || !serving_as(Completeness::Restarted).is_empty();
+        let yielding = self.resigned().filter(|_| has_successor);
+        let eligible = serving_as(Completeness::Eligible).filter(|broker| yielding != Some(broker));
+        eligible.iter().max_by_key(preference).map(|leader| Rule::Eligible.elect(leader, None))
+    }
+
+    fn sole_replica(&self) -> Option<Decision> {
+        let &[sole] = self.record.replicas.as_slice() else { return None };
+        let RecoveryState::Suspect(cause) = self.record.recovery_state else { return None };
+        self.context.is_running(sole).then(|| Rule::SoleReplica.elect(sole, Some(cause)))
     }
 }
 
-/// Keeps the current leader, whatever its disk condition, if no complete replica can take over. Reads of a damaged
-/// range fail; the rest is served.
-fn keep_last_resort_leader(
+/// Treats the `outdated` ELR members as replicas that have lost their directories.
+fn disqualify(record: &mut PartitionRecord, outdated: &BrokerSet) {
+    record.elr = record.elr.filter(|broker| !outdated.contains(broker));
+    record.restarted = record.restarted.filter(|broker| !outdated.contains(broker));
+    record.last_elr = record.last_elr.union(outdated);
+    record.suspects = record.suspects.union(outdated);
+    if record.elr.is_empty() && !outdated.is_empty() {
+        record.recovery_state = RecoveryState::Suspect(LossCause::LostDirectory);
+    }
+}
+
+/// Writes the results of [`decide`] to `after`, the record that it saw. The caller then raises the leader epoch.
+pub(super) fn apply(
+    decision: Decision,
+    outdated: &BrokerSet,
     before: &PartitionRecord,
     after: &mut PartitionRecord,
     context: &PartitionContext<'_>,
 ) {
-    let Some(leader) = before.leader.filter(|_| after.isr.is_empty()) else { return };
-    let has_successor = after.elr.iter().any(|broker| broker != leader && can_serve(after, context, broker));
-    let is_available =
-        after.replicas.contains(leader) && (context.eligibility)(leader) > Eligibility::Ineligible;
-    if is_available && !has_successor {
+    disqualify(after, outdated);
+    let Decision::Elect { leader, rule, loss } = decision else {
+        after.leader = None;
+        return;
+    };
+    if rule != Rule::InSync {
         after.isr = BrokerSet::one(leader);
         after.elr = after.elr.without(leader);
-        after.last_elr = before.last_elr.without(leader);
-        after.recovery_state = before.recovery_state;
     }
-}
-
-/// Re-elects a sole replica, since there is no other to wait for, and records the possible loss permanently.
-pub(crate) fn elect_sole_replica(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
-    let &[sole] = after.replicas.as_slice() else { return };
-    let RecoveryState::Suspect(cause) = after.recovery_state else { return };
-    if (context.eligibility)(sole) > Eligibility::Ineligible {
-        elect_with_loss(after, sole, cause, context.index);
+    let is_compared = matches!(rule, Rule::Confirmed | Rule::Unconfirmed | Rule::CorruptLeader);
+    if is_compared && !after.replicas.iter().all(|broker| context.is_running(broker)) {
+        after.leader_epoch = LeaderEpoch(after.leader_epoch.get().saturating_add(EPOCH_GAP));
     }
-}
-
-/// Elects by log end when no replica is known to be complete, as after a crash of all brokers. Among enough formerly
-/// complete replicas, the highest log end has all acknowledged records, provided that fewer than the minimum ISR lost
-/// any. That assumption is unsafe with `durability=async`.
-pub(crate) fn elect_from_log_ends(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
-    let RecoveryState::Suspect(cause) = after.recovery_state else { return };
-    let has_no_complete_replica = after.isr.is_empty() && after.elr.is_empty();
-    if !has_no_complete_replica || after.election_durability() == Durability::Async {
-        return;
+    if is_compared || rule == Rule::ResignedLeader || loss.is_some() {
+        after.last_elr = after.last_elr.without(leader);
+        after.suspects = after.suspects.without(leader);
     }
-    let Some(best) = best_log_end(after, context.level) else { return };
-    // If the best replica is down, wait for it: a shorter log must not be elected instead.
-    if can_serve(after, context, best.broker) {
-        elect_with_loss(after, best.broker, cause, context.index);
-    }
-}
-
-/// Returns the highest log end, once enough trustworthy candidates have reported.
-fn best_log_end(record: &PartitionRecord, level: FeatureLevel) -> Option<ReportedLogEnd> {
-    let leaderless = record.leaderless.as_ref()?;
-    let candidates = leaderless.candidates.union(&record.last_elr);
-    let is_trusted = |end: &&ReportedLogEnd| {
-        !end.suspect && candidates.contains(end.broker) && !record.suspects.contains(end.broker)
-    };
-    let reported = leaderless.log_ends.iter().filter(is_trusted).count();
-    let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);
-    let ends = leaderless.log_ends.iter().filter(is_trusted);
-    let rank = |end: &&ReportedLogEnd| {
-        // Commands of earlier formats rank an emptied log last, and must keep their results.
-        let recency = if level.allows(Feature::MetadataFormat5) {
-            end.recency(ends.clone(), record)
-        } else {
-            (end.last_epoch, end.end)
-        };
-        // Of two logs with the same end, the one that still has records wins.
-        (recency, end.last_epoch)
-    };
-    ends.clone().max_by_key(rank).filter(|_| reported >= needed).copied()
-}
-
-/// Performs an unclean election that an operator accepted. Formerly complete replicas leave the ELR, because their logs
-/// will diverge.
-pub(crate) fn elect_by_force(after: &mut PartitionRecord, replica: BrokerId, index: MetadataIndex) {
-    elect_with_loss(after, replica, LossCause::Accepted, index);
-}
-
-pub(super) fn elect_with_loss(
-    after: &mut PartitionRecord,
-    replica: BrokerId,
-    cause: LossCause,
-    index: MetadataIndex,
-) {
     let leader_epoch = after.leader_epoch.next();
-    after.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
-    after.recovery_state = RecoveryState::Recovered;
-    after.leader = Some(replica);
-    after.isr = BrokerSet::one(replica);
-    after.elr = BrokerSet::default();
-    after.last_elr = after.last_elr.without(replica);
-    after.suspects = after.suspects.without(replica);
+    if let Some(cause) = loss {
+        // The adoption of tiered records after a quorum recovery needs the elected log's end.
+        let log = after.log_of(leader).filter(|_| rule == Rule::Recovery);
+        let log_end = log.map(|log| (log.last_epoch, log.end));
+        let index = context.index;
+        after.loss_events.push(LossEvent { leader_epoch, index, replica: leader, cause, log_end });
+        after.recovery_state = RecoveryState::Recovered;
+        // The other logs will diverge from the leader's.
+        after.elr = BrokerSet::default();
+    }
+    match rule {
+        Rule::Recovery => {
+            // The former candidates may be far behind, and must not count in a later election by log end.
+            after.last_elr = BrokerSet::default();
+            after.suspects = BrokerSet::default();
+        }
+        Rule::Dispute => after.elr = BrokerSet::default(),
+        Rule::LastResort => {
+            // The leader stays in the ISR after all, so this change has not disqualified it.
+            after.last_elr = before.last_elr.without(leader);
+            after.recovery_state = before.recovery_state;
+        }
+        Rule::Unconfirmed => after.unconfirmed_epoch = Some(leader_epoch),
+        Rule::CorruptLeader => {
+            after.unconfirmed_epoch = Some(leader_epoch);
+            after.recovery_state = RecoveryState::Recovered;
+        }
+        _ => {}
+    }
+    after.leader = Some(leader);
     after.leaderless = None;
 }
+
+#[cfg(test)]
+pub(super) mod oracle;
+#[cfg(test)]
+mod scenario;
+#[cfg(test)]
+mod tests;

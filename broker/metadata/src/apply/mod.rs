@@ -1,11 +1,9 @@
 //! The cluster state and the rules that apply each command to it.
 
 pub(crate) mod broker;
-mod comparison;
 mod context;
 pub(crate) mod deletions;
-mod dispute;
-pub(crate) mod election;
+mod election;
 mod function_letters;
 mod group_config;
 pub(crate) mod leaderless;
@@ -18,7 +16,6 @@ pub(crate) mod placement;
 mod producer_ids;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
-mod recovery_election;
 pub(crate) mod reported_defaults;
 mod restore;
 mod schemas;

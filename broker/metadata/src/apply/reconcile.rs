@@ -2,17 +2,17 @@
 //! the ISR and the ELR, completes reassignments, elects the leader and asserts the invariants.
 
 use super::{
-    comparison::{elect_by_comparison, reelect_corrupt_leader},
     context::{Change, PartitionContext, can_serve, is_unfit},
-    dispute::Dispute,
-    election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica},
-    recovery_election::{assign_reported_logs, elect_most_recent_log},
+    election,
 };
 use crate::{
-    BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
+    BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState, ReportedLogEnd,
     model::{eligibility::Eligibility, plant::is_planted},
 };
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::{
+    ids::{BrokerId, Offset},
+    levels::Feature,
+};
 
 /// Returns the record after the change. `changed` is `before` with the command's other fields set, and with the same
 /// epochs and sets. If nothing changes, the epochs stay the same.
@@ -22,6 +22,8 @@ pub(crate) fn reconcile(
     change: &Change,
     context: &PartitionContext<'_>,
 ) -> PartitionRecord {
+    #[cfg(test)]
+    let expected = election::oracle::reconcile(before, changed.clone(), change, context);
     let mut after = changed;
     if after.is_recovering() {
         assign_reported_logs(&mut after);
@@ -36,33 +38,31 @@ pub(crate) fn reconcile(
     after.min_isr = effective_min_isr(&after, context.configured_min_isr);
     update_elr(before, &mut after, change, context);
     prune_restarted(&mut after);
-    match change.forced_leader {
-        Some(replica) => elect_by_force(&mut after, replica, context.index),
-        None if after.is_recovering() => elect_most_recent_log(&mut after, context),
-        None if let Some(dispute) = Dispute::of(&after, context) => dispute.elect(&mut after, context),
-        None => {
-            elect(before, &mut after, change, context);
-            if after.leader.is_none() {
-                elect_sole_replica(&mut after, context);
-            }
-        }
-    }
+    let (decision, outdated) = election::decide(&after, change, context);
+    election::apply(decision, &outdated, before, &mut after, context);
     record_candidates(before, &mut after, change);
-    if after.leader.is_none() && !after.is_recovering() && Dispute::of(&after, context).is_none() {
-        if after.compares_logs() {
-            elect_by_comparison(&mut after, context);
-        }
-        elect_from_log_ends(&mut after, context);
-        reelect_corrupt_leader(&mut after, context);
-    }
     clear_elr_at_min_isr(&mut after, context);
     prune_restarted(&mut after);
     after.unconfirmed_epoch.take_if(|_| after.replicas.is_subset(&after.isr));
     after.unaligned =
         after.unaligned.filter(|broker| after.replicas.contains(broker) && !after.isr.contains(broker));
     raise_epochs(before, &mut after, change);
+    #[cfg(test)]
+    election::oracle::assert_same(before, change, &after, &expected);
     assert_invariants(before, &after, context);
     after
+}
+
+/// After a quorum recovery, makes each broker that reported an unassigned log a replica. A reassignment removes it again once
+/// the assigned replicas are in sync.
+fn assign_reported_logs(after: &mut PartitionRecord) {
+    let is_unassigned = |end: &ReportedLogEnd| end.end > Offset::ZERO && !after.replicas.contains(end.broker);
+    let holders: BrokerSet = after.log_ends().filter(is_unassigned).map(|end| end.broker).collect();
+    if !holders.is_empty() {
+        after.target = after.target_replicas().clone();
+        after.replicas = after.replicas.union(&holders);
+        after.removing = after.removing.union(&holders);
+    }
 }
 
 /// Whether a reassignment keeps only `broker`, the leader. It then completes even if the leader is corrupt, which is how an
@@ -145,9 +145,7 @@ fn prune_restarted(after: &mut PartitionRecord) {
 
 /// Records which replicas were complete when the last leader was lost.
 fn record_candidates(before: &PartitionRecord, after: &mut PartitionRecord, change: &Change) {
-    if after.leader.is_some() {
-        after.leaderless = None;
-    } else if after.leaderless.is_none() {
+    if after.leader.is_none() && after.leaderless.is_none() {
         let candidates = before.isr.union(&before.elr).filter(|broker| after.replicas.contains(broker));
         let resigned = change.resigned.filter(|_| after.compares_logs());
         after.leaderless = Some(Box::new(Leaderless { candidates, resigned, ..Leaderless::default() }));
@@ -179,7 +177,7 @@ pub(crate) fn has_min_isr(record: &PartitionRecord) -> bool {
 /// Asserts the set invariants and that epochs are monotonic, in release builds too.
 fn assert_invariants(before: &PartitionRecord, after: &PartitionRecord, context: &PartitionContext<'_>) {
     if !is_planted!(context, EligibleKept) {
-        check_sets(after, &|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
+        check_sets(after, &|broker| context.is_running(broker));
     }
     assert!(after.leader_epoch >= before.leader_epoch, "I10: the leader epoch fell: {before:?} to {after:?}");
     let expected = if after == before { before.partition_epoch } else { before.partition_epoch.next() };

@@ -5,6 +5,7 @@ use crate::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LogState, LossCause, PartitionRecord,
     RecoveryState, ReportedLogEnd,
     apply::reconcile::has_min_isr,
+    model::leaderless::EmptiedLog,
     throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS},
 };
 use cairn_base::ids::{BrokerId, TopicPartition};
@@ -279,16 +280,16 @@ fn is_draining(state: &ClusterState, broker: BrokerId) -> bool {
     state.broker(broker).is_some_and(|record| record.retiring)
 }
 
-fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
+pub(crate) fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
     let waiting_for = record.unreported_brokers();
     if !waiting_for.is_empty() {
         return Reason::Recovering { waiting_for };
     }
     if record.is_recovering() {
-        let best = record.most_recent_log(|_| true).map(|end| end.broker);
+        let best = record.best_recovered_log(|_| true);
         return Reason::NoCompleteReplica { cause: LossCause::Accepted, best, is_automatic: false };
     }
-    let has_reported = |broker| state.is_live(broker) && record.log_ends().any(|log| log.broker == broker);
+    let has_reported = |broker| state.is_live(broker) && record.log_of(broker).is_some();
     let waiting_for = record.compared_replicas().filter(|broker| !has_reported(broker));
     let is_compared = record.is_disputed() || record.restarted.iter().any(|broker| state.is_live(broker));
     if is_compared && !waiting_for.is_empty() {
@@ -309,11 +310,11 @@ fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
         }
         _ => {}
     }
-    let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
-    let ends = ends.filter(|end| !record.suspects.contains(end.broker));
-    let trusted = ends.filter(|end| !end.suspect || is_worth_electing(record, end));
-    let best = trusted.clone().max_by_key(|end| (end.recency(trusted.clone(), record), !end.suspect));
+    let ends = record.log_ends().filter(|end| !record.trust(end.broker).has_lost_directory);
+    let trusted: Vec<_> = ends.filter(|end| !end.suspect || is_worth_electing(record, end)).collect();
+    let recency = record.ranking(&trusted, EmptiedLog::IfAligned);
+    let best = trusted.iter().max_by_key(|end| (recency(end), !end.suspect));
     let is_automatic = record.election_durability() == Durability::Fsync
         && cause != LossCause::LostDirectory
         && has_enough_candidates(record);
@@ -327,20 +328,14 @@ fn is_worth_electing(record: &PartitionRecord, log: &ReportedLogEnd) -> bool {
     let loses_more = log.corrupt_span().zip(intact_end).is_some_and(|((from, to), intact_end)| {
         intact_end < to && intact_end.get() - from.get() >= log.end.get() - to.get()
     });
-    record.unfit.contains(log.broker) && log.end.get() > 0 && !loses_more
+    record.trust(log.broker).is_corrupt && log.end.get() > 0 && !loses_more
 }
 
 /// Returns whether enough candidates can still report a trusted log end for an automatic election.
 fn has_enough_candidates(record: &PartitionRecord) -> bool {
-    let Some(leaderless) = &record.leaderless else { return true };
-    let candidates = leaderless.candidates.union(&record.last_elr);
-    let is_suspect = |broker: BrokerId| {
-        record.suspects.contains(broker)
-            || record.unfit.contains(broker)
-            || leaderless.log_ends.iter().any(|end| end.broker == broker && end.suspect)
-    };
-    let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);
-    candidates.iter().filter(|broker| !is_suspect(*broker)).count() >= needed
+    let (candidates, needed) = record.longest_log_candidates();
+    record.leaderless.is_none()
+        || candidates.filter(|broker| !record.trust(broker).is_corrupt).len() >= needed
 }
 
 fn explain_replica(

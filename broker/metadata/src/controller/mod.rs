@@ -13,4 +13,4 @@ mod rebuild;
 pub mod recovery;
 pub(crate) mod slow_brokers;
 pub(crate) mod timeouts;
-mod unclean_election;
+pub(crate) mod unclean_election;

@@ -4,7 +4,7 @@
 //! partition loses its leader, and every partition gets a loss event no later than its next election. The loss event allows
 //! replicas to truncate below their high watermark.
 //!
-//! From feature level 3, the logs of all intact brokers decide that election (`apply/recovery_election.rs`). Lower levels cannot
+//! From feature level 3, the logs of all intact brokers decide that election (`apply/election/log_ends.rs`). Lower levels cannot
 //! store such an election, so only the replicas that the survivor knew to be in sync take part.
 
 use crate::{

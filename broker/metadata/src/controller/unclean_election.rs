@@ -2,14 +2,15 @@
 //! records a loss event, like one that an operator requests.
 
 use crate::{
-    ClusterState, Command, Liveness, PartitionRecord, model::eligibility::Eligibility,
+    ClusterState, Command, Liveness, PartitionRecord,
+    model::{eligibility::Eligibility, leaderless::EmptiedLog},
     topic_config::UNCLEAN_LEADER_ELECTION,
 };
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, TopicPartition},
 };
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 /// How long a broker must be connected before it is elected. Brokers that start together register and report their log
 /// ends within this time, so a restart of the whole cluster still ends in a clean election.
@@ -47,30 +48,25 @@ pub(super) fn plan_unclean_elections(
 }
 
 /// Whether a comparison of logs, which may still end in a clean election, waits for a running replica's report.
-fn is_being_compared(state: &ClusterState, record: &PartitionRecord) -> bool {
-    let is_awaited = |broker: BrokerId| {
-        state.eligibility(broker) >= Eligibility::LastResort
-            && !record.unfit.contains(broker)
-            && record.log_ends().all(|log| log.broker != broker)
-    };
+pub(crate) fn is_being_compared(state: &ClusterState, record: &PartitionRecord) -> bool {
+    let is_awaited = |broker| can_lead(state, record, broker) && record.log_of(broker).is_none();
     (record.compares_logs() || record.is_disputed()) && record.compared_replicas().iter().any(is_awaited)
 }
 
 /// Returns the running, undamaged replica that probably has the most records: the highest reported log end, otherwise
 /// the first in assignment order that has not lost its directory and is not being added.
-fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
-    let can_lead = |broker: &BrokerId| {
-        state.eligibility(*broker) >= Eligibility::LastResort && !record.unfit.contains(*broker)
-    };
-    let rank = |broker: &BrokerId| {
-        let reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
-        let rivals = reported.filter(|end| can_lead(&end.broker));
-        let own = rivals.clone().find(|end| end.broker == *broker);
-        let log_end = own.map(|end| end.recency(rivals, record));
-        (log_end, !record.suspects.contains(*broker), !record.adding.contains(*broker))
-    };
-    // `max_by_key` returns the last of equal elements, so iterate in reverse.
-    record.replicas.as_slice().iter().rev().copied().filter(can_lead).max_by_key(rank)
+pub(crate) fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
+    let logs: Vec<_> = record.log_ends().filter(|log| can_lead(state, record, log.broker)).collect();
+    let recency = record.ranking(&logs, EmptiedLog::IfAligned);
+    record.replicas.iter().filter(|broker| can_lead(state, record, *broker)).max_by_key(|broker| {
+        let log_end = record.log_of(*broker).map(|log| recency(&log));
+        let has_directory = !record.trust(*broker).has_lost_directory;
+        (log_end, has_directory, !record.adding.contains(*broker), Reverse(record.replicas.position(*broker)))
+    })
+}
+
+fn can_lead(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> bool {
+    state.eligibility(broker) >= Eligibility::LastResort && !record.trust(broker).is_corrupt
 }
 
 #[cfg(test)]

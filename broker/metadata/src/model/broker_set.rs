@@ -40,6 +40,11 @@ impl BrokerSet {
         self.0.contains(&broker)
     }
 
+    /// Returns the index of `broker` in the order.
+    pub(crate) fn position(&self, broker: BrokerId) -> Option<usize> {
+        self.iter().position(|member| member == broker)
+    }
+
     /// Whether every member is in `others`.
     pub fn is_subset(&self, others: &BrokerSet) -> bool {
         self.iter().all(|broker| others.contains(broker))

@@ -96,10 +96,55 @@ impl PartitionRecord {
         self.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends).copied()
     }
 
+    /// The log end that `broker` has reported.
+    pub(crate) fn log_of(&self, broker: BrokerId) -> Option<ReportedLogEnd> {
+        self.log_ends().find(|log| log.broker == broker)
+    }
+
     /// Whether a follower has deposed the last leader, and no election has followed.
     pub(crate) fn is_disputed(&self) -> bool {
         self.leaderless.as_ref().is_some_and(|leaderless| leaderless.disputed_by.is_some())
     }
+
+    /// Whether the partition waits for its first election after a quorum recovery.
+    pub fn is_recovering(&self) -> bool {
+        self.leaderless.as_ref().is_some_and(|leaderless| !leaderless.intact.is_empty())
+    }
+
+    /// The intact brokers whose log ends that election still lacks.
+    pub(crate) fn unreported_brokers(&self) -> BrokerSet {
+        let Some(leaderless) = &self.leaderless else { return BrokerSet::default() };
+        leaderless.intact.filter(|broker| self.log_of(broker).is_none())
+    }
+
+    /// Returns the key by which every election ranks `logs`: the last epoch, then the end.
+    ///
+    /// A log whose records were all deleted has no last epoch. Its end was committed, so it may compete with the highest epoch
+    /// among `logs`. It never does after a loss event, because its offsets may have been reused.
+    pub(crate) fn ranking(
+        &self,
+        logs: &[ReportedLogEnd],
+        emptied: EmptiedLog,
+    ) -> impl Fn(&ReportedLogEnd) -> (LeaderEpoch, Offset) {
+        let latest = logs.iter().map(|log| log.last_epoch).max().filter(|_| self.loss_events.is_empty());
+        move |log| {
+            let competes = match emptied {
+                EmptiedLog::Never => false,
+                EmptiedLog::IfAligned => log.was_emptied() && !self.trust(log.broker).is_unaligned,
+                EmptiedLog::Always => log.last_epoch < LeaderEpoch(0),
+            };
+            (latest.filter(|_| competes).unwrap_or(log.last_epoch), log.end)
+        }
+    }
+}
+
+/// When a log without records competes by its end in [`PartitionRecord::ranking`]. Otherwise it ranks last.
+#[derive(Clone, Copy)]
+pub(crate) enum EmptiedLog {
+    Never,
+    /// If it once had records, and its replica is aligned.
+    IfAligned,
+    Always,
 }
 
 impl ReportedLogEnd {
@@ -108,17 +153,8 @@ impl ReportedLogEnd {
         self.history?.corrupt
     }
 
-    /// Orders this log among `rivals`. A log whose records were all deleted has no last epoch. Its end was committed, so it
-    /// competes by that alone, unless an earlier loss may have reused its offsets. An unaligned replica does not: it may
-    /// have freed records that the others still retain.
-    pub(crate) fn recency<'a>(
-        &self,
-        rivals: impl Iterator<Item = &'a Self>,
-        record: &PartitionRecord,
-    ) -> (LeaderEpoch, Offset) {
-        let is_comparable = record.loss_events.is_empty() && !record.unaligned.contains(self.broker);
-        let was_emptied = self.last_epoch == LeaderEpoch(-1) && self.end > Offset::ZERO && is_comparable;
-        let latest = rivals.map(|rival| rival.last_epoch).max().filter(|_| was_emptied);
-        (latest.unwrap_or(self.last_epoch), self.end)
+    /// Whether the log had records, and all of them were deleted.
+    pub(crate) fn was_emptied(&self) -> bool {
+        self.last_epoch < LeaderEpoch(0) && self.end > Offset::ZERO
     }
 }

@@ -28,3 +28,4 @@ pub mod throttles;
 pub(crate) mod tiering;
 pub mod topic_config;
 pub(crate) mod topic_name;
+pub(crate) mod trust;

@@ -31,33 +31,26 @@ enum Decision {
 
 impl PartitionRecord {
     /// Whether the next election may have to compare logs.
-    pub(crate) fn compares_logs(&self) -> bool {
+    pub(crate) fn old_compares_logs(&self) -> bool {
         self.leader.is_none() && self.elr.iter().any(|broker| self.restarted.contains(broker))
     }
 
-    /// Whether a comparison without one replica could miss the records that are committed now. The replicas then journal their
-    /// high watermarks, which prove such a loss later.
-    pub fn needs_durable_high_watermark(&self) -> bool {
-        let replicas = self.compared_replicas().len();
-        replicas > 1 && self.isr.len() < replicas.max(3)
-    }
-
     /// The replicas whose logs take part in a comparison. A replica that is still being added proves nothing.
-    pub(crate) fn compared_replicas(&self) -> BrokerSet {
+    pub(crate) fn old_compared_replicas(&self) -> BrokerSet {
         self.replicas.filter(|broker| {
             !self.adding.contains(broker) || self.isr.contains(broker) || self.elr.contains(broker)
         })
     }
 
     /// Returns the last leader if no replica is complete, and nothing but corrupt batches is known against its log.
-    pub(crate) fn corrupt_last_leader(&self) -> Option<BrokerId> {
+    pub(crate) fn old_corrupt_last_leader(&self) -> Option<BrokerId> {
         let last = self.last_known_leader.filter(|_| self.leader.is_none() && self.elr.is_empty())?;
         let is_contradicted = |own: ReportedLogEnd| {
             let mut others = self.log_ends().filter(|log| !self.suspects.contains(log.broker));
             own.corrupt_span().is_none()
                 || others.any(|log| {
                     (log.last_epoch, log.end) > (own.last_epoch, own.end)
-                        || (self.is_evidence(&log)
+                        || (self.old_is_evidence(&log)
                             && log.history.unwrap_or_default().high_watermark > own.end)
                 })
         };
@@ -65,12 +58,18 @@ impl PartitionRecord {
         let is_known = self.recovery_state != RecoveryState::Suspect(LossCause::Accepted);
         let was_complete = is_known && self.last_elr.contains(last) && !self.suspects.contains(last);
         let own = self.log_ends().find(|log| log.broker == last);
+        hit!("corrupt: not formerly complete", !was_complete);
+        hit!("corrupt: unreported", was_complete && own.is_none());
+        hit!(
+            "corrupt: contradicted",
+            was_complete && own.is_some_and(|own| own.corrupt_span().is_some() && is_contradicted(own))
+        );
         (was_complete && own.map_or_else(|| self.unfit.contains(last), |own| !is_contradicted(own)))
             .then_some(last)
     }
 
     /// Whether a log is evidence against other logs. One that predates a loss event may hold records that were given up.
-    fn is_evidence(&self, log: &ReportedLogEnd) -> bool {
+    fn old_is_evidence(&self, log: &ReportedLogEnd) -> bool {
         !log.suspect
             && !self.suspects.contains(log.broker)
             && self.loss_events.last().is_none_or(|loss| loss.leader_epoch <= log.last_epoch)
@@ -79,23 +78,34 @@ impl PartitionRecord {
 
 impl ReportedLogEnd {
     /// Whether this log has every committed record of `other`, and none that `other` has deleted.
-    fn covers(&self, other: &Self) -> bool {
+    fn old_covers(&self, other: &Self) -> bool {
         let history = self.history.unwrap_or_default();
         let mut epoch_ends = history.previous_epoch.into_iter().chain([(self.last_epoch, self.end)]);
         let is_prefix = other.last_epoch >= LeaderEpoch(0)
             && epoch_ends.any(|(epoch, end)| epoch == other.last_epoch && end >= other.end);
-        self.start() >= other.start() && (is_prefix || history.high_watermark.max(history.start) >= other.end)
+        hit!("covers: missed a deletion", self.old_start() < other.old_start());
+        hit!("covers: prefix", self.old_start() >= other.old_start() && is_prefix);
+        hit!(
+            "covers: by high watermark",
+            self.old_start() >= other.old_start()
+                && !is_prefix
+                && history.high_watermark.max(history.start) >= other.end
+        );
+        self.old_start() >= other.old_start()
+            && (is_prefix || history.high_watermark.max(history.start) >= other.end)
     }
 
     /// Returns the offset below which an `older` log is known to match this one.
-    fn common_end(&self, older: &Self) -> Offset {
+    fn old_common_end(&self, older: &Self) -> Offset {
         let previous_epoch = self.history.unwrap_or_default().previous_epoch;
         let mut epoch_ends = previous_epoch.into_iter().chain([(self.last_epoch, self.end)]);
         let shared = epoch_ends.find(|(epoch, _)| *epoch == older.last_epoch);
+        hit!("common end: shared epoch", shared.is_some());
+        hit!("common end: high watermark", shared.is_none());
         shared.map_or(older.history.unwrap_or_default().high_watermark, |(_, end)| end).min(older.end)
     }
 
-    fn start(&self) -> Offset {
+    fn old_start(&self) -> Offset {
         self.history.unwrap_or_default().start
     }
 }
@@ -111,17 +121,21 @@ pub(super) fn elect_by_comparison(after: &mut PartitionRecord, context: &Partiti
 /// Lets a leader with corrupt batches resume if a shorter log can repair them. Otherwise each choice may lose readable
 /// records, because a follower cannot catch up across a corrupt range.
 pub(super) fn reelect_corrupt_leader(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
-    let Some(last) = after.corrupt_last_leader() else { return };
+    let Some(last) = after.old_corrupt_last_leader() else { return };
     let log_of = |broker| after.log_ends().find(|log| log.broker == broker);
     let Some(own) = log_of(last) else { return };
     let Some((_, corrupt_end)) = own.corrupt_span() else { return };
-    let running =
-        after.compared_replicas().filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
+    let running = after
+        .old_compared_replicas()
+        .filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     let have_reported = running.contains(last) && running.iter().all(|broker| log_of(broker).is_some());
     let can_repair = |log: ReportedLogEnd| {
-        !log.suspect && !after.unfit.contains(log.broker) && own.common_end(&log) >= corrupt_end
+        !log.suspect && !after.unfit.contains(log.broker) && own.old_common_end(&log) >= corrupt_end
     };
+    hit!("corrupt: reports missing", !have_reported);
+    hit!("corrupt: no repair", have_reported && !running.iter().filter_map(log_of).any(can_repair));
     if have_reported && running.iter().filter_map(log_of).any(can_repair) {
+        hit!("corrupt: resumes", true);
         after.recovery_state = RecoveryState::Recovered;
         apply_decision(after, Decision::Unconfirmed(last), None, context);
     }
@@ -136,6 +150,7 @@ fn apply_decision(
     if matches!(decision, Decision::Confirmed(_) | Decision::Unconfirmed(_))
         && after.replicas.iter().any(|broker| (context.eligibility)(broker) == Eligibility::Ineligible)
     {
+        hit!("comparison: epoch gap", true);
         after.leader_epoch = LeaderEpoch(after.leader_epoch.get().saturating_add(EPOCH_GAP));
     }
     let leader = match decision {
@@ -150,6 +165,7 @@ fn apply_decision(
             resigned.filter(|leader| after.elr.contains(*leader) && can_serve(after, context, *leader))
         }
     };
+    hit!("comparison: resigned leader resumes", matches!(decision, Decision::Blocked) && leader.is_some());
     let Some(leader) = leader else { return };
     after.leader = Some(leader);
     after.isr = BrokerSet::one(leader);
@@ -161,25 +177,27 @@ fn apply_decision(
 
 /// Treats each restarted ELR member whose log ends below another replica's high watermark as one that lost its directory.
 fn drop_outdated(after: &mut PartitionRecord) {
-    let evidence = after.log_ends().filter(|log| after.is_evidence(log));
+    let evidence = after.log_ends().filter(|log| after.old_is_evidence(log));
     let Some(committed) = evidence.filter_map(|log| Some(log.history?.high_watermark)).max() else { return };
     let short = after.log_ends().filter(|log| !log.suspect && log.end < committed).map(|log| log.broker);
     let outdated: BrokerSet = short.filter(|broker| after.restarted.contains(*broker)).collect();
     after.elr = after.elr.filter(|broker| !outdated.contains(broker));
     after.last_elr = after.last_elr.union(&outdated);
     after.suspects = after.suspects.union(&outdated);
+    hit!("outdated: dropped", !outdated.is_empty());
+    hit!("outdated: ELR emptied", after.elr.is_empty());
     if after.elr.is_empty() {
         after.recovery_state = RecoveryState::Suspect(LossCause::LostDirectory);
     }
 }
 
 fn compare(record: &PartitionRecord, resigned: Option<BrokerId>, context: &PartitionContext<'_>) -> Decision {
-    let compared = record.compared_replicas();
+    let compared = record.old_compared_replicas();
     let serving = compared.filter(|broker| can_serve(record, context, broker));
     let may_lead =
         |log: &ReportedLogEnd| serving.contains(log.broker) && !log.suspect && resigned != Some(log.broker);
     let logs: Vec<ReportedLogEnd> = record.log_ends().filter(may_lead).collect();
-    let recency = |log: &ReportedLogEnd| (log.recency(logs.iter(), record), log.start());
+    let recency = |log: &ReportedLogEnd| (log.recency(logs.iter(), record), log.old_start());
     let rank = |log: &&ReportedLogEnd| {
         let position = record.replicas.iter().position(|replica| replica == log.broker);
         (recency(log), (context.eligibility)(log.broker), Reverse(position))
@@ -187,26 +205,38 @@ fn compare(record: &PartitionRecord, resigned: Option<BrokerId>, context: &Parti
     let eligible = logs.iter().filter(|log| record.elr.contains(log.broker));
     let best = eligible.clone().max_by_key(rank);
     if let Some(best) = best.filter(|_| eligible.count() > 1) {
+        hit!("comparison: confirmed", true);
         return Decision::Confirmed(best.broker);
     }
     if serving.iter().any(|broker| record.log_ends().all(|log| log.broker != broker)) {
+        hit!("comparison: pending", true);
         return Decision::Pending;
     }
     // A running replica that cannot serve counts too: its disk is the faulty one.
     let running = compared.filter(|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     let Some(best) = best.filter(|_| running.len() > 1 || compared.len() <= 2) else {
+        hit!("comparison: no member reported", best.is_none());
+        hit!("comparison: too few running", best.is_some());
         return Decision::Blocked;
     };
     let is_rival = |log: &&ReportedLogEnd| {
-        record.is_evidence(log) && !record.unaligned.contains(log.broker) && recency(log) > recency(best)
+        record.old_is_evidence(log) && !record.unaligned.contains(log.broker) && recency(log) > recency(best)
     };
+    let rival = logs.iter().filter(is_rival).max_by_key(rank);
+    hit!("comparison: no rival", rival.is_none());
+    hit!("comparison: rival covers", rival.is_some_and(|rival| rival.old_covers(best)));
+    hit!(
+        "comparison: diverged, waits",
+        rival.is_some_and(|rival| !rival.old_covers(best)) && !record.elr.is_subset(&running)
+    );
+    hit!(
+        "comparison: diverged, member leads",
+        rival.is_some_and(|rival| !rival.old_covers(best)) && record.elr.is_subset(&running)
+    );
     match logs.iter().filter(is_rival).max_by_key(rank) {
-        Some(rival) if rival.covers(best) => Decision::Unconfirmed(rival.broker),
+        Some(rival) if rival.old_covers(best) => Decision::Unconfirmed(rival.broker),
         // The logs may diverge. Either the ELR member went back, or the rival has records that were never committed.
         Some(_) if !record.elr.is_subset(&running) => Decision::Blocked,
         _ => Decision::Unconfirmed(best.broker),
     }
 }
-
-#[cfg(test)]
-mod tests;

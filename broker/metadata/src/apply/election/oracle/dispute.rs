@@ -26,12 +26,14 @@ impl Dispute {
         let is_running = |broker| {
             record.replicas.contains(broker) && (context.eligibility)(broker) > Eligibility::Ineligible
         };
+        hit!("dispute: a side is stopped", !(is_running(leader) && is_running(follower)));
         (is_running(leader) && is_running(follower)).then_some(Self { leader, follower })
     }
 
     /// Elects one side once both have reported their log ends.
     pub(super) fn elect(self, after: &mut PartitionRecord, context: &PartitionContext<'_>) {
         let log_of = |broker| after.log_ends().find(|log| log.broker == broker);
+        hit!("dispute: unreported", log_of(self.leader).zip(log_of(self.follower)).is_none());
         let Some((leader, follower)) = log_of(self.leader).zip(log_of(self.follower)) else { return };
         // A log whose records were all deleted has no last epoch.
         let was_emptied = leader.last_epoch < LeaderEpoch(0) && leader.end > Offset::ZERO;
@@ -39,6 +41,12 @@ impl Dispute {
         // While the follower is in the ELR, the leader has committed nothing.
         let is_complete = after.elr.contains(self.follower);
         let may_lead = can_serve(after, context, self.follower) && !after.unaligned.contains(self.follower);
+        hit!("dispute: emptied leader", was_emptied);
+        hit!("dispute: follower may not lead", !may_lead);
+        hit!("dispute: follower, no loss", may_lead && is_complete && !has_new_records);
+        hit!("dispute: complete follower, loss", may_lead && is_complete && has_new_records);
+        hit!("dispute: other follower, loss", may_lead && !is_complete && !has_new_records);
+        hit!("dispute: leader has new records", may_lead && !is_complete && has_new_records);
         if may_lead && is_complete && !has_new_records {
             after.leader = Some(self.follower);
             after.isr = BrokerSet::one(self.follower);

@@ -12,12 +12,12 @@ use std::cmp::Reverse;
 
 impl PartitionRecord {
     /// Whether the partition waits for its first election after a quorum recovery.
-    pub fn is_recovering(&self) -> bool {
+    pub fn old_is_recovering(&self) -> bool {
         self.leaderless.as_ref().is_some_and(|leaderless| !leaderless.intact.is_empty())
     }
 
     /// The intact brokers whose log ends that election still lacks.
-    pub(crate) fn unreported_brokers(&self) -> BrokerSet {
+    pub(crate) fn old_unreported_brokers(&self) -> BrokerSet {
         let Some(leaderless) = &self.leaderless else { return BrokerSet::default() };
         leaderless.intact.filter(|broker| self.log_ends().all(|end| end.broker != broker))
     }
@@ -51,6 +51,7 @@ impl PartitionRecord {
 pub(super) fn assign_reported_logs(after: &mut PartitionRecord) {
     let is_unassigned = |end: &ReportedLogEnd| end.end > Offset::ZERO && !after.replicas.contains(end.broker);
     let holders: BrokerSet = after.log_ends().filter(is_unassigned).map(|end| end.broker).collect();
+    hit!("recovery: unassigned log", !holders.is_empty());
     if !holders.is_empty() {
         after.target = after.target_replicas().clone();
         after.replicas = after.replicas.union(&holders);
@@ -61,15 +62,20 @@ pub(super) fn assign_reported_logs(after: &mut PartitionRecord) {
 /// Elects the most recent log once all intact brokers have reported. Waits while that log is damaged or its broker is down,
 /// because another leader would make it truncate.
 pub(super) fn elect_most_recent_log(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
-    if !after.unreported_brokers().is_empty() && !is_planted!(context, RecoveryElectsEarly) {
+    if !after.old_unreported_brokers().is_empty() && !is_planted!(context, RecoveryElectsEarly) {
+        hit!("recovery: unreported", true);
         return;
     }
     let is_available = |broker| can_serve(after, context, broker);
     let Some(best) = after.most_recent_log(is_available).filter(|best| is_available(best.broker)) else {
+        hit!("recovery: no candidate", after.most_recent_log(is_available).is_none());
+        hit!("recovery: best cannot serve", after.most_recent_log(is_available).is_some());
         return;
     };
     // An empty log competes with another log's epoch. The adoption of tiered records needs the one that it reported.
     let best = after.log_ends().find(|end| end.broker == best.broker).unwrap_or(best);
+    hit!("recovery: elected", true);
+    hit!("recovery: log without an epoch elected", best.last_epoch.get() < 0);
     elect_with_loss(after, best.broker, LossCause::Accepted, context.index);
     // The former candidates may be far behind, and must not count in a later election by log end.
     after.last_elr = BrokerSet::default();
