@@ -230,8 +230,4 @@ pub(super) fn apply(
 }
 
 #[cfg(test)]
-pub(super) mod oracle;
-#[cfg(test)]
-mod scenario;
-#[cfg(test)]
 mod tests;

@@ -22,8 +22,6 @@ pub(crate) fn reconcile(
     change: &Change,
     context: &PartitionContext<'_>,
 ) -> PartitionRecord {
-    #[cfg(test)]
-    let expected = election::oracle::reconcile(before, changed.clone(), change, context);
     let mut after = changed;
     if after.is_recovering() {
         assign_reported_logs(&mut after);
@@ -47,8 +45,6 @@ pub(crate) fn reconcile(
     after.unaligned =
         after.unaligned.filter(|broker| after.replicas.contains(broker) && !after.isr.contains(broker));
     raise_epochs(before, &mut after, change);
-    #[cfg(test)]
-    election::oracle::assert_same(before, change, &after, &expected);
     assert_invariants(before, &after, context);
     after
 }

@@ -280,7 +280,7 @@ fn is_draining(state: &ClusterState, broker: BrokerId) -> bool {
     state.broker(broker).is_some_and(|record| record.retiring)
 }
 
-pub(crate) fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
+fn explain_no_leader(state: &ClusterState, record: &PartitionRecord) -> Reason {
     let waiting_for = record.unreported_brokers();
     if !waiting_for.is_empty() {
         return Reason::Recovering { waiting_for };

@@ -13,4 +13,4 @@ mod rebuild;
 pub mod recovery;
 pub(crate) mod slow_brokers;
 pub(crate) mod timeouts;
-pub(crate) mod unclean_election;
+mod unclean_election;

@@ -48,14 +48,14 @@ pub(super) fn plan_unclean_elections(
 }
 
 /// Whether a comparison of logs, which may still end in a clean election, waits for a running replica's report.
-pub(crate) fn is_being_compared(state: &ClusterState, record: &PartitionRecord) -> bool {
+fn is_being_compared(state: &ClusterState, record: &PartitionRecord) -> bool {
     let is_awaited = |broker| can_lead(state, record, broker) && record.log_of(broker).is_none();
     (record.compares_logs() || record.is_disputed()) && record.compared_replicas().iter().any(is_awaited)
 }
 
 /// Returns the running, undamaged replica that probably has the most records: the highest reported log end, otherwise
 /// the first in assignment order that has not lost its directory and is not being added.
-pub(crate) fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
+fn best_replica(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
     let logs: Vec<_> = record.log_ends().filter(|log| can_lead(state, record, log.broker)).collect();
     let recency = record.ranking(&logs, EmptiedLog::IfAligned);
     record.replicas.iter().filter(|broker| can_lead(state, record, *broker)).max_by_key(|broker| {

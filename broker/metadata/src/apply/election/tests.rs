@@ -1,11 +1,14 @@
 //! Checks the safety rules of elections on random partitions. The checks read only the stored records.
 
-use super::{Awaited, Decision, decide, scenario::Scenario};
+mod scenario;
+
+use super::{Awaited, Decision, decide};
 use crate::{
     Durability, PartitionRecord,
     apply::context::{Change, can_serve},
 };
 use cairn_base::ids::BrokerId;
+use scenario::Scenario;
 
 const SEEDS: u64 = 20_000;
 

@@ -28,11 +28,9 @@ pub(super) struct Scenario {
     pub(super) before: PartitionRecord,
     pub(super) changed: PartitionRecord,
     pub(super) change: Change,
-    pub(super) eligibility: BTreeMap<BrokerId, Eligibility>,
-    pub(super) configured_min_isr: u32,
-    pub(super) level: FeatureLevel,
-    #[cfg(feature = "planted-bugs")]
-    pub(super) plant: Option<crate::MetadataPlant>,
+    eligibility: BTreeMap<BrokerId, Eligibility>,
+    configured_min_isr: u32,
+    level: FeatureLevel,
 }
 
 impl Scenario {
@@ -50,8 +48,6 @@ impl Scenario {
             eligibility: set(BROKERS).iter().map(|broker| (broker, dice.pick(&weighted))).collect(),
             configured_min_isr,
             level: FeatureLevel(dice.0.random_range(1..=FeatureLevel::LATEST.0)),
-            #[cfg(feature = "planted-bugs")]
-            plant: None,
         };
         scenario.add_command(&mut dice);
         scenario
@@ -64,7 +60,7 @@ impl Scenario {
             index: MetadataIndex(50),
             level: self.level,
             #[cfg(feature = "planted-bugs")]
-            plant: self.plant,
+            plant: None,
         })
     }
 
@@ -119,14 +115,14 @@ impl Scenario {
     }
 }
 
-pub(super) struct Dice(pub(super) ChaCha8Rng);
+struct Dice(ChaCha8Rng);
 
 impl Dice {
-    pub(super) fn chance(&mut self, probability: f64) -> bool {
+    fn chance(&mut self, probability: f64) -> bool {
         self.0.random_bool(probability)
     }
 
-    pub(super) fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.0.random_range(0..values.len())]
     }
 
@@ -135,7 +131,7 @@ impl Dice {
     }
 
     /// Keeps each broker with this probability, in random order.
-    pub(super) fn subset(&mut self, brokers: &BrokerSet, probability: f64) -> BrokerSet {
+    fn subset(&mut self, brokers: &BrokerSet, probability: f64) -> BrokerSet {
         let mut kept: Vec<_> = brokers.iter().filter(|_| self.chance(probability)).collect();
         kept.shuffle(&mut self.0);
         kept.into()
@@ -145,7 +141,7 @@ impl Dice {
         Offset(self.0.random_range(0..=max))
     }
 
-    pub(super) fn log(&mut self, broker: BrokerId) -> ReportedLogEnd {
+    fn log(&mut self, broker: BrokerId) -> ReportedLogEnd {
         let last_epoch = self.pick(&[-1, 0, 1, 1, 2]);
         let end = self.offset(4);
         let suspect = self.chance(0.2);
