@@ -298,6 +298,7 @@ impl Log {
             return Ok((open, active.bytes));
         }
         let (mut segment, open) = new_segment(engine, log, state, base, time.first_ms)?;
+        segment.opened_ms = time.last_ms;
         allocate(&mut segment, &open)?;
         state.snapshot_producers();
         state.segments.push(segment);
@@ -340,8 +341,12 @@ pub(super) fn segment_room_bytes(state: &LogState, base: Offset, bytes: u64, tim
 fn must_roll(state: &LogState, active: &Segment, base: Offset, bytes: u64, time: AppendTime) -> bool {
     let options = &state.options;
     let full = active.bytes.saturating_add(bytes) > options.segment_bytes.min(SEGMENT_BYTES_LIMIT);
-    let old =
-        options.segment_ms.is_some_and(|limit| time.first_ms.saturating_sub(active.first_append_ms) > limit);
+    let mut age_ms = time.first_ms.saturating_sub(active.first_append_ms);
+    if time.is_import && active.bytes > 0 {
+        // `first_ms` advances only when the source rolls.
+        age_ms = age_ms.max(time.last_ms.saturating_sub(active.opened_ms));
+    }
+    let old = options.segment_ms.is_some_and(|limit| age_ms > limit);
     // In one segment with newer records, a copy would outlive its source.
     let source_rolled = active.bytes > 0 && active.base < time.segment_base && time.segment_base <= base;
     full || old || source_rolled || state.roll_due || is_in_future(active.index.last_append_ms(), time.now_ms)

@@ -139,7 +139,8 @@ impl Log {
         while let Some(first) = rest.first() {
             let first_bytes = first.header().total_bytes();
             self.engine.wait_for_room(first_bytes)?;
-            let time = AppendTime::of_copy(arrival, self.engine.clock.wall_ms());
+            let mut time = AppendTime::of_copy(arrival, self.engine.clock.wall_ms());
+            time.is_import = B::IS_IMPORTED;
             let _write_guard = self.core.write_lock.lock();
             let mut state = self.core.state.lock();
             self.check_follows(&state, first.header())?;

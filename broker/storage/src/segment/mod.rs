@@ -50,6 +50,9 @@ pub(crate) struct Segment {
     pub(crate) bytes: u64,
     /// When its first batch arrived, by the wall clock.
     pub(crate) first_append_ms: i64,
+    /// The latest time at which its first batch may have arrived. Imports count `segment.ms` from it. It is not stored: after
+    /// a restart it equals `first_append_ms`, which may roll one segment early.
+    pub(crate) opened_ms: i64,
     /// Whether every batch begins at the offset where the previous one ends.
     pub(crate) gapless: bool,
     /// Whether the file may have non-zero data after `bytes`, which must be truncated before the next append.
@@ -88,6 +91,7 @@ impl Segment {
             end: base,
             bytes: 0,
             first_append_ms: now_ms,
+            opened_ms: now_ms,
             gapless: true,
             trim_due: false,
             index: Index::new(base, index_interval_bytes),

@@ -15,19 +15,21 @@ pub(crate) struct AppendTime {
     pub(crate) last_ms: i64,
     /// Where the source of copied batches began their segment; otherwise 0.
     pub(crate) segment_base: Offset,
+    /// Whether a link's leader appends the batches. Their source has its own `segment.ms`.
+    pub(crate) is_import: bool,
 }
 
 impl AppendTime {
     /// For batches that arrive at `now_ms`.
     pub(crate) fn at(now_ms: i64) -> Self {
-        Self { now_ms, first_ms: now_ms, last_ms: now_ms, segment_base: Offset::ZERO }
+        Self { now_ms, first_ms: now_ms, last_ms: now_ms, segment_base: Offset::ZERO, is_import: false }
     }
 
     /// For batches that are copied at `now_ms`. Without `arrival` they count as new.
     pub(crate) fn of_copy(arrival: Option<Arrival>, now_ms: i64) -> Self {
         let Some(arrival) = arrival else { return Self::at(now_ms) };
         let Arrival { segment_base, first_ms, last_ms, .. } = arrival.received_at(now_ms);
-        Self { now_ms, first_ms, last_ms, segment_base: Offset(segment_base) }
+        Self { now_ms, first_ms, last_ms, segment_base: Offset(segment_base), is_import: false }
     }
 }
 

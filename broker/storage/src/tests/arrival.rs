@@ -79,3 +79,23 @@ fn copy_expires_together_with_its_source() {
         clock.advance(DAY);
     }
 }
+
+#[test]
+fn import_rolls_by_its_own_segment_time() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let never_rolls = LogOptions { segment_ms: None, ..week() };
+    let (_source_store, source) = start(&directory.path().join("source"), &clock, &never_rolls);
+    let rolls_daily = LogOptions { segment_ms: Some(86_400_000), ..week() };
+    let (_store, copy) = start(&directory.path().join("copy"), &clock, &rolls_daily);
+    for _ in 0..8 {
+        fill(&source, 1);
+        let run = source.read(copy.end(), source.end(), 1, Residency::MayBlock).expect("readable");
+        let batch = Batch::parse(run.bytes).expect("one batch").stamp(copy.end().get(), EPOCH.get(), None);
+        copy.append_imported(&[batch], run.arrival).expect("imported");
+        clock.advance(DAY);
+    }
+    let ends: Vec<i64> = copy.segments_below(copy.end()).iter().map(|segment| segment.end.get()).collect();
+    assert_eq!(ends, [2, 4, 6, 8]);
+    assert_eq!([expired(&source), expired(&copy)], [0, 2]);
+}
