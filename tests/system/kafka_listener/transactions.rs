@@ -17,13 +17,15 @@ use cairn_proto::{
     v1::{ReadRecordsRequest, read_records_request::Start, records_client::RecordsClient},
 };
 use cairn_tests::{
+    fixture::stop_cleanly,
     kafka::{Fetch, KafkaConnection, produce_request},
-    wire,
+    tree, wire,
 };
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
+use tokio::task::block_in_place;
 
 const TOPIC: &str = "payments";
 const GROUP: &str = "readers";
@@ -229,7 +231,7 @@ async fn stable_offset(kafka: &mut KafkaConnection) -> Result<(ErrorCode, i64)> 
 
 async fn kill_and_restart(server: TestServer) -> Result<TestServer> {
     let TestServer { fixture, broker, .. } = server;
-    let broker = tokio::task::block_in_place(|| {
+    let broker = block_in_place(|| {
         broker.kill()?;
         fixture.small_broker().start()
     })?;
@@ -265,6 +267,35 @@ async fn records_and_offsets_commit_together_across_kills() -> Result<()> {
         assert_eq!(read_over_grpc(server.broker.grpc_address()).await?, ["first", "open", "last"]);
         server.stop().await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_instance_fences_one_that_a_restored_directory_has_forgotten() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let broker = block_in_place(|| fixture.broker().start())?;
+    let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
+    kafka.create_topic(TOPIC, 1).await?;
+    Producer::init(&mut kafka, false).await?;
+    drop(kafka);
+    block_in_place(|| stop_cleanly(broker))?;
+    let copy = fixture.path().join("copy");
+    tree::copy(&fixture.data(), &copy)?;
+
+    let broker = block_in_place(|| fixture.broker().start())?;
+    let mut old = Producer::init(&mut KafkaConnection::open(broker.kafka_address()).await?, false).await?;
+    block_in_place(|| stop_cleanly(broker))?;
+
+    let broker = block_in_place(|| fixture.broker_on(copy).start())?;
+    let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
+    let mut new = Producer::init(&mut kafka, false).await?;
+    new.write(&mut kafka, "key", "new").await?;
+    assert_eq!(old.produce(&mut kafka, "key", "old").await?, ErrorCode::INVALID_PRODUCER_EPOCH);
+    assert_eq!(old.end(&mut kafka, true).await?, ErrorCode::PRODUCER_FENCED);
+    assert_eq!(new.end(&mut kafka, true).await?, ErrorCode::NONE);
+    assert_eq!(read_stable(&mut kafka).await?, ["new"]);
+    drop(kafka);
+    block_in_place(|| stop_cleanly(broker))?;
     Ok(())
 }
 

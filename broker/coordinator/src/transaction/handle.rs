@@ -58,7 +58,8 @@ struct Scanner {
 }
 
 impl TransactionCoordinator {
-    /// Creates a coordinator with no shards. The caller must run the worker and send the outgoing calls.
+    /// Creates a coordinator with no shards. The caller must run the worker and send the outgoing calls. The current image
+    /// must include this broker's registration, and with it every producer id from before the startup.
     pub fn new(parts: &CoordinatorParts) -> (Self, TransactionWorker, mpsc::UnboundedReceiver<Outgoing>) {
         let (outgoing, calls) = mpsc::unbounded_channel();
         let grants = outgoing.clone();
@@ -67,7 +68,14 @@ impl TransactionCoordinator {
             move |call, ticket| drop(grants.send(Outgoing { call, reply_to: ReplyTo::Partition(ticket) }));
         parts.replicas.request_grants_with(Box::new(request_grant));
         let budget = parts.budgets.transactional_ids.clone();
-        let shared = Shared { budget, planted: parts.groups.planted, outgoing, decided: Default::default() };
+        let startup_floor = parts.images.borrow().next_producer;
+        let shared = Shared {
+            budget,
+            startup_floor,
+            planted: parts.groups.planted,
+            outgoing,
+            decided: Default::default(),
+        };
         let shards = ShardWorker::new(parts.host(), shared);
         let context = Arc::clone(&shards.context);
         let scanner = Scanner {

@@ -134,6 +134,8 @@ struct Decision {
 #[derive(Default)]
 pub(super) struct Ids {
     coordinator_epoch: i32,
+    /// The cluster's next producer id when this broker started. It allocates no lower one.
+    startup_floor: ProducerId,
     planted: Planted,
     budget: Budget,
     entries: BTreeMap<Arc<str>, Entry>,
@@ -152,8 +154,13 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    pub(super) fn new(coordinator_epoch: i32, planted: Planted, budget: Budget) -> Self {
-        Self { coordinator_epoch, planted, budget, ..Self::default() }
+    pub(super) fn new(
+        coordinator_epoch: i32,
+        startup_floor: ProducerId,
+        planted: Planted,
+        budget: Budget,
+    ) -> Self {
+        Self { coordinator_epoch, startup_floor, planted, budget, ..Self::default() }
     }
 
     /// Applies a stored record. It was written at the wall-clock time `updated_ms`, in the coordinator epoch `origin_epoch`.

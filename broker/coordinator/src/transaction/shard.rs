@@ -16,7 +16,7 @@ use crate::{
 use cairn_base::{
     budget::Budget,
     clock::{Monotonic, SharedClock},
-    ids::{LeaderEpoch, PartitionIndex},
+    ids::{LeaderEpoch, PartitionIndex, ProducerId},
 };
 use cairn_record::BatchHeader;
 use cairn_replication::{PeerResult, ProduceError, Produced};
@@ -39,6 +39,8 @@ const BATCH_BYTES: usize = 256 << 10;
 /// What all shards share.
 pub(super) struct Shared {
     pub(super) budget: Budget,
+    /// The cluster's next producer id when this broker started.
+    pub(super) startup_floor: ProducerId,
     pub(super) planted: Planted,
     pub(super) outgoing: UnboundedSender<Outgoing>,
     /// Durable decisions since the broker started, at the index of their [`Outcome`].
@@ -142,7 +144,7 @@ impl Machine for ShardState {
     type AfterWrite = Option<u64>;
 
     fn new(shared: &Shared, _: PartitionIndex, leader_epoch: LeaderEpoch) -> Self {
-        let ids = Ids::new(leader_epoch.get(), shared.planted, shared.budget.clone());
+        let ids = Ids::new(leader_epoch.get(), shared.startup_floor, shared.planted, shared.budget.clone());
         Self { ids, responders: BTreeMap::new(), next_waiter: 0, has_resigned: false }
     }
 

@@ -57,6 +57,12 @@ pub(super) struct State {
 /// A rejection, and whether it needs a leadership proof because a newer coordinator might accept the request.
 pub(super) type Rejection = (TransactionError, bool);
 
+/// Returns the first epoch of a newly allocated producer id, or requests one.
+fn first_identity(fresh: Option<ProducerId>) -> Result<Identity, Rejection> {
+    let producer_id = fresh.ok_or((TransactionError::NeedsProducerId, false))?;
+    Ok(Identity { producer_id, epoch: 0 })
+}
+
 impl State {
     pub(super) fn new(producer_id: ProducerId, timeout: Duration) -> Self {
         let identity = Identity { producer_id, epoch: 0 };
@@ -64,11 +70,15 @@ impl State {
     }
 
     /// Starts a new instance, or a new epoch of the `current` one. Returns whether the state changed.
+    ///
+    /// A producer id that was allocated below `startup_floor` is replaced. The disk may have been restored from a copy since,
+    /// and a running instance may then have the next epoch already.
     pub(super) fn init(
         &mut self,
         current: Option<Identity>,
         timeout: Duration,
         fresh: Option<ProducerId>,
+        startup_floor: ProducerId,
     ) -> Result<bool, Rejection> {
         if current.is_some() && current == self.previous {
             return Ok(false);
@@ -76,7 +86,8 @@ impl State {
         if let Some(current) = current {
             self.check(current).map_err(|(_, needs_proof)| (TransactionError::Fenced, needs_proof))?;
         }
-        let next = self.next_identity(fresh)?;
+        let predates_startup = self.identity.producer_id.allocated() < startup_floor;
+        let next = if predates_startup { first_identity(fresh)? } else { self.next_identity(fresh)? };
         if self.open.is_some() {
             self.decide(if current.is_some() { Outcome::Aborted } else { Outcome::Fenced }, next);
         }
@@ -181,20 +192,21 @@ impl State {
         if producer.producer_id == self.identity.producer_id {
             return Err((TransactionError::Fenced, producer.epoch > self.identity.epoch));
         }
-        let is_former = self.producer_ids().any(|known| known == producer.producer_id);
-        Err((
-            if is_former { TransactionError::Fenced } else { TransactionError::UnknownProducer },
-            !is_former,
-        ))
+        if self.producer_ids().any(|known| known == producer.producer_id) {
+            return Err((TransactionError::Fenced, false));
+        }
+        // The state keeps no list of replaced ids, so every earlier id of this shard counts as one.
+        let is_earlier = producer.producer_id.is_transactional()
+            && producer.producer_id.shard() == self.identity.producer_id.shard()
+            && producer.producer_id < self.identity.producer_id;
+        Err((if is_earlier { TransactionError::Fenced } else { TransactionError::UnknownProducer }, true))
     }
 
     fn next_identity(&self, fresh: Option<ProducerId>) -> Result<Identity, Rejection> {
         if self.identity.epoch < NEW_ID_EPOCH - 1 {
             return Ok(Identity { epoch: self.identity.epoch + 1, ..self.identity });
         }
-        fresh
-            .map(|producer_id| Identity { producer_id, epoch: 0 })
-            .ok_or((TransactionError::NeedsProducerId, false))
+        first_identity(fresh)
     }
 
     /// Returns the producer ids that may have batches without a marker, with duplicates.

@@ -72,9 +72,11 @@ impl Ids {
         now_ms: i64,
     ) -> Result<Identity, Rejection> {
         let fresh = allocation.map(|allocation| allocation.producer_id);
+        let startup_floor = self.startup_floor;
         let initialized = self.update(id, |Entry { state, .. }| {
             let was_open = state.open.is_some();
-            state.init(current, timeout, fresh).map(|is_changed| (state.identity, is_changed, was_open))
+            let changed = state.init(current, timeout, fresh, startup_floor);
+            changed.map(|is_changed| (state.identity, is_changed, was_open))
         });
         let Some((identity, is_changed, was_open)) = initialized.transpose()? else {
             let Allocation { producer_id, client } =

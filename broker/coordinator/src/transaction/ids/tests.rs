@@ -124,6 +124,13 @@ impl Shard {
         next
     }
 
+    /// Like [`Self::successor`], on a broker that has restarted and allocates producer ids above `floor`.
+    fn restarted(&self, floor: i64) -> Self {
+        let mut next = Self { allocated: floor, ..self.successor() };
+        next.ids.startup_floor = ProducerId(floor);
+        next
+    }
+
     fn sent_decisions(&self) -> Vec<(i64, bool)> {
         let marks = self.marks.iter().flat_map(|call| match &call.kind {
             CallKind::Mark(marks) => marks,
@@ -244,6 +251,43 @@ fn new_instance_aborts_and_fences_the_old_one() {
 }
 
 #[test]
+fn restored_state_issues_no_identity_again() {
+    for continues in [false, true] {
+        let mut shard = Shard::default();
+        let first = shard.request(init(None)).expect("initialized");
+        let mut restored = shard.restarted(100);
+        let lost = shard.request(init(None)).expect("initialized");
+        let new = restored.request(init(continues.then_some(first))).expect("initialized");
+        assert!(new.producer_id > lost.producer_id && new.epoch == 0, "{new:?}");
+        for old in [first, lost] {
+            assert_eq!(restored.grant(old, 0, true), PeerResult::Fenced);
+            assert_eq!(restored.request(end(old, true)), Err(TransactionError::Fenced));
+        }
+        assert_eq!(restored.request(init(Some(lost))), Err(TransactionError::Fenced));
+        assert_eq!(restored.request(init(None)), Ok(Identity { epoch: 1, ..new }), "one new id per startup");
+    }
+}
+
+#[test]
+fn new_instance_after_a_restart_aborts_under_the_old_producer_id() {
+    let mut shard = Shard::default();
+    let old = shard.begin();
+    let mut shard = shard.restarted(100);
+    assert!(matches!(shard.grant(old, 0, true), PeerResult::Granted { .. }), "a restart fences nobody");
+    shard.send(init(None));
+    shard.sync();
+    let mark = Mark { number: 1, data_epoch: 0, marker_epoch: 1, commits: false, coordinator_epoch: 0 };
+    let kind = CallKind::Mark(vec![mark]);
+    assert_eq!(shard.marks, [PeerCall { partition: partition(0), producer_id: old.producer_id, kind }]);
+    shard.confirm_markers(true);
+    let Some(Response::Client(Ok(new))) = shard.responses.pop() else { panic!("not initialized") };
+    assert_eq!(shard.grant(old, 0, true), PeerResult::Fenced);
+    shard.request(end(new, false)).expect("aborted");
+    assert_eq!(shard.ids.by_producer.keys().collect::<Vec<_>>(), [&new.producer_id]);
+    assert_eq!(shard.request(end(old, true)), Err(TransactionError::Fenced));
+}
+
+#[test]
 fn timeout_runs_on_under_a_successor_and_lets_the_producer_continue() {
     let mut shard = Shard::default();
     let producer = shard.begin();
@@ -257,7 +301,8 @@ fn timeout_runs_on_under_a_successor_and_lets_the_producer_continue() {
 
 /// Returns whether the coordinator responds with `Abort` before it has proved its leadership.
 fn aborts_without_proof(planted: Planted) -> bool {
-    let mut shard = Shard { ids: Ids::new(0, planted, Default::default()), ..Shard::default() };
+    let mut shard =
+        Shard { ids: Ids::new(0, ProducerId(0), planted, Default::default()), ..Shard::default() };
     let producer = shard.begin();
     assert_eq!(shard.call(producer, 0, CallKind::Resolve { epoch: 0 }), PeerResult::Wait);
     shard.send_call(producer, 1, CallKind::Resolve { epoch: 0 });
@@ -341,7 +386,8 @@ fn only_idle_ids_expire() {
 fn single_use_id_expires_early_only_while_its_client_fills_the_budget() {
     for (budget_ids, transactions, expires) in [(2, 1, true), (2, 2, false), (100, 1, false)] {
         let budget = Budget::new("ids", budget_ids * ENTRY_BYTES);
-        let mut shard = Shard { ids: Ids::new(0, Planted::default(), budget), ..Shard::default() };
+        let mut shard =
+            Shard { ids: Ids::new(0, ProducerId(0), Planted::default(), budget), ..Shard::default() };
         for _ in 0..transactions {
             let producer = shard.begin();
             shard.request(end(producer, true)).expect("committed");
