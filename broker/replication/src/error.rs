@@ -341,7 +341,7 @@ pub enum FetchError {
     /// The read needs something from the remote store that is not available now.
     #[error("{0}")]
     Remote(String),
-    /// A file could not be opened.
+    /// A file could not be opened or mapped.
     #[error("{0}")]
     Storage(String),
     /// The local replica is offline.

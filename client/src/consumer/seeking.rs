@@ -116,7 +116,7 @@ impl Consumer {
     }
 
     /// Returns the partitions whose leader has reported the next record as unavailable for at least 5 s, for example because it
-    /// waits for a repair or for the remote store. The consumer keeps retrying them.
+    /// waits for a repair or for the remote store, or lacks the memory to read it. The consumer keeps retrying them.
     #[must_use]
     pub fn stalled_partitions(&self) -> Vec<(Arc<str>, u32)> {
         let state = self.shared.state.lock();

@@ -300,6 +300,8 @@ impl Replicas {
         let reconciler = self.inner.reconciler.lock();
         let mut problems = reconciler.problems.clone();
         problems.extend(reconciler.kept_logs.values().take(KEPT_LOGS_LISTED_MAX).cloned());
+        let shared = &self.inner.shared;
+        problems.extend(shared.read_failures.lock().problem(shared.clock.now()));
         problems
     }
 

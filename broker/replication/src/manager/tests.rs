@@ -3,6 +3,7 @@
 
 mod compacted;
 mod fixture;
+mod read_failures;
 mod retention;
 mod schemas;
 mod stats;

@@ -234,7 +234,8 @@ impl Partition {
     }
 
     /// Reports corruption as final only if every other assigned replica and the remote store lack the records (I48), because
-    /// mirrors, tables and the group coordinator then skip them. Otherwise the error is retriable.
+    /// mirrors, tables and the group coordinator then skip them. Otherwise the error is retriable. Records other failures for
+    /// the broker's status.
     fn client_read_error(&self, error: ReadError) -> FetchError {
         match fetch_error(error) {
             FetchError::Damaged { from, to, .. } if self.may_peer_have(from, to) => {
@@ -242,6 +243,13 @@ impl Partition {
             }
             FetchError::Damaged { from, to, .. } if self.awaits_store_repair(from..to) => {
                 FetchError::Repairing { from, to, is_from_store: true }
+            }
+            FetchError::Storage(cause) => {
+                let begun = self.shared.read_failures.lock().record(&cause, self.shared.clock.now());
+                if let Some(problem) = begun {
+                    tracing::warn!("{problem}");
+                }
+                FetchError::Storage(cause)
             }
             error => error,
         }

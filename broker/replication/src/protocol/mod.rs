@@ -13,6 +13,7 @@ pub(crate) mod links;
 pub(crate) mod log_growth;
 pub(crate) mod messages;
 pub(crate) mod proof;
+pub(crate) mod read_failures;
 pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;

@@ -9,8 +9,8 @@ use super::{
 use crate::{
     ReplicasOptions, RequestGrant,
     protocol::{
-        leader::IsrContext, links::LinkMonitor, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX,
-        throttle::Throttle,
+        leader::IsrContext, links::LinkMonitor, read_failures::ReadFailures, rejections::Rejections,
+        scheduler::CATCH_UP_BYTES_MAX, throttle::Throttle,
     },
     traffic::BrokerTraffic,
 };
@@ -55,6 +55,7 @@ pub(crate) struct SharedState<P> {
     pub(crate) proofs: ProofSchedule<P>,
     pub(crate) tiers: TierSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
+    pub(crate) read_failures: Mutex<ReadFailures>,
     pub(crate) request_grant: OnceLock<RequestGrant>,
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
     pub(crate) any_topic_may_be_recreated: AtomicBool,
@@ -103,6 +104,7 @@ impl<P: PartitionHandle> SharedState<P> {
             proofs: ProofSchedule::new(),
             tiers: TierSchedule::new(),
             rejections: Mutex::default(),
+            read_failures: Mutex::default(),
             request_grant: OnceLock::new(),
             any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),

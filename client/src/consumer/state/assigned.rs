@@ -117,17 +117,18 @@ impl AssignedPartition {
         true
     }
 
-    /// Logs the leader's reason if it has rejected the same offset as unavailable for a while.
+    /// Logs the leader's reason if it has rejected the same offset as unavailable or unreadable for a while.
     pub(super) fn log_stall(&mut self, response: &FetchResponse, now: Instant) {
         let topic = &self.topic;
         let partition = self.partition;
         let offset = self.fetch_offset;
-        if response.error() == ErrorCode::OffsetNotAvailable && self.stall.record(offset, now) {
+        let is_waiting = matches!(response.error(), ErrorCode::OffsetNotAvailable | ErrorCode::StorageFailed);
+        if is_waiting && self.stall.record(offset, now) {
             tracing::warn!("waiting for offset {offset} of {topic}/{partition}: {}", response.message);
         }
     }
 
-    /// Whether the leader has rejected the next offset as unavailable for a while.
+    /// Whether the leader has rejected the next offset as unavailable or unreadable for a while.
     pub(in crate::consumer) fn is_stalled(&self) -> bool {
         !self.removed && self.stall.is_lasting_at(self.fetch_offset)
     }

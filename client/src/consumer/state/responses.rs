@@ -217,6 +217,25 @@ mod tests {
         routing::RoutingTable,
     };
     use cairn_proto::v1::{PartitionRouting, TopicRouting, WatchResponse};
+    use std::time::Duration;
+
+    #[test]
+    fn lasting_unavailability_or_storage_failure_is_a_stall() {
+        let partitions = vec![PartitionRouting { leader: 1, ..PartitionRouting::default() }];
+        let topics = vec![TopicRouting { name: "a".to_owned(), partitions, ..TopicRouting::default() }];
+        let mut table = RoutingTable::default();
+        table.apply(WatchResponse { topics, ..WatchResponse::default() }, Some(1));
+        let stalls = |code: ErrorCode| {
+            let mut entry = AssignedPartition::new(table.topic("a").unwrap(), 0, 0, LogEnd::UNKNOWN);
+            let response = FetchResponse { error: code.into(), ..FetchResponse::default() };
+            let start = clock::now();
+            entry.log_stall(&response, start);
+            entry.log_stall(&response, start + Duration::from_secs(5));
+            entry.is_stalled()
+        };
+        let codes = [ErrorCode::OffsetNotAvailable, ErrorCode::StorageFailed, ErrorCode::Throttled];
+        assert_eq!(codes.map(stalls), [true, true, false]);
+    }
 
     #[test]
     fn ended_subscription_maps_to_no_partition() {
