@@ -10,7 +10,6 @@ use std::mem::discriminant;
 use super::decimal::Content;
 use super::encode::check_default;
 use super::model::{Body, Definition, Field, Model, Table, Type, list};
-use super::temporal;
 use crate::compatibility::Check;
 use crate::error::excerpt;
 
@@ -66,7 +65,7 @@ impl<'a> Resolver<'a> {
                 (
                     Some(&(Type::Int(Some(reader)) | Type::Long(Some(reader)))),
                     &(Type::Int(Some(writer)) | Type::Long(Some(writer))),
-                ) if reader != writer => self.misread(temporal::name(reader), temporal::name(writer)),
+                ) if reader.temporal != writer.temporal => self.misread(reader.name, writer.name),
                 (Some(&Type::Named(reader)), &Type::Named(writer)) if self.seen.insert((reader, writer)) => {
                     self.queue.push_back((
                         self.reader.definition(reader),

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decimal::{Content, Decimal};
+use super::temporal::Annotation;
 use crate::document::Node;
 use crate::error::excerpt;
-use crate::shape::Temporal;
 
 pub(super) struct Model {
     pub(super) root: Type,
@@ -16,8 +16,8 @@ pub(super) struct Model {
 pub(super) enum Type {
     Null,
     Boolean,
-    Int(Option<Temporal>),
-    Long(Option<Temporal>),
+    Int(Option<Annotation>),
+    Long(Option<Annotation>),
     Float,
     Double,
     Bytes(Content),

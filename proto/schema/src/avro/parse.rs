@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use super::decimal::{Content, Decimal};
 use super::key::{outline_definition, used_types};
 use super::model::{Body, Definition, Field, Model, Outline, Table, Type, is_complex, split_name};
-use super::temporal;
+use super::temporal::Annotation;
 use crate::document::{self, Node, Value};
 use crate::error::excerpt;
 use crate::limits::MAX_TOTAL_BYTES;
@@ -72,8 +72,8 @@ impl<'a> Parser<'a> {
         Ok(match self.string(kind)? {
             "array" => Type::Array(Box::new(self.ty(self.required(node, "items")?, namespace)?)),
             "map" => Type::Map(Box::new(self.ty(self.required(node, "values")?, namespace)?)),
-            "int" => Type::Int(temporal::from_attributes(node, "int")),
-            "long" => Type::Long(temporal::from_attributes(node, "long")),
+            "int" => Type::Int(Annotation::from_attributes(node, "int")),
+            "long" => Type::Long(Annotation::from_attributes(node, "long")),
             "bytes" => Type::Bytes(Content::from_attributes(node)),
             name if is_complex(name) => self.define(node, name, namespace)?,
             name => self.resolve(kind, name, namespace)?,

@@ -2,6 +2,7 @@
 
 use super::decimal::Content;
 use super::model::{Body, Definition, Model, Type, is_optional};
+use super::temporal::Annotation;
 use crate::shape::{Kind, Member, Shape};
 
 pub(super) fn shape(model: &Model) -> Shape {
@@ -24,8 +25,12 @@ fn members(model: &Model, definition: &Definition) -> Vec<Member> {
 fn kind(model: &Model, ty: &Type) -> Kind {
     match ty {
         Type::Boolean => Kind::Boolean,
-        Type::Int(temporal) => temporal.map_or(Kind::Int, Kind::Temporal),
-        Type::Long(temporal) => temporal.map_or(Kind::Long, Kind::Temporal),
+        Type::Int(annotation) => {
+            annotation.and_then(Annotation::logical_type).map_or(Kind::Int, Kind::Temporal)
+        }
+        Type::Long(annotation) => {
+            annotation.and_then(Annotation::logical_type).map_or(Kind::Long, Kind::Temporal)
+        }
         Type::Float => Kind::Float,
         Type::Double => Kind::Double,
         Type::Bytes(content) => bytes(*content),

@@ -1,10 +1,10 @@
-//! The names of Avro's logical types for dates and times.
+//! The names of Avro's and Debezium's types for dates and times.
 
 use crate::document::Node;
 use crate::shape::{Temporal, Unit};
 
 /// Each logical type, after the primitive type that it annotates.
-const ALL: [(&str, &str, Temporal); 9] = [
+const LOGICAL_TYPES: [(&str, &str, Temporal); 9] = [
     ("int", "date", Temporal::Date),
     ("int", "time-millis", Temporal::Time(Unit::Millis)),
     ("long", "time-micros", Temporal::Time(Unit::Micros)),
@@ -16,12 +16,39 @@ const ALL: [(&str, &str, Temporal); 9] = [
     ("long", "local-timestamp-nanos", Temporal::LocalTimestamp(Unit::Nanos)),
 ];
 
-/// Returns the logical type of an `int` or a `long`. As the specification requires, it ignores one of the other primitive.
-pub(super) fn from_attributes(node: &Node, primitive: &str) -> Option<Temporal> {
-    let logical_type = node.get("logicalType")?.as_str()?;
-    ALL.into_iter().find(|&(base, name, _)| base == primitive && name == logical_type).map(|entry| entry.2)
+/// By default, Debezium states a unit only in `connect.name`.
+const DEBEZIUM_TYPES: [(&str, &str, Temporal); 7] = [
+    ("int", "io.debezium.time.Date", Temporal::Date),
+    ("int", "io.debezium.time.Time", Temporal::Time(Unit::Millis)),
+    ("long", "io.debezium.time.MicroTime", Temporal::Time(Unit::Micros)),
+    ("long", "io.debezium.time.NanoTime", Temporal::Time(Unit::Nanos)),
+    ("long", "io.debezium.time.Timestamp", Temporal::Timestamp(Unit::Millis)),
+    ("long", "io.debezium.time.MicroTimestamp", Temporal::Timestamp(Unit::Micros)),
+    ("long", "io.debezium.time.NanoTimestamp", Temporal::Timestamp(Unit::Nanos)),
+];
+
+/// The date or time that an `int` or a `long` stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Annotation {
+    pub(super) name: &'static str,
+    pub(super) temporal: Temporal,
+    is_logical_type: bool,
 }
 
-pub(super) fn name(temporal: Temporal) -> &'static str {
-    ALL.into_iter().find(|entry| entry.2 == temporal).map_or("", |entry| entry.1)
+impl Annotation {
+    /// Reads the annotation of a primitive type. As the specification requires, it ignores one of the other primitive.
+    pub(super) fn from_attributes(node: &Node, primitive: &str) -> Option<Self> {
+        let find = |attribute: &str, types: &[(&str, &'static str, Temporal)]| {
+            let stated = node.get(attribute)?.as_str()?;
+            let &(_, name, temporal) =
+                types.iter().find(|&&(base, name, _)| base == primitive && name == stated)?;
+            Some(Self { name, temporal, is_logical_type: attribute == "logicalType" })
+        };
+        find("logicalType", &LOGICAL_TYPES).or_else(|| find("connect.name", &DEBEZIUM_TYPES))
+    }
+
+    /// Returns the type if it is Avro's own. Avro's readers see Debezium's types as numbers.
+    pub(super) fn logical_type(self) -> Option<Temporal> {
+        self.is_logical_type.then_some(self.temporal)
+    }
 }

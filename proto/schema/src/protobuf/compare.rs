@@ -77,11 +77,7 @@ impl Comparison<'_> {
             }
             let Some(written) = written else { continue };
             self.fields(&read, &written);
-            // A renamed field may take a name that has become free. If both names remain, the fields were renumbered.
-            if read.name() != written.name()
-                && reader.get_field_by_name(written.name()).is_some()
-                && writer.get_field_by_name(read.name()).is_some()
-            {
+            if is_renumbered(reader, &read, writer, &written) {
                 let (old, new) = self.check.pick((&written, &read), (&read, &written));
                 let problem = format!(
                     "the field took the number {} of `{}`, so a reader would confuse them",
@@ -187,6 +183,27 @@ fn holds(reader: &Kind, writer: &Kind) -> bool {
                 | (Kind::Sint64, Kind::Sint32)
                 | (Kind::Bytes, Kind::String)
         )
+}
+
+/// Returns whether two fields with the same number are different fields, and not one that was renamed.
+///
+/// That is so if both names remain, or if one has moved to another number with its type. A field may be renamed so that a new
+/// one of another type can have its name.
+fn is_renumbered(
+    reader: &MessageDescriptor,
+    read: &Field,
+    writer: &MessageDescriptor,
+    written: &Field,
+) -> bool {
+    let namesake =
+        |message: &MessageDescriptor, field: &Field| message.get_field_by_name(field.name()).map(Field::Own);
+    read.name() != written.name()
+        && match (namesake(reader, written), namesake(writer, read)) {
+            (Some(_), Some(_)) => true,
+            (Some(moved), None) => describe(&moved) == describe(written),
+            (None, Some(moved)) => describe(&moved) == describe(read),
+            (None, None) => false,
+        }
 }
 
 fn describe(field: &Field) -> String {

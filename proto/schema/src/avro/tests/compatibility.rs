@@ -42,9 +42,12 @@ fn logical_type_cannot_change_what_stored_data_means() {
     let logical = |base: &str, name: &str| format!("{{'type':'{base}','logicalType':'{name}'}}");
     let millis = logical("long", "timestamp-millis");
     let micros = logical("long", "timestamp-micros");
+    let debezium = |name: &str| format!("{{'type':'long','connect.name':'io.debezium.time.{name}'}}");
     let fixed = |attributes: &str| format!("{{'type':'fixed','name':'F','size':8{attributes}}}");
     for (old, new) in [
         (millis.clone(), micros.clone()),
+        (debezium("Timestamp"), debezium("MicroTimestamp")),
+        (debezium("MicroTimestamp"), millis.clone()),
         (millis.clone(), logical("long", "local-timestamp-millis")),
         (logical("int", "date"), millis.clone()),
         (logical("int", "date"), logical("int", "time-millis")),
@@ -59,6 +62,7 @@ fn logical_type_cannot_change_what_stored_data_means() {
         }
     }
     assert_backward_and_forward("'long'", &millis, true, true);
+    assert_backward_and_forward(&debezium("Timestamp"), &millis, true, true);
     assert_backward_and_forward("'string'", &logical("string", "uuid"), true, true);
     assert_backward_and_forward(&millis, &format!("[{},{millis}]", logical("int", "date")), true, false);
     let order = |ty: &str| record("Order", &format!("{{'name':'at','type':{ty}}}"));

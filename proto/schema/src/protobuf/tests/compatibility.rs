@@ -23,6 +23,8 @@ fn changes_are_judged_in_each_direction() {
         ("optional fixed32 a = 1;", "optional sfixed32 a = 1;", [false, false]),
         ("optional string a = 1;", "optional bytes a = 1;", [true, false]),
         ("optional A a = 1; optional A b = 2;", "optional A b = 1; optional A a = 2;", [false, false]),
+        ("optional A cents = 1;", "optional A tax = 1; optional A cents = 2;", [false, false]),
+        ("optional A a = 1;", "optional A old_a = 1; optional B a = 2;", [true, true]),
         ("optional A a = 1; optional B next = 2;", "optional B a = 2;", [true, true]),
         (
             "optional N a = 1; enum N { P = 0; Q = 1; }",
