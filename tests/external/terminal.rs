@@ -1,4 +1,4 @@
-//! Tests the confirmations of `cairn topic delete` and `cairn link promote`, and the output of `cairn consume` in a real pseudo-terminal, which util-linux's `script` provides.
+//! Tests the confirmations of `cairn topic` and `cairn link promote`, and the output of `cairn consume` in a real pseudo-terminal, which util-linux's `script` provides.
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
@@ -11,7 +11,7 @@ use std::{
     io::{Read as _, Write as _},
     time::Duration,
 };
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PROMPT: &str = "[y/N] ";
@@ -69,17 +69,17 @@ async fn records_cannot_control_the_terminal() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_a_topic_in_use_needs_confirmation_in_a_terminal() -> Result<()> {
+async fn deleting_records_or_a_topic_in_use_needs_confirmation_in_a_terminal() -> Result<()> {
     let fixture = crate::fixture()?;
     let broker = block_in_place(|| fixture.small_broker().argument("--offsets-topic-partitions=1").start())?;
     let address = broker.grpc_address().to_string();
     let client = Client::connect(broker.grpc_address()).await?;
     let admin = client.admin();
     let producer = client.producer().build().await?;
-    let old_record = |topic: &'static str| Record::to(topic).value("v").timestamp_ms(1000);
-    for topic in ["idle", "written", "read", "mirrored", "forced", "piped"] {
-        admin.create_topic(NewTopic::named(topic).config("retention.ms", "-1")).await?;
-        producer.send(old_record(topic)).await?.await?;
+    admin.create_topic(NewTopic::named("idle")).await?;
+    for topic in ["written", "read", "forced", "piped"] {
+        admin.create_topic(NewTopic::named(topic)).await?;
+        producer.send(Record::to(topic).value("v").timestamp_ms(1000)).await?.await?;
     }
     let mut consumer = client.consumer().group("billing").topics(["read", "forced", "piped"]).build().await?;
     tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
@@ -95,23 +95,17 @@ async fn deleting_a_topic_in_use_needs_confirmation_in_a_terminal() -> Result<()
     }
     ensure!(delete(&address, "read", "YES\n", 0)?.contains(PROMPT));
 
-    producer.send(Record::to("written").value("v")).await?.await?;
-    let shown = delete(&address, "written", "y\n", 0)?;
-    ensure!(shown.contains("topic 'written' has received records"), "{shown}");
-
-    let mut mirror = JoinSet::new();
-    mirror.spawn(async move {
-        while producer.send(old_record("mirrored")).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    });
-    let shown = delete(&address, "mirrored", "n\n", 1)?;
-    ensure!(shown.contains("topic 'mirrored' has received records"), "{shown}");
-    mirror.shutdown().await;
+    // Each command still finds the record, so the one before it has deleted nothing.
+    for args in ["delete written", "delete-records written -p 0 --before 1", "purge written"] {
+        let shown = in_terminal(&address, &format!("topic {args}"), "n\n", 1)?;
+        ensure!(shown.contains("1 record of topic 'written'"), "{args}: {shown}");
+    }
+    ensure!(in_terminal(&address, "topic purge written", "y\n", 0)?.contains(PROMPT));
+    ensure!(!in_terminal(&address, "topic purge written", "n\n", 0)?.contains(PROMPT));
 
     let topics = admin.list_topics().await?.into_iter().filter(|topic| !topic.internal);
     let left: Vec<String> = topics.map(|topic| topic.name).collect();
-    ensure!(left == ["mirrored"], "{left:?}");
+    ensure!(left == ["written"], "{left:?}");
     Ok(())
 }
 

@@ -58,7 +58,7 @@ pub(crate) enum TopicCommand {
         /// Succeed if a topic does not exist
         #[arg(long)]
         if_exists: bool,
-        /// Do not ask for confirmation; otherwise the command asks in a terminal if a topic has active producers or consumers
+        /// Do not ask for confirmation; otherwise the command asks in a terminal if a topic has records or active consumers
         #[arg(short, long)]
         yes: bool,
         /// Count the records that would be deleted, but delete nothing
@@ -70,9 +70,8 @@ pub(crate) enum TopicCommand {
         /// Topic names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
-        /// Count the records that would be deleted, but delete nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        confirmation: ConfirmationArgs,
     },
     /// Permanently delete a partition's records before an offset
     DeleteRecords(DeleteRecordsArgs),
@@ -129,9 +128,29 @@ pub(crate) struct DeleteRecordsArgs {
     /// First offset to keep; -1 deletes all records up to the high watermark
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..))]
     before: i64,
+    #[command(flatten)]
+    confirmation: ConfirmationArgs,
+}
+
+/// The flags of a command that deletes records from a topic.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct ConfirmationArgs {
+    /// Do not ask for confirmation; otherwise the command asks in a terminal
+    #[arg(short, long)]
+    yes: bool,
     /// Count the records that would be deleted, but delete nothing
     #[arg(long)]
     dry_run: bool,
+}
+
+impl ConfirmationArgs {
+    /// Fails if a user at a terminal declines the deletions.
+    async fn confirm(self, deletions: &[Deletion]) -> Result<(), Failure> {
+        if self.yes || self.dry_run || deletions.is_empty() || !prompt::is_interactive() {
+            return Ok(());
+        }
+        deletions::confirm(deletions).await
+    }
 }
 
 /// Runs the subcommand.
@@ -170,7 +189,7 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
         TopicCommand::Delete { names, if_exists, yes, .. } => {
             Box::pin(delete(names, *if_exists, *yes, session)).await
         }
-        TopicCommand::Purge { names, dry_run } => Box::pin(purge(names, *dry_run, session)).await,
+        TopicCommand::Purge { names, confirmation } => Box::pin(purge(names, *confirmation, session)).await,
         TopicCommand::DeleteRecords(args) => Box::pin(delete_records(args, session)).await,
         TopicCommand::Reassign(args) => reassign::run(args, session).await,
         TopicCommand::ElectLeaders(args) => elect::run(args, session).await,
@@ -244,9 +263,16 @@ async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session)
     Ok(())
 }
 
-async fn purge(names: &[String], dry_run: bool, session: &Session) -> Result<(), Failure> {
-    for TopicSummary { name, partitions, .. } in checks::purge(names, session).await? {
-        let deletions = Vec::from_iter(Deletion::of_topic(&name, session).await);
+async fn purge(names: &[String], confirmation: ConfirmationArgs, session: &Session) -> Result<(), Failure> {
+    let dry_run = confirmation.dry_run;
+    let topics = checks::purge(names, session).await?;
+    let mut counted = Vec::new();
+    for topic in &topics {
+        counted.extend(Deletion::of_topic(&topic.name, session).await);
+    }
+    confirmation.confirm(&counted).await?;
+    for TopicSummary { name, partitions, .. } in topics {
+        let deletions = Vec::from_iter(counted.extract_if(.., |deletion| deletion.topic == name));
         let mut starts = Vec::new();
         for partition in (0..partitions).filter(|_| !dry_run) {
             starts.push(session.client.admin().delete_records(&name, partition, None).await?);
@@ -330,7 +356,8 @@ async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(
     let partition = args.partition;
     let before = (args.before >= 0).then_some(args.before);
     let deletions = Vec::from_iter(Deletion::of_records(name, Some(partition), before, session).await);
-    if args.dry_run {
+    args.confirmation.confirm(&deletions).await?;
+    if args.confirmation.dry_run {
         session.describe(name, Some(partition)).await?;
         let value = json!({ "topic": name, "partition": partition });
         return deletions::print(session, value, &deletions, true, String::new);

@@ -25,7 +25,8 @@ impl ConsentArgs {
         session: &Session,
     ) -> Result<Vec<Deletion>, Failure> {
         let may_prompt = !self.allow_data_loss && !self.dry_run && prompt::is_interactive();
-        let is_allowed = self.allow_data_loss || (may_prompt && Box::pin(confirm(&change, session)).await?);
+        let is_allowed =
+            self.allow_data_loss || (may_prompt && Box::pin(confirm_change(&change, session)).await?);
         let change = change.dry_run(self.dry_run).allow_data_loss(is_allowed);
         let deletions = Box::pin(session.client.admin().change_settings(change)).await?;
         Ok(deletions.into_iter().map(Deletion::from).collect())
@@ -33,19 +34,24 @@ impl ConsentArgs {
 }
 
 /// Prompts if the change would delete records, and fails unless the user agrees. Returns `false` if there was nothing to confirm.
-async fn confirm(change: &SettingsChange, session: &Session) -> Result<bool, Failure> {
+async fn confirm_change(change: &SettingsChange, session: &Session) -> Result<bool, Failure> {
     // If the dry run fails, the change itself reports the error.
     let counted = session.client.admin().change_settings(change.clone().dry_run(true)).await;
     let deletions: Vec<_> = counted.into_iter().flatten().map(Deletion::from).collect();
     if deletions.is_empty() {
         return Ok(false);
     }
+    confirm(&deletions).await.map(|()| true)
+}
+
+/// Shows the deletions, and fails unless the user agrees.
+pub(crate) async fn confirm(deletions: &[Deletion]) -> Result<(), Failure> {
     let warning = |deletion: &Deletion| {
         format!("warning: this permanently deletes {}\n", printable(&deletion.describe()))
     };
     let warnings: String = deletions.iter().map(warning).collect();
     match prompt::confirm(format!("{warnings}Continue? [y/N] ")).await {
-        true => Ok(true),
+        true => Ok(()),
         false => Err(Failure::failed("the change was not confirmed; nothing was changed")),
     }
 }

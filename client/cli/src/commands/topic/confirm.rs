@@ -1,28 +1,24 @@
-//! Asks a user at a terminal for confirmation before a command deletes a topic that is in use.
+//! Asks a user at a terminal for confirmation before a command deletes a topic that has records or consumers.
 //!
-//! Brokers do not report who is connected to a topic, so this module infers it: producers from the log, and consumers from group
-//! membership. It does not see an idle producer, or a consumer outside a group.
+//! Brokers do not report who reads a topic, so this module sees only the members of groups.
 
-use crate::support::{exit::Exit, failure::Failure, prompt, session::Session, table, values};
-use cairn_client::{Admin, GroupError, GroupMember, OffsetAt};
+use crate::support::{deletions::Deletion, failure::Failure, prompt, session::Session, table};
+use cairn_client::{Admin, GroupError, GroupMember};
 use std::time::Duration;
 
-/// A record whose timestamp is this close to the current time indicates an active producer.
-const RECENT_MS: u64 = 60_000;
-/// How long to watch the end offsets. This finds producers that set other timestamps, such as a mirror that is catching up.
-const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// The time limit for each check. A check that does not finish leads to a prompt.
+/// The time limit for finding the consumers. A search that does not finish leads to a prompt.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Succeeds if none of the topics is in use, or if the user confirms.
+/// Succeeds if all the topics are empty and unread, or if the user confirms.
 pub(crate) async fn deletion(names: &[String], session: &Session) -> Result<(), Failure> {
-    let admin = session.client.admin();
-    let producers = names.iter().map(|name| with_timeout(has_producers(name, session)));
-    let (producers, groups) =
-        tokio::join!(futures_util::future::join_all(producers), with_timeout(active_groups(&admin)));
+    let groups = tokio::time::timeout(CHECK_TIMEOUT, active_groups(&session.client.admin()))
+        .await
+        .unwrap_or_else(|_| Err(Failure::failed(format!("no response within {CHECK_TIMEOUT:?}"))));
     let mut warnings = Vec::new();
-    for (name, producers) in names.iter().zip(producers) {
-        warnings.extend(warnings_for(name, &producers, &groups));
+    for name in names {
+        let deletion = Deletion::of_topic(name, session).await;
+        warnings.extend(deletion.map(|deletion| format!("this permanently deletes {}", deletion.describe())));
+        warnings.extend(consumer_warnings(name, &groups));
     }
     if warnings.is_empty() {
         return Ok(());
@@ -37,22 +33,11 @@ pub(crate) async fn deletion(names: &[String], session: &Session) -> Result<(), 
     }
 }
 
-fn warnings_for(
-    topic: &str,
-    producers: &Result<bool, Failure>,
-    groups: &Result<Vec<(String, Vec<GroupMember>)>, Failure>,
-) -> Vec<String> {
-    let unknown = |users: &str, failure: &Failure| {
-        format!("cannot check whether topic '{topic}' has {users}: {}", failure.message)
+fn consumer_warnings(topic: &str, groups: &Result<Vec<(String, Vec<GroupMember>)>, Failure>) -> Vec<String> {
+    let unknown = |failure: &Failure| {
+        format!("cannot check whether topic '{topic}' has consumers: {}", failure.message)
     };
-    let mut warnings = match producers {
-        Ok(true) => vec![format!("topic '{topic}' has received records in the last minute")],
-        Ok(false) => Vec::new(),
-        // The deletion reports a missing topic.
-        Err(failure) if failure.exit == Exit::NotFound => return Vec::new(),
-        Err(failure) => vec![unknown("producers", failure)],
-    };
-    warnings.extend(groups.as_ref().err().map(|failure| unknown("consumers", failure)));
+    let mut warnings = Vec::from_iter(groups.as_ref().err().map(unknown));
     for (group, members) in groups.iter().flatten() {
         let readers = members.iter().filter(|member| {
             member
@@ -68,25 +53,6 @@ fn warnings_for(
         }
     }
     warnings
-}
-
-async fn with_timeout<T>(check: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let result = tokio::time::timeout(CHECK_TIMEOUT, check).await;
-    result.unwrap_or_else(|_| Err(Failure::failed(format!("no response within {CHECK_TIMEOUT:?}"))))
-}
-
-async fn has_producers(topic: &str, session: &Session) -> Result<bool, Failure> {
-    let partitions: Vec<u32> = (0..session.describe(topic, None).await?.summary.partitions).collect();
-    let admin = session.client.admin();
-    let newest = admin.list_offsets(topic, &partitions, OffsetAt::MaxTimestamp).await?;
-    let now_ms = values::now_ms();
-    if newest.iter().filter_map(|entry| entry.timestamp_ms).any(|ms| ms.abs_diff(now_ms) <= RECENT_MS) {
-        return Ok(true);
-    }
-    let before = admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
-    tokio::time::sleep(WATCH_INTERVAL).await;
-    let after = admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
-    Ok(before.iter().zip(&after).any(|(before, after)| before.offset != after.offset))
 }
 
 /// Returns the name and the members of each consumer group or queue that has some.
@@ -114,14 +80,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_check_causes_a_warning_unless_the_topic_is_missing() {
-        let timed_out = || Failure::failed("no response");
-        let warnings = warnings_for("t", &Err(timed_out()), &Err(timed_out()));
-        let expected = ["producers", "consumers"]
-            .map(|users| format!("cannot check whether topic 't' has {users}: no response"));
-        assert_eq!(warnings, expected);
-        assert!(
-            warnings_for("t", &Err(Failure::new(Exit::NotFound, "missing")), &Err(timed_out())).is_empty()
-        );
+    fn failed_search_for_consumers_causes_a_warning() {
+        let warnings = consumer_warnings("t", &Err(Failure::failed("no response")));
+        assert_eq!(warnings, ["cannot check whether topic 't' has consumers: no response"]);
     }
 }
