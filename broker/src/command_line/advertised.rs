@@ -34,9 +34,12 @@ pub(super) struct Advertised {
 /// The response: the banner, or why the broker did not start.
 type Response = Result<String, String>;
 
+/// Names the socket after the data directory. Its variable comes first, because `docker exec` has the container's variables,
+/// but not the broker's flags.
 fn socket_address(data_directory: &Path) -> io::Result<net::SocketAddr> {
+    let variable = std::env::var_os("CAIRN_DATA_DIR").filter(|value| !value.is_empty());
     let mut hasher = DefaultHasher::new();
-    std::path::absolute(data_directory)?.hash(&mut hasher);
+    std::path::absolute(variable.as_ref().map_or(data_directory, Path::new))?.hash(&mut hasher);
     net::SocketAddr::from_abstract_name(format!("cairn-broker-{:016x}", hasher.finish()))
 }
 
