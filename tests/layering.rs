@@ -85,7 +85,7 @@ const CRATES: &[Layers] = &[
         layers: &[
             &["accept"],
             &["socket"],
-            &["diagnostics", "fixture", "forwarders"],
+            &["diagnostics", "fixture"],
             &["broker"],
             &["tasks", "tiering"],
             &["admin", "schemas"],

@@ -23,9 +23,7 @@ pub(super) fn violations(source: &Source) -> Vec<String> {
     let tokens = tokens(&source.text);
     let is_simulated = SIMULATED.iter().any(|start| file.starts_with(start)) && !file.contains("tests");
     let problem = |index: usize| match &tokens[index..] {
-        ["impl", "Broker", "{", ..] if !["broker.rs", "forwarders.rs"].contains(&file) => {
-            Some("add the method to a part")
-        }
+        ["impl", "Broker", "{", ..] if file != "broker.rs" => Some("add the method to a part"),
         ["tokio", "::", "time", ..]
         | ["spawn_blocking" | "JoinSet" | "new_v4", ..]
         | ["crate", "::", "with_timeout", ..]

@@ -6,13 +6,7 @@ use super::{
     tokens::{is_word_character, tokens},
 };
 
-/// Programs written against a release, which never change.
-const EXEMPT: &str = "tests/released/";
-
 pub(super) fn violations(source: &Source) -> Vec<String> {
-    if source.path.starts_with(EXEMPT) {
-        return Vec::new();
-    }
     let tokens = tokens(&source.text);
     let violation = |index: usize| {
         let advice = match &tokens[index..] {
@@ -176,11 +170,4 @@ fn named_tuples_extractors_and_closures_are_allowed() {
     ] {
         assert_eq!(planted("tests/a.rs", code), [""; 0], "{code}");
     }
-}
-
-#[test]
-fn released_programs_are_exempt() {
-    let code = "fn f((a, b): Pair) { let (c, d) = (a, b); }";
-    assert_eq!(planted("tests/system/a.rs", code).len(), 2);
-    assert_eq!(planted("tests/released/a.rs", code), [""; 0]);
 }

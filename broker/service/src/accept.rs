@@ -191,7 +191,6 @@ fn is_same_host(peer: IpAddr, own: IpAddr) -> bool {
 }
 
 /// Accepts from all of `listeners`. Each has its own connection limit. An excess connection receives one of the two rejections.
-#[doc(hidden)]
 pub fn accept_clients(
     listeners: Vec<BoundListener>,
     limits: &ConnectionLimits,

@@ -173,7 +173,7 @@ impl Admission {
         &self.limits
     }
 
-    #[doc(hidden)]
+    /// The broker's authentication, authorization and quotas.
     pub fn security(&self) -> &Security {
         &self.security
     }
@@ -193,7 +193,6 @@ impl Admission {
     }
 
     /// Fails unless the caller may perform `operation` on all of these topics.
-    #[doc(hidden)]
     pub fn admit_topics<'a>(
         &self,
         context: &Context,
@@ -286,19 +285,17 @@ impl Admission {
     }
 
     /// Whether callers wait for the pool that `permit` is from. A pool's first waiter takes all of its free bytes.
-    #[doc(hidden)]
     pub fn is_contended(&self, permit: &MemoryPermit) -> bool {
         Arc::weak_count(&self.memory_waiters) > 0 && permit.global.semaphore().available_permits() == 0
     }
 
-    #[doc(hidden)]
+    /// The memory budget of responses.
     pub fn response_memory(&self) -> &Arc<ResponseMemory> {
         &self.response_memory
     }
 
     /// Returns a new size for a socket's receive buffer, if it needs one. `current` is the previous result. The kernel fills the
     /// buffers of connections that wait for memory, and a container's limit counts them.
-    #[doc(hidden)]
     pub fn resize_socket_buffer(&self, current: Option<u32>) -> Option<u32> {
         let (min, max) = SOCKET_BUFFER_BYTES.into_inner();
         let share =

@@ -41,7 +41,9 @@ tokio::task_local! {
 /// The client that made a call.
 #[derive(Clone, Debug)]
 pub struct Caller {
+    /// The context of the call.
     pub context: Context,
+    /// The log that records the call's changes.
     pub audit_log: AuditLog,
 }
 

@@ -19,18 +19,22 @@ use tokio::sync::watch;
 pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
 
 /// The broker's tier. It is set once, before the listeners serve, and stays empty without `remote-store`.
-#[doc(hidden)]
 pub type TierSlot = Arc<OnceLock<Tier>>;
 
 /// Each part has a clone.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Base {
+    /// This broker's id.
     pub id: BrokerId,
+    /// The source of monotonic and wall-clock time.
     pub clock: SharedClock,
+    /// Admission control and its limits.
     pub admission: Admission,
+    /// The metadata images that this broker has applied.
     pub images: AppliedImages,
+    /// The source of timers, threads and random ids.
     pub host: Arc<dyn Host>,
+    /// The bug that a test has planted, if any.
     pub planted: Planted,
 }
 

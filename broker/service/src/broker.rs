@@ -36,7 +36,7 @@ part! {
     pub struct Broker(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Broker`] share.
 pub struct Fields {
     base: Base,
     partitions: Partitions,
@@ -113,7 +113,6 @@ impl Broker {
     }
 
     /// Starts the loops of a broker that is about to serve clients. They run until `stop` is cancelled.
-    #[doc(hidden)]
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>, heartbeats: Heartbeats, stop: &CancellationToken) {
         let reports = &self.reports;
         let replicas = reports.replicas.clone();
@@ -129,7 +128,6 @@ impl Broker {
 
     /// Creates the tier. Call it once, before the listeners serve, and spawn [`Tier::tasks`] on `runtime`. `url` is
     /// shown to operators, so it must not contain credentials.
-    #[doc(hidden)]
     pub fn start_tier(
         &self,
         store: Arc<dyn Store>,
@@ -219,65 +217,58 @@ impl Broker {
         self.admin.metadata.level_limit()
     }
 
-    #[doc(hidden)]
+    /// The broker's authentication, authorization and quotas.
     pub fn security(&self) -> &Security {
         self.base.security()
     }
 
-    #[doc(hidden)]
+    /// Chooses the routes of calls to other brokers.
     pub fn router(&self) -> &PeerRouter {
         &self.router
     }
 
-    #[doc(hidden)]
+    /// The partition balancer.
     pub fn balancer(&self) -> &Arc<Balancer> {
         &self.admin.balancer
     }
 
-    #[doc(hidden)]
+    /// The recorder of spans, if tracing is on.
     pub fn tracer(&self) -> Option<&Tracer> {
         self.partitions.tracer.as_ref()
     }
 
     /// The tier, if this broker has a store.
-    #[doc(hidden)]
     pub fn tier(&self) -> Option<&Tier> {
         self.admin.tier.get()
     }
 
     /// The id of the cluster that this broker has joined.
-    #[doc(hidden)]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.base.newest_image().cluster
     }
 
     /// The cluster's feature level.
-    #[doc(hidden)]
     pub fn feature_level(&self) -> FeatureLevel {
         self.base.feature_level()
     }
 
     /// Whether this broker has no contact with the quorum. Sends no request.
-    #[doc(hidden)]
     pub fn is_metadata_stale(&self) -> bool {
         self.base.is_metadata_stale()
     }
 
     /// Whether a call that has looked for a leader since `started` should fail now. Without the quorum, this broker cannot learn
     /// of another leader.
-    #[doc(hidden)]
     pub fn is_retry_futile(&self, started: Monotonic) -> bool {
         self.clock().now().since(started) >= QUORUM_WAIT && self.admin.metadata.has_lost_quorum()
     }
 
     /// Returns the caller's view of the image that this broker has applied.
-    #[doc(hidden)]
     pub fn view<'a>(&'a self, context: &'a Context) -> Result<ClusterView<'a>, AdmissionError> {
         self.base.view(context)
     }
 
     /// Checks an operation on a topic that the caller names by id.
-    #[doc(hidden)]
     pub fn authorize_topic(
         &self,
         context: &Context,

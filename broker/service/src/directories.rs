@@ -30,7 +30,6 @@ impl fmt::Debug for DirectoryInfo {
 
 impl DirectoryInfo {
     /// Space left on its file system, if that responds.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.path).ok()
     }
@@ -46,7 +45,7 @@ impl DirectoryInfo {
         })
     }
 
-    #[doc(hidden)]
+    /// Returns the size of the directory's file system, or `None` if it cannot be read.
     pub fn total_bytes(&self) -> Option<u64> {
         self.disk.total_bytes(&self.path).ok()
     }
@@ -75,13 +74,12 @@ pub struct DirectoryUsage {
 }
 
 impl Directories {
-    #[doc(hidden)]
+    /// Returns every data directory, starting with the first.
     pub fn all(&self) -> impl Iterator<Item = &DirectoryInfo> {
         std::iter::once(&self.first).chain(&self.extra)
     }
 
     /// Queries the file systems, and visits every log.
-    #[doc(hidden)]
     pub fn usage(&self, replicas: &Replicas) -> Vec<DirectoryUsage> {
         let directories = self.all().zip(replicas.directories());
         directories

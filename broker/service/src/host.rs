@@ -11,7 +11,6 @@ pub(crate) const QUORUM_WAIT: Duration = Duration::from_secs(3);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Timers, metadata, threads and tasks.
-#[doc(hidden)]
 pub trait Host: cairn_tier::Host {
     /// Whether this broker has recently heard from the quorum's leader.
     fn has_quorum_contact(&self) -> bool;

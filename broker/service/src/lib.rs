@@ -21,23 +21,18 @@
 //! TLS may hold decrypted bytes while the socket is silent, and needs a flush after a write.
 
 pub mod accept;
-#[doc(hidden)]
 pub mod admin;
-#[doc(hidden)]
 pub mod admin_threads;
 mod admission;
-#[doc(hidden)]
 pub mod audit;
 mod balancer;
 mod base;
 mod broker;
 pub mod connection_memory;
-#[doc(hidden)]
 pub mod diagnostics;
 mod directories;
 #[cfg(test)]
 mod fixture;
-mod forwarders;
 mod groups;
 mod host;
 mod image_cache;
@@ -46,15 +41,11 @@ mod offsets_topic;
 mod part;
 mod partitions;
 mod planted;
-#[doc(hidden)]
 pub mod queues;
-#[doc(hidden)]
 pub mod re2;
-#[doc(hidden)]
 pub mod response_memory;
 mod routing;
 mod schemas;
-#[doc(hidden)]
 pub mod security;
 pub mod socket;
 mod status;

@@ -3,7 +3,6 @@
 
 /// A deliberate bug. Only a build with the feature `planted-bugs` can enable one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum ServiceBug {
     /// `Partitions` returns the latest offset without proving that the broker still leads.
     LookupWithoutProof,
@@ -39,7 +38,6 @@ pub enum ServiceBug {
 
 /// The planted bug that a broker has enabled, if any.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct Planted {
     #[cfg(feature = "planted-bugs")]
     bug: Option<ServiceBug>,

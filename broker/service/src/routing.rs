@@ -27,7 +27,6 @@ const AVOID_FOR: Duration = Duration::from_secs(10);
 
 /// The route of one call.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct PeerRoute {
     /// The broker that serves the call.
     pub target: BrokerId,
@@ -49,11 +48,10 @@ impl PeerRoute {
 
 part! {
     /// Routes the calls of one broker. Cheap to clone.
-    #[doc(hidden)]
     pub struct PeerRouter(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`PeerRouter`] share.
 pub struct Fields {
     id: BrokerId,
     clock: SharedClock,

@@ -35,11 +35,9 @@ pub struct BoundListener {
 }
 
 /// An accepted connection, in plain text or with TLS.
-#[doc(hidden)]
 pub type Socket<S> = Either<S, Box<TlsStream<S>>>;
 
 /// A byte stream that a handshake can run on.
-#[doc(hidden)]
 pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Transport for S {}
@@ -61,7 +59,6 @@ async fn handshake<S: Transport>(
 }
 
 /// Runs the TLS handshake if the client's listener has one, and records the principal of the client's certificate.
-#[doc(hidden)]
 pub async fn accept_tls<S: Transport>(
     stream: S,
     client: &Client,
@@ -84,7 +81,6 @@ pub async fn accept_tls<S: Transport>(
 }
 
 /// Applies the connection quotas, runs the handshake, and logs the client in if it needs no credentials.
-#[doc(hidden)]
 pub async fn accept_client<S: Transport>(
     stream: S,
     client: &Client,
@@ -107,7 +103,6 @@ pub async fn accept_client<S: Transport>(
 }
 
 /// Accepts another broker's connection as `internal-tls` demands. `wrap` receives the socket before any byte is read.
-#[doc(hidden)]
 pub async fn accept_broker<S: Transport>(
     stream: TcpStream,
     wrap: impl FnOnce(TcpStream) -> S,
@@ -135,7 +130,6 @@ pub async fn accept_broker<S: Transport>(
 }
 
 /// Polls until a read may return without waiting. TLS can hold decrypted bytes while the socket is silent.
-#[doc(hidden)]
 pub fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     match socket {
         Either::Left(stream) => stream.poll_read_ready(context),
@@ -147,7 +141,6 @@ pub fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_>) -> P
 }
 
 /// Sets the kernel's memory for received bytes. The kernel no longer adapts it afterwards.
-#[doc(hidden)]
 pub fn set_receive_buffer(socket: &Socket<TcpStream>, bytes: u32) -> io::Result<()> {
     let stream = match socket {
         Either::Left(stream) => stream,
@@ -158,7 +151,6 @@ pub fn set_receive_buffer(socket: &Socket<TcpStream>, bytes: u32) -> io::Result<
 }
 
 /// A socket whose first read or write runs the handshake, for HTTP servers that expect a ready connection.
-#[doc(hidden)]
 pub struct LazySocket<S> {
     opening: Option<BoxFuture<'static, io::Result<Socket<S>>>>,
     open: Option<Socket<S>>,

@@ -15,18 +15,19 @@ use std::{ops::Bound, sync::Arc};
 
 /// Why a caller gets no topic.
 #[derive(Clone, Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum TopicAccessError {
+    /// The topic does not exist.
     #[error("there is no such topic: refresh the metadata")]
     Unknown,
+    /// The caller lacks the permission.
     #[error(transparent)]
     Denied(#[from] Box<Denial>),
 }
 
 /// One metadata image, with one caller's permissions.
-#[doc(hidden)]
 pub struct ClusterView<'a> {
     pub(crate) image: Arc<ClusterState>,
+    /// The caller's permissions.
     pub permissions: Permissions<'a>,
     /// The name of the listener that the caller uses.
     pub listener: &'a str,
@@ -124,22 +125,27 @@ impl ClusterView<'_> {
         self.image.names.contains_key(cairn_proto::schemas::TOPIC)
     }
 
+    /// Returns a registered broker, fenced or not.
     pub fn broker(&self, id: BrokerId) -> Option<&BrokerRecord> {
         self.image.broker(id)
     }
 
+    /// Returns all registered brokers, including the fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = (&BrokerId, &BrokerRecord)> {
         self.image.brokers.iter()
     }
 
+    /// Returns the cluster id, which is empty until the cluster has formed.
     pub fn cluster_id(&self) -> String {
         self.image.cluster.map(|cluster| cluster.to_string()).unwrap_or_default()
     }
 
+    /// The metadata index of the view.
     pub fn index(&self) -> MetadataIndex {
         self.image.index
     }
 
+    /// The cluster's feature level.
     pub fn feature_level(&self) -> FeatureLevel {
         self.image.feature_level
     }

@@ -2,7 +2,6 @@
 //! state. Clones share unchanged data.
 
 pub(crate) mod feature_level;
-mod released;
 
 use super::reported_defaults::ReportedDefaults;
 use crate::{

@@ -23,6 +23,7 @@ const MOVES_NAMED_MAX: usize = 1000;
 pub struct BalancerStatus {
     /// Holds the settings and the rebalance in progress.
     pub image: Arc<ClusterState>,
+    /// The progress of the moves, and the result of the last measurement.
     pub progress: BalancerProgress,
     /// Why no move may start.
     pub paused: Option<String>,
@@ -31,12 +32,14 @@ pub struct BalancerStatus {
 /// A plan, and the topic and partition of each of its first moves.
 #[derive(Debug)]
 pub struct NamedPlan {
+    /// The planned moves.
     pub plan: Plan,
+    /// The topic name and partition of each of the plan's first moves.
     pub names: Vec<(String, PartitionIndex)>,
 }
 
 impl Admin {
-    #[doc(hidden)]
+    /// Returns the balancer's settings and progress.
     pub async fn describe_balancer(&self, context: &Context) -> Result<BalancerStatus, AdmissionError> {
         self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         // The image comes first, so that a finished rebalance is reported with its final counts.
@@ -55,7 +58,6 @@ impl Admin {
     }
 
     /// Measures the cluster and plans a rebalance. The inner error says why no plan can be made.
-    #[doc(hidden)]
     pub async fn plan_rebalance(
         &self,
         context: &Context,
@@ -80,7 +82,7 @@ impl Admin {
         planned.await.or(Err(AdmissionError::ShuttingDown))
     }
 
-    #[doc(hidden)]
+    /// Changes the balancer's settings.
     pub async fn alter_balancer(
         &self,
         context: &Context,
@@ -96,7 +98,6 @@ impl Admin {
     }
 
     /// Starts a rebalance, or cancels the one in progress.
-    #[doc(hidden)]
     pub async fn rebalance(&self, context: &Context, cancel: bool) -> Result<MetadataIndex, TopicError> {
         let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         let (command, operation) = match cancel {
@@ -107,7 +108,6 @@ impl Admin {
     }
 
     /// Removes a drained broker that is not a voter. Below the balancer's feature level, the broker must be stopped first.
-    #[doc(hidden)]
     pub async fn decommission_broker(
         &self,
         context: &Context,

@@ -77,7 +77,6 @@ impl Admin {
     }
 
     /// Counts in the partitions that this broker leads.
-    #[doc(hidden)]
     pub async fn serve_deletion_counts(&self, request: DeletionQueries) -> DeletionCounts {
         let queries: Vec<Option<Query>> = request.queries.iter().map(decode).collect();
         let now_ms = self.base.clock.wall_ms();

@@ -80,7 +80,6 @@ impl Admin {
     }
 
     /// Returns the own settings of each group whose settings the caller may describe, and whether other groups have any.
-    #[doc(hidden)]
     pub fn list_group_configs(
         &self,
         context: &Context,

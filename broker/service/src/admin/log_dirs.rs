@@ -10,7 +10,6 @@ use std::{path::Path, sync::Arc};
 
 /// Why a replica is not in the requested directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum LogDirError {
     /// The path is not one of this broker's data directories.
     UnknownDirectory,
@@ -27,7 +26,6 @@ pub enum LogDirError {
 impl Admin {
     /// Checks that each replica, given by topic and partition, is in the directory at its path. Returns the results in
     /// request order.
-    #[doc(hidden)]
     pub async fn check_log_dirs(
         &self,
         context: &Context,

@@ -11,7 +11,6 @@ mod group_configs;
 mod kafka_broker_configs;
 pub(super) mod links;
 pub(super) mod log_dirs;
-#[doc(hidden)]
 pub mod mutation_quota;
 pub(super) mod partitions;
 mod private_texts;
@@ -21,7 +20,6 @@ pub mod security;
 mod throttles;
 pub(super) mod topic_defaults;
 pub(super) mod topics;
-#[doc(hidden)]
 pub mod validation;
 mod writers;
 
@@ -45,7 +43,7 @@ part! {
     pub struct Admin(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Admin`] share.
 pub struct Fields {
     pub(crate) base: Base,
     pub(crate) topics: Topics,

@@ -12,7 +12,6 @@ use std::collections::HashMap;
 
 impl Admin {
     /// Encrypts each text. Returns `None` if every client may read every topic, or if the feature level has no secret.
-    #[doc(hidden)]
     pub async fn encrypt_texts(
         &self,
         context: &Context,
@@ -40,7 +39,6 @@ impl Admin {
     }
 
     /// Decrypts the texts whose topics the caller may read, and returns them by index.
-    #[doc(hidden)]
     pub fn decrypt_texts(
         &self,
         context: &Context,

@@ -30,10 +30,13 @@ pub type Notes = Vec<String>;
 /// Why users, ACLs or quotas were not listed or changed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SecurityError {
+    /// The change was denied or could not be committed.
     #[error(transparent)]
     Failed(#[from] TopicError),
+    /// The change needs ACLs to be on.
     #[error("ACLs are off: turn them on with `cairn acl mode audit`, which denies nothing yet")]
     AclsOff,
+    /// The request is invalid, for the given reason.
     #[error("{0}")]
     Invalid(String),
 }
@@ -52,7 +55,6 @@ impl From<cairn_access::UnknownName> for SecurityError {
 
 impl Admin {
     /// Returns the users and ACLs with `Describe`, and the quotas with `DescribeConfigs`.
-    #[doc(hidden)]
     pub fn describe_security(
         &self,
         context: &Context,
@@ -63,7 +65,6 @@ impl Admin {
     }
 
     /// Creates a user, or replaces the password of an existing one. A different password ends the user's sessions.
-    #[doc(hidden)]
     pub async fn set_password(
         &self,
         context: &Context,
@@ -87,7 +88,6 @@ impl Admin {
     }
 
     /// Deletes a user, which ends its sessions.
-    #[doc(hidden)]
     pub async fn delete_user(
         &self,
         context: &Context,
@@ -101,7 +101,6 @@ impl Admin {
     }
 
     /// Deletes the ACLs that each filter selects, and returns them by filter.
-    #[doc(hidden)]
     pub async fn delete_acls(
         &self,
         context: &Context,
@@ -131,7 +130,6 @@ impl Admin {
     }
 
     /// Makes a change of users, ACLs or quotas.
-    #[doc(hidden)]
     pub async fn alter_security(
         &self,
         context: &Context,

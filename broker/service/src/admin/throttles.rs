@@ -18,7 +18,6 @@ type BrokerRates = (BrokerId, Option<u64>, Option<u64>);
 
 impl Admin {
     /// Returns the rates in force on each broker.
-    #[doc(hidden)]
     pub fn throttle_rates(&self, context: &Context) -> Result<Vec<BrokerRates>, AdmissionError> {
         let image = self.base.image_for(context, Operation::DescribeConfigs)?;
         let rates = |&id: &BrokerId| {

@@ -35,14 +35,22 @@ pub struct Validation {
 
 /// A change to validate. It has no `Debug` output, because it may hold a password.
 pub enum ProposedChange {
+    /// The creation of a topic.
     CreateTopic(NewTopic),
+    /// A change of a topic.
     AlterTopic(TopicChange),
+    /// The deletion of the named topic.
     DeleteTopic(String),
+    /// A new user, or a user's new password.
     SetPassword {
+        /// The user's name.
         name: String,
+        /// The new password.
         password: String,
+        /// Whether the change creates the user.
         is_new: bool,
     },
+    /// The deletion of the named user.
     DeleteUser(String),
     /// A change of ACLs or quotas.
     Security(SecurityChange),
@@ -63,7 +71,6 @@ impl ProposedChange {
 
 impl Admin {
     /// Validates the changes. Fails without a quorum, because this broker's metadata may then be stale.
-    #[doc(hidden)]
     pub async fn validate_changes(
         &self,
         context: &Context,

@@ -7,7 +7,6 @@ use cairn_proto::v1::CompareWritersRequest;
 
 impl Admin {
     /// Returns the topics on which the caller has the permission that it names, and a writer of the request's topic may lack it.
-    #[doc(hidden)]
     pub fn compare_writers(
         &self,
         context: &Context,

@@ -28,7 +28,6 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The balancer loop, and its state that requests read.
-#[doc(hidden)]
 pub struct Balancer {
     id: BrokerId,
     metadata: Handle,

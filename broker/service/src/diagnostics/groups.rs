@@ -108,6 +108,7 @@ pub struct GroupActivity {
     members_max: usize,
     /// The samples that found a new generation, except those in which the group reached a new size.
     pub rebalances: VecDeque<Monotonic>,
+    /// The progress of the group's committed offset in each partition.
     pub offsets: HashMap<TopicPartition, Progress>,
     presence: Presence,
 }

@@ -14,10 +14,15 @@ const LONG_INTERVAL: Duration = Duration::from_secs(300);
 /// Counters, either since startup or for one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
+    /// The number of produced records.
     pub records: u64,
+    /// The number of syncs.
     pub syncs: u64,
+    /// The total duration of those syncs.
     pub sync_time: Duration,
+    /// The number of produce requests.
     pub produces: u64,
+    /// The total duration of those requests.
     pub produce_time: Duration,
 }
 
@@ -30,6 +35,7 @@ impl From<Totals> for Counters {
 /// Values at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gauges {
+    /// The free space of the data directory.
     pub free_bytes: u64,
     /// The unread records of the groups that this broker coordinates.
     pub lag: u64,
@@ -38,10 +44,13 @@ pub struct Gauges {
 /// The activity during one interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
+    /// When the interval ended.
     pub end: Monotonic,
+    /// The interval's length.
     pub interval: Duration,
     /// The values at `end`.
     pub gauges: Gauges,
+    /// The counts within the interval.
     pub counters: Counters,
 }
 

@@ -82,49 +82,73 @@ struct State {
 /// The state of the data directory.
 #[derive(Debug)]
 pub struct DiskState {
+    /// The directory.
     pub path: PathBuf,
+    /// The free space of its file system.
     pub free_bytes: u64,
+    /// Whether the disk is full.
     pub is_full: bool,
+    /// The status of the broker's replicas.
     pub status: ReplicasStatus,
+    /// How often corruption was found.
     pub corruptions_found: u64,
+    /// When corruption was last found.
     pub last_corruption: Monotonic,
 }
 
 /// A broker's report about itself.
 #[derive(Debug)]
 pub struct SelfReport {
+    /// The time of the report.
     pub now: Monotonic,
+    /// The same moment by the broker's wall clock.
     pub wall_ms: i64,
     /// The same moment by the machine's clock, which timestamps events.
     pub machine_ms: i64,
+    /// The time since startup.
     pub uptime: Duration,
+    /// The broker's metadata image.
     pub image: Arc<ClusterState>,
+    /// The effective configuration.
     pub settings: Vec<BrokerSetting>,
     /// `None` if reading it timed out.
     pub disk: Option<DiskState>,
+    /// How long the current sync has taken, if one is in flight.
     pub sync_in_flight: Option<Duration>,
+    /// The samples of the recent past.
     pub recent_history: Vec<Sample>,
+    /// Coarser samples that reach further back.
     pub long_history: Vec<Sample>,
     /// Client traffic since startup.
     pub topic_traffic: BTreeMap<TopicId, Traffic>,
     /// The period that `partition_traffic` covers.
     pub traffic_window: Duration,
+    /// What clients produced to each partition within `traffic_window`.
     pub partition_traffic: Vec<(TopicPartition, Produced)>,
+    /// The groups that this broker coordinates.
     pub groups: Vec<(GroupStats, GroupActivity)>,
 }
 
 /// What clients experience, as this broker observes it.
 #[derive(Debug)]
 pub struct HealthReport {
+    /// The broker's metadata image.
     pub image: Arc<ClusterState>,
+    /// Which partitions cannot be written or read.
     pub availability: Availability,
+    /// The data directories that are missing.
     pub missing_directories: Vec<PathBuf>,
+    /// The recent problems of clients.
     pub clients: Vec<(String, ClientProblem, Occurrences)>,
+    /// The presence of each group's members.
     pub groups: Vec<(String, Presence)>,
+    /// The reports of queues.
     pub queues: Vec<QueueReport>,
+    /// The state of the remote store.
     pub store: StoreReport,
     /// By the name of each tiered topic.
     pub local_retention: HashMap<String, LocalRetention>,
+    /// The schema registry's problem, if it has one.
     pub schema_registry: Option<cairn_proto::v1::RegistryProblem>,
 }
 

@@ -20,6 +20,7 @@ pub struct TopicPlacement {
 }
 
 impl TopicPlacement {
+    /// Counts a topic's partitions in this image.
     pub fn of(topic: &Topic, image: &ClusterState, own_id: BrokerId) -> Self {
         let mut counts = Self::default();
         for record in &topic.partitions {
@@ -38,9 +39,11 @@ impl TopicPlacement {
 /// What a partition lacks.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
+    /// The partition's leader, if it has one.
     pub leader: Option<BrokerId>,
     /// Brokers whose replica is out of sync or corrupt, ascending. Excludes replicas that a reassignment is adding.
     pub missing: Vec<BrokerId>,
+    /// Whether the ISR is smaller than `min.insync.replicas`.
     pub under_min_isr: bool,
 }
 

@@ -10,16 +10,23 @@ use std::{collections::HashMap, ops::Bound, time::Duration};
 /// One broker's share of a topic.
 #[derive(Debug, Default)]
 pub struct TopicShare {
+    /// The topic's name.
     pub name: String,
     /// `None` unless the caller may describe the topic's settings.
     pub config: Option<TopicConfig>,
+    /// The number of replicas on the broker.
     pub replicas: u32,
+    /// The number of partitions that the broker leads.
     pub leaders: u32,
+    /// The number of the broker's replicas that are out of sync.
     pub out_of_sync: u32,
     /// Whether the fields below are complete. A broker can measure only its own open replicas.
     pub is_measured: bool,
+    /// The size of the broker's replicas.
     pub replica_bytes: u64,
+    /// The size of the replicas that the broker leads.
     pub leader_bytes: u64,
+    /// What clients produced to the topic on this broker.
     pub produced: Produced,
 }
 

@@ -14,7 +14,9 @@ pub(super) const MARKS_MAX: usize = 3;
 /// What clients produced to one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Produced {
+    /// The number of records.
     pub records: u64,
+    /// Their size.
     pub bytes: u64,
 }
 

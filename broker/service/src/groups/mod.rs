@@ -55,7 +55,7 @@ part! {
     pub struct Groups(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Groups`] share.
 pub struct Fields {
     pub(crate) coordinator: Coordinator,
     base: Base,
@@ -65,7 +65,7 @@ pub struct Fields {
 }
 
 impl Groups {
-    #[doc(hidden)]
+    /// Creates the part for this broker's group coordinator.
     pub fn new(topics: Topics, coordinator: Coordinator) -> Self {
         let base = topics.base.clone();
         Self::from(Fields {

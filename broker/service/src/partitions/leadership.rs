@@ -72,13 +72,11 @@ impl Partitions {
     }
 
     /// Whether this broker is cut off from the cluster, so that clients should get their metadata from another one.
-    #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
         self.replicas.is_broker_cut_off()
     }
 
     /// Follows the images that this broker applies.
-    #[doc(hidden)]
     pub fn images(&self) -> AppliedImages {
         self.base.images.clone()
     }

@@ -18,7 +18,7 @@ part! {
     pub struct Partitions(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Partitions`] share.
 pub struct Fields {
     pub(crate) base: Base,
     pub(crate) replicas: Replicas,
@@ -31,7 +31,7 @@ pub struct Fields {
 }
 
 impl Partitions {
-    #[doc(hidden)]
+    /// Creates the part for the replicas of `topics`.
     pub fn new(topics: Topics, metrics: Metrics, tracer: Option<Tracer>) -> Self {
         let Topics { base, replicas, maintenance, tier } = topics.clone();
         let producers = Mutex::new(ProducerCharges::new(&base.admission.budgets().producers));

@@ -15,7 +15,6 @@ mod driver;
 mod durable;
 mod error;
 mod groups;
-#[doc(hidden)]
 pub mod member_sessions;
 mod observation;
 mod open;
@@ -56,7 +55,7 @@ part! {
     pub struct Queues(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Queues`] share.
 pub struct Fields {
     base: Base,
     topics: Topics,
@@ -71,7 +70,7 @@ pub struct Fields {
 }
 
 impl Queues {
-    #[doc(hidden)]
+    /// Creates the part. It serves queues while [`Self::run_queues`] runs.
     pub fn new(topics: Topics, partitions: Partitions, groups: Groups, options: QueueOptions) -> Self {
         Self::from(Fields {
             base: topics.base.clone(),

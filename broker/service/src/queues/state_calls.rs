@@ -72,7 +72,6 @@ impl Queues {
     }
 
     /// Serves the calls of another broker. Returns one result per call.
-    #[doc(hidden)]
     pub async fn serve_share_calls(&self, calls: Vec<StateCall>) -> Vec<CallResult> {
         join_all(calls.into_iter().map(|call| self.serve_share_call(call)).collect::<Vec<_>>()).await
     }

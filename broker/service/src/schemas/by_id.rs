@@ -18,8 +18,8 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 /// After this time, the broker returns the cached schema that it was refreshing.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-#[doc(hidden)]
 impl Schemas {
+    /// Returns the schema with an id.
     pub async fn get(
         &self,
         context: &Context,

@@ -26,8 +26,8 @@ use cairn_proto::{
 use prost::Message as _;
 use serde_json::{Map, Value};
 
-#[doc(hidden)]
 impl Schemas {
+    /// Registers a schema under a subject.
     pub async fn register(
         &self,
         context: &Context,
@@ -76,6 +76,7 @@ impl Schemas {
         finish(audit, result)
     }
 
+    /// Finds the subject's version that has a schema.
     pub async fn find(
         &self,
         context: &Context,
@@ -86,6 +87,7 @@ impl Schemas {
         call.send(SchemaMethod::Find, request).await
     }
 
+    /// Checks a schema's compatibility with a subject.
     pub async fn check(
         &self,
         context: &Context,
@@ -96,6 +98,7 @@ impl Schemas {
         call.send(SchemaMethod::Check, request).await
     }
 
+    /// Returns one version of a subject.
     pub async fn get_version(
         &self,
         context: &Context,
@@ -108,6 +111,7 @@ impl Schemas {
         Ok(response)
     }
 
+    /// Lists the subjects that the caller may see.
     pub async fn list_subjects(
         &self,
         context: &Context,
@@ -116,6 +120,7 @@ impl Schemas {
         self.admit_prefix(context, &mut request.prefix)?.send(SchemaMethod::ListSubjects, request).await
     }
 
+    /// Lists the versions that match a filter.
     pub async fn list_versions(
         &self,
         context: &Context,
@@ -136,6 +141,7 @@ impl Schemas {
         call.send(SchemaMethod::ListVersions, request).await
     }
 
+    /// Deletes versions of a subject.
     pub async fn delete_schema_versions(
         &self,
         context: &Context,
@@ -168,6 +174,7 @@ impl Schemas {
         Ok(v1::DeleteSchemaVersionsResponse { error: None, versions: finish(audit, result)?.versions })
     }
 
+    /// Returns the settings of a subject or of the registry.
     pub async fn get_settings(
         &self,
         context: &Context,
@@ -178,6 +185,7 @@ impl Schemas {
         call.send(SchemaMethod::GetSettings, request).await
     }
 
+    /// Lists the settings of each subject and context.
     pub async fn list_settings(
         &self,
         context: &Context,
@@ -187,6 +195,7 @@ impl Schemas {
         call.send(SchemaMethod::ListSettings, request).await
     }
 
+    /// Changes the settings of a subject or of the registry.
     pub async fn alter_settings(
         &self,
         context: &Context,
@@ -227,6 +236,7 @@ impl Schemas {
         finish(audit, call.send(SchemaMethod::AlterSettings, request).await)
     }
 
+    /// Lists what `_schemas` holds and the registry cannot serve.
     pub async fn inspect(
         &self,
         context: &Context,
@@ -237,6 +247,7 @@ impl Schemas {
             .await
     }
 
+    /// Takes over a `_schemas` topic that another registry or a mirror wrote.
     pub async fn adopt(
         &self,
         context: &Context,
@@ -253,6 +264,7 @@ impl Schemas {
         finish(audit, call.send(SchemaMethod::Adopt, request).await)
     }
 
+    /// Rewrites `_schemas` if it has corrupt records that no in-sync replica can supply.
     pub async fn repair_schemas(
         &self,
         context: &Context,

@@ -44,7 +44,6 @@ impl Schemas {
     }
 
     /// Serves a request that another broker has admitted. Never forwards it again.
-    #[doc(hidden)]
     pub async fn serve_schema_call(&self, call: SchemaCall) -> SchemaResult {
         let method = call.method();
         let timeout = Duration::from_millis(call.timeout_ms.into());

@@ -51,7 +51,7 @@ part! {
     pub struct Schemas(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Schemas`] share.
 pub struct Fields {
     base: Base,
     topics: Topics,

@@ -9,12 +9,14 @@ use cairn_proto::{schemas::convert, v1};
 
 macro_rules! converted {
     ($(fn $method:ident($request:ty) -> $response:ty = $current:ident;)*) => {
-        #[doc(hidden)]
         impl Schemas {
-            $(pub async fn $method(&self, context: &Context, request: $request) -> Result<$response> {
-                let response = self.$current(context, convert(&request)).await?;
-                Ok(convert(&response))
-            })*
+            $(
+                #[doc = concat!("[`Self::", stringify!($current), "`] with the messages of `cairn.v1.Schemas`.")]
+                pub async fn $method(&self, context: &Context, request: $request) -> Result<$response> {
+                    let response = self.$current(context, convert(&request)).await?;
+                    Ok(convert(&response))
+                }
+            )*
         }
     };
 }

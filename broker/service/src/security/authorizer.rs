@@ -31,22 +31,22 @@ pub enum Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    #[doc(hidden)]
+    /// An operation on the cluster.
     pub fn cluster(operation: Operation) -> Self {
         Self::Resource(operation, ResourceType::Cluster, Pattern::CLUSTER_NAME)
     }
 
-    #[doc(hidden)]
+    /// An operation on a topic.
     pub fn topic(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::Topic, name)
     }
 
-    #[doc(hidden)]
+    /// An operation on a group.
     pub fn group(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::Group, name)
     }
 
-    #[doc(hidden)]
+    /// An operation on a transactional id.
     pub fn transactional_id(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::TransactionalId, name)
     }
@@ -57,7 +57,7 @@ impl<'a> Access<'a> {
 pub struct Denial {
     principal: String,
     operation: Operation,
-    #[doc(hidden)]
+    /// The type of the resource that was denied.
     pub resource_type: ResourceType,
     pub(crate) name: String,
     /// Whether an ACL denies the operation, as opposed to none allowing it.
@@ -112,7 +112,7 @@ pub struct Permissions<'a> {
 type Missing<'a> = (Operation, (ResourceType, &'a str), Option<Permission>);
 
 impl Security {
-    #[doc(hidden)]
+    /// Returns a principal's permissions under the newest metadata image.
     pub fn permissions<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
         self.permissions_in(self.state(), principal)
     }
@@ -125,7 +125,7 @@ impl Security {
         Permissions { security: self, principal, state }
     }
 
-    #[doc(hidden)]
+    /// Whether the metadata or this broker's configuration makes the principal a super user.
     pub fn is_super_user(&self, state: &SecurityState, principal: &str) -> bool {
         state.super_users.contains(principal) || self.0.options.super_users.contains(principal)
     }

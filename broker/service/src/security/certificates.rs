@@ -28,20 +28,25 @@ const INTERNAL: Profile = (ClientCertificates::Required, true);
 /// How brokers use TLS between themselves. A running cluster moves through the steps in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InternalTls {
+    /// Accepts and connects in plain text only.
     #[default]
     Off,
     /// Accepts both, and connects in plain text.
     Accept,
     /// Accepts both, and connects with TLS.
     Dial,
+    /// Accepts and connects with TLS only.
     Require,
 }
 
 /// The PEM files of one set.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
+    /// The certificate chain.
     pub certificate: PathBuf,
+    /// The private key.
     pub key: PathBuf,
+    /// The authorities that verify the certificates of peers.
     pub authorities: Option<PathBuf>,
 }
 
@@ -179,7 +184,7 @@ impl Set {
 pub struct Certificates {
     public: Option<Arc<Set>>,
     internal: Option<Arc<Set>>,
-    #[doc(hidden)]
+    /// How connections between brokers use TLS.
     pub internal_mode: InternalTls,
 }
 
@@ -191,7 +196,6 @@ impl fmt::Debug for Certificates {
 
 impl Certificates {
     /// Reads the files of the listeners that use TLS. Blocks.
-    #[doc(hidden)]
     pub fn load(
         public: Option<TlsFiles>,
         listeners: &[Arc<ListenerPolicy>],
@@ -208,7 +212,6 @@ impl Certificates {
     }
 
     /// Reads the files again at intervals, until `stop` is cancelled.
-    #[doc(hidden)]
     pub async fn reload_periodically(self, clock: SharedClock, stop: CancellationToken) {
         while self.sets().next().is_some()
             && stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some()
@@ -235,13 +238,11 @@ impl Certificates {
     }
 
     /// The settings for a connection to another broker, if it must use TLS.
-    #[doc(hidden)]
     pub fn internal_client_config(&self) -> Option<Arc<ClientConfig>> {
         self.internal.as_ref().filter(|_| self.internal_mode >= InternalTls::Dial)?.current().client.clone()
     }
 
     /// Each file in use, with its expiry in seconds since the Unix epoch.
-    #[doc(hidden)]
     pub fn expiries(&self) -> std::collections::BTreeMap<String, i64> {
         let expiries = self.sets().flat_map(|set| set.current().expiries.clone());
         expiries.map(|(path, expiry)| (path.display().to_string(), expiry)).collect()

@@ -19,16 +19,25 @@ const LASTING_SECONDS: u32 = 600;
 pub enum ClientProblem {
     /// The quota's value is stored as the bits of an `f64`.
     Throttled {
+        /// The entity that has the quota.
         entity: QuotaEntity,
+        /// The kind of quota.
         key: QuotaKey,
+        /// The quota's value.
         value_bits: u64,
     },
+    /// The client lacked a permission.
     Denied {
+        /// The denied operation.
         operation: Operation,
+        /// The type of the resource.
         resource_type: ResourceType,
+        /// The name of the resource.
         name: String,
+        /// Whether an ACL denies the operation, as opposed to none allowing it.
         is_explicit: bool,
     },
+    /// The broker rejected the client, for the given reason.
     Rejected(String),
 }
 
@@ -41,10 +50,12 @@ pub struct Occurrences {
 }
 
 impl Occurrences {
+    /// Returns the number of seconds of the last minute in which the problem occurred.
     pub fn seconds(self) -> u32 {
         self.bits.count_ones()
     }
 
+    /// Returns the seconds since the last occurrence.
     pub fn seconds_since_last(self) -> u32 {
         self.seconds_since_last
     }
@@ -119,13 +130,11 @@ impl<const KEPT_SECONDS: u32> Table<KEPT_SECONDS> {
 
 impl Security {
     /// Records a problem that the doctor reports while it repeats.
-    #[doc(hidden)]
     pub fn record_problem(&self, client: &str, problem: ClientProblem) {
         self.0.client_problems.lock().repeated.record(client, problem, self.0.clock.now().0.as_secs());
     }
 
     /// Records a client that cannot work without an upgrade. It may exit after its first attempt.
-    #[doc(hidden)]
     pub fn record_outdated_client(&self, client: &str, reason: String) {
         let second = self.0.clock.now().0.as_secs();
         self.0.client_problems.lock().outdated.record(client, ClientProblem::Rejected(reason), second);

@@ -15,7 +15,7 @@ pub enum Principal {
 }
 
 impl Principal {
-    #[doc(hidden)]
+    /// The principal's session, if it has one.
     pub fn session(&self) -> Option<&Arc<Session>> {
         match self {
             Self::Anonymous => None,
@@ -24,23 +24,21 @@ impl Principal {
     }
 
     /// The name in ACLs.
-    #[doc(hidden)]
     pub fn name(&self) -> &str {
         self.session().map_or(ANONYMOUS, |session| &session.principal)
     }
 
     /// The other principals whose ACLs apply to the caller, as `Subject::groups` describes them.
-    #[doc(hidden)]
     pub fn groups(&self) -> &[String] {
         self.session().map_or(&[], |session| &session.groups)
     }
 
-    #[doc(hidden)]
+    /// The client's address, if the call came through a listener.
     pub fn address(&self) -> Option<SocketAddr> {
         self.session()?.origin.as_ref().map(|(_, address)| *address)
     }
 
-    #[doc(hidden)]
+    /// The name of the listener that the client uses.
     pub fn listener_name(&self) -> &str {
         let origin = self.session().and_then(|session| session.origin.as_ref());
         origin.map_or(cairn_metadata::DEFAULT_LISTENER, |(listener, _)| &listener.name)
@@ -73,13 +71,11 @@ impl Context {
 
 impl Security {
     /// Checks that the caller's session, if it has one, has not ended.
-    #[doc(hidden)]
     pub fn check_caller(&self, context: &Context) -> Result<(), SessionEnd> {
         context.principal.session().map_or(Ok(()), |session| self.check_session(session))
     }
 
     /// Shortens the wait of a read, so that the caller receives its records before its session expires.
-    #[doc(hidden)]
     pub fn wait_within_session(&self, context: &Context, wait: Duration) -> Duration {
         let Some(end) = context.principal.session().and_then(|session| session.ends_at) else { return wait };
         let left = end.since(self.0.clock.now());

@@ -24,25 +24,37 @@ const ADDRESSES_MAX: usize = 10_000;
 /// Why a client is not logged in. Clients see these messages, so they do not reveal whether a user exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
+    /// The client sent no credentials. Holds the methods that the listener accepts.
     #[error("this listener needs credentials ({0})")]
     Missing(super::AuthMethods),
-    /// The user is set if it exists. An unknown name is never logged, because it may be a password in the wrong field.
+    /// The credentials do not match. An unknown name is never logged, because it may be a password in the wrong field.
     #[error("the user name or the password is wrong")]
-    WrongPassword { user: Option<String> },
+    WrongPassword {
+        /// The user, if it exists.
+        user: Option<String>,
+    },
+    /// A message of the login is malformed.
     #[error(transparent)]
     Malformed(#[from] Malformed),
+    /// The token is invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// Single sign-on failed, for the given reason.
     #[error("single sign-on failed: {0}")]
     SingleSignOn(String),
+    /// The token's subject cannot be a principal.
     #[error("the token's subject is reserved or is the name of a user with a password")]
     SubjectTaken,
+    /// A repeated login named another principal.
     #[error("a connection must authenticate again as the same principal")]
     PrincipalChanged,
+    /// The broker cannot check the credentials at the moment.
     #[error("the broker cannot check credentials right now: retry")]
     Busy,
+    /// The client has reached its quota of connections.
     #[error("the quota connections_max allows no further connection")]
     TooManyConnections,
+    /// The broker has lost contact with the quorum, so its credentials may be stale.
     #[error(
         "this broker has had no contact with the quorum for {}, so it accepts new logins only for diagnosis: \
          use another broker, or restore the quorum",
@@ -117,7 +129,6 @@ impl Security {
     }
 
     /// Authenticates one gRPC or HTTP request by its `authorization` header, or else by its connection.
-    #[doc(hidden)]
     pub async fn authenticate_request(
         &self,
         client: &Client,

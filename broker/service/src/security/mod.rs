@@ -55,13 +55,19 @@ use tokio_util::sync::CancellationToken;
 /// The broker's own security settings.
 #[derive(Debug, Default)]
 pub struct SecurityOptions {
+    /// The policy of each listener.
     pub listeners: Vec<Arc<ListenerPolicy>>,
     /// The listeners beyond loopback that lack TLS or authentication.
     pub open_listeners: Vec<String>,
+    /// The TLS certificates.
     pub certificates: Certificates,
+    /// The verifier of tokens, if they are configured.
     pub tokens: Option<Tokens>,
+    /// The single sign-on, if it is configured.
     pub single_sign_on: Option<SingleSignOn>,
+    /// The audit log.
     pub audit: AuditLog,
+    /// The super users in the broker's configuration.
     pub super_users: BTreeSet<String>,
     /// A client must authenticate again after this long.
     pub session_max: Option<Duration>,
@@ -102,7 +108,7 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    #[doc(hidden)]
+    /// Creates the security of a broker from its settings and its metadata images.
     pub fn new(
         options: SecurityOptions,
         images: watch::Receiver<Arc<ClusterState>>,
@@ -129,7 +135,6 @@ impl Security {
     }
 
     /// Writes the audit log, refreshes the token keys, creates the login secret, watches the quorum and wakes sessions, until `stop` is cancelled.
-    #[doc(hidden)]
     pub async fn run(self, metadata: cairn_quorum::Handle, stop: CancellationToken) {
         let keys = async {
             if let Some(tokens) = &self.0.options.tokens {
@@ -161,27 +166,27 @@ impl Security {
         }
     }
 
-    #[doc(hidden)]
+    /// Returns the users, ACLs and quotas of the newest metadata image.
     pub fn state(&self) -> Arc<SecurityState> {
         Arc::clone(&self.0.images.borrow().security)
     }
 
-    #[doc(hidden)]
+    /// The policy of each listener.
     pub fn listeners(&self) -> &[Arc<ListenerPolicy>] {
         &self.0.options.listeners
     }
 
-    #[doc(hidden)]
+    /// The listeners beyond loopback that lack TLS or authentication.
     pub fn open_listeners(&self) -> &[String] {
         &self.0.options.open_listeners
     }
 
-    #[doc(hidden)]
+    /// The TLS certificates.
     pub fn certificates(&self) -> &Certificates {
         &self.0.options.certificates
     }
 
-    #[doc(hidden)]
+    /// The audit log.
     pub fn audit_log(&self) -> &AuditLog {
         &self.0.options.audit
     }

@@ -77,7 +77,6 @@ impl Security {
     }
 
     /// Checks that the caller's session may call the gRPC method at `path`.
-    #[doc(hidden)]
     pub fn check_method(&self, principal: &Principal, path: &str) -> Result<(), LoginError> {
         let is_restricted =
             principal.session().is_some_and(|session| session.is_for_diagnosis) && self.is_stale();

@@ -146,7 +146,6 @@ impl Security {
     }
 
     /// Charges produced or fetched bytes, and returns how long the client must pause.
-    #[doc(hidden)]
     pub fn charge_bytes(&self, context: &Context, key: QuotaKey, bytes: usize) -> Duration {
         if key == QuotaKey::ProducerByteRate {
             self.count_produce_request(context, bytes);
@@ -160,7 +159,6 @@ impl Security {
     }
 
     /// How long the client must still pause because of earlier requests.
-    #[doc(hidden)]
     pub fn debt(&self, context: &Context, key: QuotaKey) -> Duration {
         self.charge(context, key, 0.0)
     }
@@ -171,13 +169,12 @@ impl Security {
         clippy::cast_sign_loss,
         reason = "the cast saturates, and a quota is positive"
     )]
-    #[doc(hidden)]
+    /// Returns the largest fetch response that the client's quota allows: the bytes of one second.
     pub fn fetch_bytes_max(&self, context: &Context) -> usize {
         self.quota(context, QuotaKey::ConsumerByteRate).map_or(usize::MAX, |(_, rate)| rate.get() as usize)
     }
 
     /// Runs a request and charges the time for which it is polled, which excludes its waits. Returns how long the client must pause.
-    #[doc(hidden)]
     pub async fn run_metered<F: Future>(&self, context: &Context, request: F) -> (F::Output, Duration) {
         let is_metered = self.quota(context, QuotaKey::RequestPercentage).is_some();
         let clock = &self.0.clock;
@@ -194,7 +191,6 @@ impl Security {
     }
 
     /// Like [`Self::run_metered`], for a request that does not wait.
-    #[doc(hidden)]
     pub fn call_metered<T>(&self, context: &Context, request: impl FnOnce() -> T) -> (T, Duration) {
         let started = self.quota(context, QuotaKey::RequestPercentage).map(|_| self.0.clock.now());
         let output = request();
@@ -203,7 +199,6 @@ impl Security {
     }
 
     /// Returns when a pause of `delay` from now ends, or `None` if there is no pause.
-    #[doc(hidden)]
     pub fn pause_for(&self, delay: Duration) -> Option<Monotonic> {
         (!delay.is_zero()).then(|| {
             self.0.metrics.throttled_micros.inc_by(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
@@ -212,13 +207,11 @@ impl Security {
     }
 
     /// Waits until the client has paid its debt for `key`.
-    #[doc(hidden)]
     pub async fn await_quota(&self, context: &Context, key: QuotaKey) {
         self.pause(context, self.pause_for(self.debt(context, key))).await;
     }
 
     /// Waits until `end`, or until a changed quota leaves the client without debt. Cancel-safe.
-    #[doc(hidden)]
     pub async fn pause(&self, context: &Context, end: Option<Monotonic>) {
         let Some(end) = end else { return };
         let keys = [

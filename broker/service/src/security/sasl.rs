@@ -14,9 +14,13 @@ const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// The message that the server expects next.
 pub enum SaslExchange {
+    /// The user name and password of PLAIN.
     Plain,
+    /// The client's first SCRAM message.
     ScramFirst(Mechanism),
+    /// The client's proof for this challenge.
     ScramFinal(Box<Challenge>),
+    /// The token of OAUTHBEARER.
     Bearer,
     /// The client must acknowledge the failure before it receives the error (RFC 7628).
     BearerFailed(LoginError),
@@ -24,15 +28,16 @@ pub enum SaslExchange {
 
 /// The server's response to a message.
 pub enum SaslStep {
+    /// The server sends this message, and the exchange continues.
     Continue(SaslExchange, String),
     /// The client now has a session.
     Done(String),
+    /// The login failed.
     Failed(LoginError),
 }
 
 impl AuthMethods {
     /// The names of the SASL mechanisms.
-    #[doc(hidden)]
     pub fn mechanisms(self) -> Vec<&'static str> {
         let scram = Mechanism::ALL.iter().map(|mechanism| (self.scram, mechanism.name()));
         scram

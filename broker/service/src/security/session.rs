@@ -33,13 +33,12 @@ pub struct AuthMethods {
 }
 
 impl AuthMethods {
-    #[doc(hidden)]
+    /// Whether the listener has no authentication.
     pub fn is_none(self) -> bool {
         self == Self::default()
     }
 
     /// Whether a client can log in after the TLS handshake.
-    #[doc(hidden)]
     pub fn has_login(self) -> bool {
         self.scram || self.plain || self.oauth
     }
@@ -73,7 +72,6 @@ pub enum ListenerKind {
 
 impl ListenerKind {
     /// The configuration key that sets the addresses of such listeners.
-    #[doc(hidden)]
     pub fn listen_key(self) -> &'static str {
         match self {
             Self::Grpc => "listen-grpc",
@@ -82,7 +80,7 @@ impl ListenerKind {
         }
     }
 
-    #[doc(hidden)]
+    /// The kind's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Grpc => "grpc",
@@ -109,24 +107,23 @@ pub struct ListenerPolicy {
 }
 
 impl ListenerPolicy {
-    #[doc(hidden)]
+    /// Creates the policy of one listener.
     pub fn new(kind: ListenerKind, name: String, address: String, tls: bool, auth: AuthMethods) -> Self {
         Self { kind, name, address, tls, auth }
     }
 
-    #[doc(hidden)]
+    /// Whether this is the default listener of its kind.
     pub fn is_default(&self) -> bool {
         self.name == DEFAULT_LISTENER
     }
 
     /// The size limit of what carries credentials: a Kafka request before the login, or a request's headers. The larger one
     /// fits a token of 64 KiB. HTTP always has it, because browsers also send the cookies of other services on the same host.
-    #[doc(hidden)]
     pub fn login_bytes_max(&self) -> usize {
         if self.auth.oauth || self.kind == ListenerKind::Http { 80 << 10 } else { 16 << 10 }
     }
 
-    #[doc(hidden)]
+    /// Whether the listener has both TLS and authentication.
     pub fn is_secure(&self) -> bool {
         self.tls && !self.auth.is_none()
     }
@@ -150,15 +147,14 @@ pub(super) struct PasswordLogin {
 /// An established identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    #[doc(hidden)]
+    /// The name of the authenticated principal.
     pub principal: Arc<str>,
     /// The other principals whose ACLs apply, in ascending order: those of the client's token, as `Subject::groups` describes
     /// them, or the other form of its certificate's subject.
     pub(super) groups: Vec<String>,
     /// `None` for another broker.
-    #[doc(hidden)]
     pub origin: Option<(Arc<ListenerPolicy>, SocketAddr)>,
-    #[doc(hidden)]
+    /// When the session expires, if it does.
     pub ends_at: Option<Monotonic>,
     /// `None` unless the client logged in with a password.
     pub(super) password: Option<Arc<PasswordLogin>>,
@@ -170,7 +166,6 @@ pub struct Session {
 
 impl Session {
     /// The session of another broker, which has already authorized and metered the call that it forwards.
-    #[doc(hidden)]
     pub fn of_broker() -> Self {
         Self {
             principal: "Broker".into(),
@@ -184,7 +179,6 @@ impl Session {
     }
 
     /// The session of one call that another broker makes for a client of its HTTP listener.
-    #[doc(hidden)]
     pub fn delegated(principal: &str, mut groups: Vec<String>, listener: String, client: SocketAddr) -> Self {
         groups.sort_unstable();
         let kind = ListenerKind::Http;
@@ -214,7 +208,9 @@ impl Session {
 /// One connection of a client.
 #[derive(Debug)]
 pub struct Client {
+    /// The listener that accepted the connection.
     pub listener: Arc<ListenerPolicy>,
+    /// The client's address.
     pub address: SocketAddr,
     /// The principal of a verified client certificate.
     pub certificate: OnceLock<Arc<str>>,
@@ -233,6 +229,7 @@ pub(super) struct ClientState {
 }
 
 impl Client {
+    /// Creates the state of a connection that has not authenticated yet.
     pub fn new(listener: Arc<ListenerPolicy>, mut address: SocketAddr) -> Arc<Self> {
         // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
         address.set_ip(address.ip().to_canonical());
@@ -266,17 +263,19 @@ impl Client {
 /// Why a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionEnd {
+    /// The session reached its end time.
     #[error("the session has expired: authenticate again")]
     Expired,
+    /// The session's user was deleted.
     #[error("the user was deleted")]
     UserDeleted,
+    /// The password of the session's user was changed.
     #[error("the user's password was changed: authenticate again")]
     PasswordChanged,
 }
 
 impl Security {
     /// Checks that a session has not ended.
-    #[doc(hidden)]
     pub fn check_session(&self, session: &Session) -> Result<(), SessionEnd> {
         if let Some(end) = self.revocation(session) {
             return Err(end);
@@ -295,7 +294,6 @@ impl Security {
     }
 
     /// Completes when the session's user is deleted, or its password changes.
-    #[doc(hidden)]
     pub async fn login_revoked(&self, session: &Session) -> SessionEnd {
         if session.password.is_none() {
             return pending().await;
@@ -311,7 +309,6 @@ impl Security {
     }
 
     /// Completes when the session ends.
-    #[doc(hidden)]
     pub async fn session_ended(&self, session: &Session) -> SessionEnd {
         let Some(end) = session.ends_at else { return self.login_revoked(session).await };
         let revoked = tokio::time::timeout(end.since(self.0.clock.now()), self.login_revoked(session)).await;

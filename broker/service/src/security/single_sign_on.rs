@@ -109,7 +109,6 @@ impl Security {
     }
 
     /// Returns the URL of the provider's login page, and a secret that the browser must bring back to `redirect_uri`.
-    #[doc(hidden)]
     pub async fn start_single_sign_on(
         &self,
         client: &Client,
@@ -123,7 +122,6 @@ impl Security {
     }
 
     /// Checks the query that the browser came back with, and returns a ticket with its lifetime.
-    #[doc(hidden)]
     pub async fn finish_single_sign_on(
         &self,
         client: &Client,

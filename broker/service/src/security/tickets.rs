@@ -86,7 +86,6 @@ impl Security {
     }
 
     /// Checks a password, and returns a ticket with its lifetime.
-    #[doc(hidden)]
     pub async fn ticket_for_password(
         &self,
         client: &Client,
@@ -106,7 +105,6 @@ impl Security {
     }
 
     /// Checks a token, and returns a ticket with the longest time to keep it.
-    #[doc(hidden)]
     pub async fn ticket_for_token(
         &self,
         client: &Client,
@@ -143,7 +141,6 @@ impl Security {
     }
 
     /// Starts the session of a ticket. An expired ticket is normal, so it does not count as a failed login.
-    #[doc(hidden)]
     pub async fn redeem_ticket(
         &self,
         client: &Client,
@@ -154,7 +151,6 @@ impl Security {
     }
 
     /// Whether a ticket is still valid.
-    #[doc(hidden)]
     pub async fn is_ticket_valid(&self, client: &Client, ticket: &str) -> bool {
         self.check_ticket(client, ticket).await.is_some()
     }

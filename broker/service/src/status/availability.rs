@@ -22,7 +22,6 @@ pub(crate) const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// Which reads and writes fail, as one broker observes it.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Availability {
     /// Whether the broker reaches no quorum.
     pub is_stale: bool,
@@ -34,10 +33,12 @@ pub struct Availability {
 
 /// The partitions of one topic that fail.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TopicAvailability {
+    /// The topic's name.
     pub name: String,
+    /// The topic's number of partitions.
     pub partitions: usize,
+    /// The partitions that cannot be written.
     pub unwritable: Vec<u32>,
     /// A subset of `unwritable`.
     pub unreadable: Vec<u32>,
@@ -63,7 +64,6 @@ fn condition(record: &PartitionRecord, unreachable: &[BrokerId], without_disk: &
 
 impl Status {
     /// Returns the availability of the topics that the caller may see.
-    #[doc(hidden)]
     pub async fn availability(&self, context: &Context) -> Result<Availability, AdmissionError> {
         self.base.admission.admit(context, Access::Authenticated)?;
         let mut found = self.observe_availability().await?;

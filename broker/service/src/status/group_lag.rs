@@ -108,7 +108,6 @@ impl Status {
     }
 
     /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
-    #[doc(hidden)]
     pub async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
         let this = self.clone();
         let read = move || names.iter().filter_map(|name| this.coordinator.summary(name)).collect();

@@ -90,7 +90,7 @@ part! {
     pub struct Status(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Status`] share.
 pub struct Fields {
     pub(crate) base: Base,
     pub(crate) queues: Queues,
@@ -149,7 +149,6 @@ impl Status {
 
     /// Like [`Self::not_ready_reason`], for a probe, which needs no login. It names topics only if every client of the listener may
     /// describe them.
-    #[doc(hidden)]
     pub async fn not_ready_reason_on(&self, listener: &ListenerPolicy) -> Option<String> {
         let is_open = listener.auth.is_none() && self.base.security().state().acl_mode != AclMode::Enforce;
         self.check_readiness(is_open).await

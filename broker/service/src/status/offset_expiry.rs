@@ -17,7 +17,6 @@ const QUERIES_MAX: usize = 100_000;
 
 impl Status {
     /// Deletes the expired offsets of this broker's groups at intervals, until `stop` is cancelled.
-    #[doc(hidden)]
     pub async fn expire_offsets(self, stop: CancellationToken) {
         let expire = async {
             loop {

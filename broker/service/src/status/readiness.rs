@@ -66,7 +66,6 @@ impl Readiness {
 
     /// Records that the broker will stop as soon as that is safe. It keeps serving but is not ready, so that an orchestrator does
     /// not count on it and stop another broker.
-    #[doc(hidden)]
     pub fn set_stop_pending(&self) {
         self.stop_pending.store(true, Ordering::Relaxed);
     }
@@ -80,7 +79,6 @@ impl Readiness {
     }
 
     /// The state of the restore that startup waits for. Show it only to callers that may describe the cluster.
-    #[doc(hidden)]
     pub fn pending_restore(&self) -> Option<String> {
         self.pending_restore.lock().clone()
     }

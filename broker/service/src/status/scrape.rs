@@ -58,7 +58,6 @@ impl Status {
     }
 
     /// The request counters of the client listeners.
-    #[doc(hidden)]
     pub fn requests(&self) -> &RequestMeters {
         &self.requests
     }
@@ -72,7 +71,6 @@ impl Status {
     }
 
     /// Returns one scrape in `format`, with or without the series of individual partitions.
-    #[doc(hidden)]
     pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
         let ((groups, omitted_groups), availability) =
             tokio::join!(self.group_stats_and_omitted(), self.observe_availability());

@@ -25,7 +25,6 @@ const LOSSES_SHOWN: usize = 8;
 
 impl Status {
     /// Reports the store and the topics that the caller may describe. Visits every partition, and may block.
-    #[doc(hidden)]
     pub fn backup_report(&self, context: &Context) -> Result<v1::BackupReport, AdmissionError> {
         let condition = self.backup_condition(context)?;
         let view = self.base.view(context)?;
@@ -52,7 +51,6 @@ impl Status {
     }
 
     /// Reports whether the store has a current backup of this cluster, or a backup of another one.
-    #[doc(hidden)]
     pub fn backup_condition(&self, context: &Context) -> Result<v1::BackupCondition, AdmissionError> {
         self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         let age = self.backup_age();

@@ -2,7 +2,6 @@
 
 mod lineage;
 mod replaced_logs;
-#[doc(hidden)]
 pub mod restore;
 mod restore_notes;
 mod startup;

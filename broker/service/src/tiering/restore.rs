@@ -23,30 +23,55 @@ const NAMED_TOPICS_MAX: usize = 10;
 /// An operator's request about the store's contents.
 #[derive(Debug)]
 pub enum BackupRequest {
+    /// Lists the backups in the store.
     List,
-    Restore { source: String, dry_run: bool, accept_data_loss: bool, keep_expired: bool },
+    /// Restores a backup.
+    Restore {
+        /// The id of the cluster that wrote the backup.
+        source: String,
+        /// Only reports what the restore would do.
+        dry_run: bool,
+        /// Restores even if objects are missing or corrupt.
+        accept_data_loss: bool,
+        /// Sets `retention.ms=-1` on the topics whose records have expired.
+        keep_expired: bool,
+    },
+    /// Makes this cluster the owner of the objects that it uses.
     Adopt(AdoptOptions),
-    Verify { topics: Vec<String>, quick: bool },
+    /// Verifies the objects in the store.
+    Verify {
+        /// The topics to verify; all if empty.
+        topics: Vec<String>,
+        /// Checks only names and sizes, without downloading records.
+        quick: bool,
+    },
 }
 
 /// The result of the request of the same name. Pass topic names through [`Admin::topic_label`].
 #[derive(Debug)]
 pub enum BackupResult {
+    /// The backups in the store.
     List(Vec<BackupSummary>),
+    /// What was restored.
     Restore(Restored),
     /// The leaders of the `unconfirmed` logs may still accept records that they discard.
     Adopt {
+        /// What was adopted.
         adopted: Adopted,
+        /// The logs whose leaders have not confirmed the adoption.
         unconfirmed: Vec<TopicPartition>,
     },
+    /// What the verification found.
     Verify(Verified),
 }
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// The request was not admitted.
     #[error(transparent)]
     Admission(#[from] AdmissionError),
+    /// The request failed.
     #[error(transparent)]
     Failed(#[from] RestoreError),
 }
@@ -64,7 +89,6 @@ enum Work {
 
 impl Admin {
     /// Starts a request. It has no deadline, because its duration depends on the amount of data.
-    #[doc(hidden)]
     pub fn start_backup_call(
         &self,
         context: &Context,
@@ -122,7 +146,6 @@ impl Admin {
     }
 
     /// Returns a topic's name if the caller may describe it, and otherwise its id. `name` is for a topic that need not exist.
-    #[doc(hidden)]
     pub fn topic_label(&self, context: &Context, topic: TopicId, name: Option<&str>) -> String {
         let image = self.metadata.image();
         let permissions = self.base.security().permissions(&context.principal);

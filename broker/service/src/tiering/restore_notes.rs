@@ -8,7 +8,6 @@ use cairn_values::format::timestamp;
 
 impl Admin {
     /// Returns the notes for a restore's report. They name only topics and queues that the caller may describe.
-    #[doc(hidden)]
     pub fn restore_notes(&self, context: &Context, mut topics: Vec<TopicContents>) -> Vec<String> {
         let permissions = self.base.security().permissions(&context.principal);
         topics.retain(|topic| permissions.may_describe_topic(&topic.name));

@@ -27,7 +27,6 @@ impl Admin {
     ///
     /// # Errors
     /// The broker has no store, or its tier or metadata has stopped.
-    #[doc(hidden)]
     pub async fn restore_at_startup(&self, request: StartupRestore) -> Result<(), &'static str> {
         let (tier, runtime) =
             self.tier.get().cloned().zip(self.tier_runtime.get()).ok_or("remote-store is not set")?;

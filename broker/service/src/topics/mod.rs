@@ -50,11 +50,14 @@ pub struct CreatedTopic {
 
 /// The topics of the cluster, as this broker has applied them.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Topics {
+    /// What all parts share.
     pub base: Base,
+    /// This broker's partition replicas.
     pub replicas: Replicas,
+    /// Wakes the maintenance thread after a write.
     pub maintenance: Maintenance,
+    /// The remote tier, once it has started.
     pub tier: TierSlot,
 }
 

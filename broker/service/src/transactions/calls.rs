@@ -32,7 +32,6 @@ pub trait TransactionPeers: Send + Sync {
 
 impl Transactions {
     /// Starts serving calls that were routed to this broker. The future yields one result per call.
-    #[doc(hidden)]
     pub fn serve_calls(&self, calls: Vec<PeerCall>) -> Exchanged {
         let receivers = self.coordinator.serve(calls);
         let host = Arc::clone(&self.base.host);

@@ -56,7 +56,7 @@ part! {
     pub struct Transactions(Fields);
 }
 
-#[doc(hidden)]
+/// The state that the clones of [`Transactions`] share.
 pub struct Fields {
     base: Base,
     topics: Topics,
@@ -66,7 +66,7 @@ pub struct Fields {
 }
 
 impl Transactions {
-    #[doc(hidden)]
+    /// Creates the part for this broker's transaction coordinator.
     pub fn new(
         topics: Topics,
         partitions: Partitions,

@@ -10,7 +10,6 @@ use cairn_replication::TransactionalWriter;
 
 /// The transaction that receives a group's offsets.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct TransactionRef<'a> {
     /// The transactional id.
     pub id: &'a str,

@@ -53,11 +53,16 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
         let long = batch(&["x".repeat(900_000).as_str()]);
         let produce = ProduceRequest { partition: blocked, leader_epoch: None, acks: Acks::All, batch: long };
         stall.begin(DiskOp::Allocate, &data.join("data/logs"));
-        let mut produced = node.broker.produce_batches(&context, vec![produce]).expect("admitted");
+        let mut produced =
+            node.broker.partitions().produce_batches(&context, vec![produce]).expect("admitted");
         stall.wait_until_stalled();
 
-        let reads =
-            node.broker.fetch_once(&context, fetch_request(&[blocked, other])).await.expect("admitted");
+        let reads = node
+            .broker
+            .partitions()
+            .fetch_once(&context, fetch_request(&[blocked, other]))
+            .await
+            .expect("admitted");
         let values: Vec<_> =
             reads.into_iter().map(|read| values_of(read.expect("no error").batches)).collect();
         assert_eq!(values, [vec![], vec!["there".to_owned()]]);
@@ -70,7 +75,9 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
         let without_wait = FetchOnce { wait_max: Duration::ZERO, ..waiting.clone() };
         let without_minimum = FetchOnce { bytes_min: 0, ..waiting.clone() };
         let fetch = async |params| {
-            let reads = tokio::time::timeout(TIMEOUT / 2, node.broker.fetch_once(&context, params)).await;
+            let reads =
+                tokio::time::timeout(TIMEOUT / 2, node.broker.partitions().fetch_once(&context, params))
+                    .await;
             let read = reads.expect("as soon as the disk resumes").expect("admitted").remove(0);
             assert_eq!(values_of(read.expect("no error").batches), ["there"]);
         };

@@ -10,7 +10,6 @@ use cairn_replication::{FetchWaker, ReadRequest, Replicas};
 use std::{collections::HashMap, fmt, sync::Arc};
 
 /// Reads that wait for records or for a change of leadership. The caller identifies each by a token.
-#[doc(hidden)]
 pub struct IdleReads {
     replicas: Replicas,
     pub(super) ready: Arc<ReadyQueue>,
@@ -19,6 +18,7 @@ pub struct IdleReads {
 }
 
 impl IdleReads {
+    /// Creates an empty set.
     pub fn new(partitions: &Partitions) -> Self {
         let ready = Arc::new(ReadyQueue::default());
         Self { replicas: partitions.replicas.clone(), waker: ready.clone(), ready, requests: HashMap::new() }

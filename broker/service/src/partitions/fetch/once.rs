@@ -61,7 +61,6 @@ impl Partitions {
 
     /// Like [`Self::fetch_once`], and also takes the reads of `idle` that wake during the wait. Their results follow the others,
     /// and the second list has their tokens and requests.
-    #[doc(hidden)]
     pub async fn fetch_or_wake(
         &self,
         context: &Context,

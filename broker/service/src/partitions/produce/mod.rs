@@ -35,7 +35,6 @@ pub struct ReplySlot {
 
 /// One batch's share of the memory limits of its stream and of the broker.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct BatchPermits {
     stream_permit: OwnedSemaphorePermit,
     memory: MemoryPermit,
@@ -101,7 +100,6 @@ impl Partitions {
 
     /// Records a failure for the doctor, if the batch itself is at fault. The listeners call this, so that a batch need not
     /// carry its caller through the append path.
-    #[doc(hidden)]
     #[cold]
     pub fn record_invalid_batch(&self, context: &Context, topic: TopicId, error: &ProduceError) {
         let fault = match error {
@@ -122,7 +120,6 @@ impl Partitions {
     }
 
     /// Begins to audit a batch that this broker forwards to its leader.
-    #[doc(hidden)]
     pub fn audit_forwarded(
         &self,
         context: &Context,
@@ -204,7 +201,6 @@ impl ProduceSession {
     }
 
     /// Like [`Self::send`], for a caller that has already acquired the batch's [permits](Self::permits).
-    #[doc(hidden)]
     pub fn send_with(
         &self,
         BatchPermits { stream_permit, memory }: BatchPermits,
@@ -237,7 +233,6 @@ impl ProduceSession {
     }
 
     /// Waits until the stream's own limit admits a batch of `bytes`. The stream's only reader calls this before it receives the batch.
-    #[doc(hidden)]
     pub async fn wait_for_room(&self, bytes: usize) {
         let max = self.partitions.base.limits().produce_stream_bytes_max;
         drop(acquire_bytes(&self.bytes, bytes.min(max), max).await);
@@ -245,7 +240,6 @@ impl ProduceSession {
 
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need. A
     /// batch above the stream's limit takes all of the stream's memory, so it is in flight alone.
-    #[doc(hidden)]
     pub async fn permits(&self, bytes: usize) -> Result<BatchPermits, AdmissionError> {
         let max = self.partitions.base.limits().produce_stream_bytes_max;
         let draining = self.partitions.base.admission.draining();

@@ -44,7 +44,6 @@ impl Partitions {
     }
 
     /// Like [`Partitions::produce_batches`], for a caller that has checked the permission for the writer's transactional id.
-    #[doc(hidden)]
     pub fn produce_batches_as(
         &self,
         context: &Context,

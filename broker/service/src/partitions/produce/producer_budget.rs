@@ -97,7 +97,6 @@ impl ExpirySchedule {
 
 impl Partitions {
     /// Counts the producers of all replicas and expires the idle ones, until `stop` is cancelled.
-    #[doc(hidden)]
     pub async fn sweep_producers(self, expiry_ms: i64, stop: CancellationToken) {
         let clock = &self.base.clock;
         let charges = &self.completions.producers;

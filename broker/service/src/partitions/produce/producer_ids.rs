@@ -114,7 +114,6 @@ impl Partitions {
     }
 
     /// Like [`Self::init_producer_id`], for a caller that needs `access`.
-    #[doc(hidden)]
     pub async fn issue_producer_id(
         &self,
         context: &Context,
