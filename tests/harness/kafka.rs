@@ -4,14 +4,14 @@
 use anyhow::{Context as _, ensure};
 use bytes::{Bytes, BytesMut};
 use cairn_proto::kafka::{
-    ApiKey, ErrorCode, ExtendedRequest, ExtendedResponse, Message as _, Reader, Request, ResponseHeader,
+    ApiKey, ErrorCode, Message as _, Reader, Request, RequestBody, ResponseBody, ResponseHeader,
     create_topics::{CreatableTopic, CreateTopicsRequest},
     fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
     metadata::{MetadataRequest, MetadataRequestTopic},
     produce::{PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData},
     request_frame,
 };
-use std::{sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -54,20 +54,21 @@ impl KafkaConnection {
         Ok(Self { stream: Either::Right(Box::new(stream)), correlation_id: 0 })
     }
 
-    /// Like [`Self::call`], for the APIs that were added after the first release.
+    /// Like [`Self::call`], for a request whose API the caller chooses at run time.
     ///
     /// # Errors
     /// The connection fails, or the response is malformed.
-    pub async fn call_extended(
+    pub async fn call_any(
         &mut self,
         version: i16,
-        request: impl Into<ExtendedRequest>,
-    ) -> anyhow::Result<ExtendedResponse> {
+        request: impl Into<RequestBody>,
+    ) -> anyhow::Result<ResponseBody> {
         let request = request.into();
         self.stream.write_all_buf(&mut request.frame(0, Some("raw"), version)?).await?;
         self.stream.flush().await?;
         let mut reader = Reader::new(self.receive_bytes().await?, FRAME_BYTES_MAX);
-        Ok(ExtendedResponse::decode_frame(request.api(), version, &mut reader)?.1)
+        ResponseHeader::decode(&mut reader, request.api(), version)?;
+        Ok(ResponseBody::decode(request.api(), version, &mut reader)?)
     }
 
     /// Sends raw bytes.
@@ -223,13 +224,36 @@ impl Fetch<'_> {
     }
 }
 
+/// Returns the versions of an API that a scenario can cover with the same request. The versions outside this range have
+/// scenarios of their own: the earlier ones, which Kafka 4.0 removed, and the later ones, which add a field or identify topics by id.
+pub fn common_versions(api: ApiKey) -> RangeInclusive<i16> {
+    match api {
+        ApiKey::Produce => 3..=12,
+        ApiKey::ListOffsets => 1..=9,
+        ApiKey::Metadata => 0..=12,
+        ApiKey::OffsetCommit => 2..=9,
+        ApiKey::OffsetFetch => 1..=8,
+        ApiKey::DescribeGroups | ApiKey::TxnOffsetCommit => 0..=5,
+        ApiKey::ApiVersions => 0..=4,
+        ApiKey::CreateTopics => 2..=7,
+        ApiKey::DeleteTopics => 1..=6,
+        ApiKey::OffsetForLeaderEpoch => 2..=4,
+        ApiKey::DescribeConfigs | ApiKey::DescribeLogDirs => 1..=4,
+        ApiKey::AlterReplicaLogDirs => 1..=2,
+        ApiKey::DeleteGroups => 0..=2,
+        ApiKey::AlterPartitionReassignments => 0..=0,
+        ApiKey::DescribeCluster => 0..=1,
+        _ => api.served(),
+    }
+}
+
 /// Builds a request that produces one batch to partition 0.
 pub fn produce_request(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(records) }];
     ProduceRequest {
         acks,
         timeout_ms: 30_000,
-        topic_data: vec![TopicProduceData { name: topic.into(), partition_data }],
+        topic_data: vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }],
         ..Default::default()
     }
 }

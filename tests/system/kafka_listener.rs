@@ -25,13 +25,54 @@ mod wide_fetches;
 
 use anyhow::Result;
 use bytes::Bytes;
-use cairn_proto::record::{BatchOptions, Compression};
+use cairn_proto::{
+    kafka::ApiKey,
+    record::{BatchOptions, Compression},
+};
 use cairn_tests::{
     fixture::{Fixture, stop_cleanly},
     kafka::KafkaConnection,
     process::BrokerProcess,
     wire,
 };
+
+/// The APIs for records, topics, classic groups and the cluster. A random request of another API may start a login, change a
+/// permission or wait for a group, so only `bad_input` sends those.
+const CORE_APIS: &[ApiKey] = &[
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::FindCoordinator,
+    ApiKey::JoinGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::SyncGroup,
+    ApiKey::DescribeGroups,
+    ApiKey::ListGroups,
+    ApiKey::ApiVersions,
+    ApiKey::CreateTopics,
+    ApiKey::DeleteTopics,
+    ApiKey::DeleteRecords,
+    ApiKey::InitProducerId,
+    ApiKey::OffsetForLeaderEpoch,
+    ApiKey::DescribeConfigs,
+    ApiKey::AlterConfigs,
+    ApiKey::DescribeLogDirs,
+    ApiKey::CreatePartitions,
+    ApiKey::DeleteGroups,
+    ApiKey::ElectLeaders,
+    ApiKey::IncrementalAlterConfigs,
+    ApiKey::AlterPartitionReassignments,
+    ApiKey::ListPartitionReassignments,
+    ApiKey::OffsetDelete,
+    ApiKey::DescribeQuorum,
+    ApiKey::DescribeCluster,
+    ApiKey::DescribeProducers,
+    ApiKey::DescribeTopicPartitions,
+];
 
 /// A running broker and a Kafka connection to it.
 struct TestServer {

@@ -2,10 +2,7 @@
 
 use super::{Shared, metadata_refresh::AssignmentMode};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
-use cairn_proto::kafka::{
-    ApiKey, DecodeError, EarlierRequest, EarlierResponse, EncodeError, ExtendedApi, ExtendedRequest,
-    ExtendedResponse, Frame, RequestBody, ResponseBody,
-};
+use cairn_proto::kafka::{ApiKey, DecodeError, EncodeError};
 use cairn_service::{Access, AdmissionError, ClusterView, Context, Denial, MemoryPermit};
 use parking_lot::Mutex;
 use std::{
@@ -36,35 +33,7 @@ pub(super) enum DispatchError {
 
 /// Returns an API's name, or its key if this broker does not know it.
 pub(super) fn api_name(key: i16) -> String {
-    let name = ApiKey::from_number(key).map(ApiKey::name);
-    name.or_else(|| ExtendedApi::from_number(key).map(ExtendedApi::name))
-        .map_or_else(|| format!("API {key}"), str::to_owned)
-}
-
-/// The body of a request.
-pub(super) enum Body {
-    Original(RequestBody),
-    Extended(ExtendedRequest),
-    Earlier(EarlierRequest),
-    /// `ApiVersions` in a version that this broker does not know.
-    UnknownApiVersions,
-}
-
-/// The body of a response.
-pub(super) enum Response {
-    Original(ResponseBody),
-    Extended(ExtendedResponse),
-    Earlier(EarlierResponse),
-}
-
-impl Response {
-    pub(super) fn frame(&self, header: ReplyHeader) -> Result<Frame, EncodeError> {
-        match self {
-            Self::Original(body) => body.frame(header.correlation_id, header.version),
-            Self::Extended(body) => body.frame(header.correlation_id, header.version),
-            Self::Earlier(body) => body.frame(header.correlation_id, header.version),
-        }
-    }
+    ApiKey::from_number(key).map_or_else(|| format!("API {key}"), |api| api.name().to_owned())
 }
 
 /// Identifies the request that a response belongs to.

@@ -7,7 +7,6 @@ mod write;
 
 use super::{
     Shared,
-    call::Body,
     close_reason::CloseReason,
     dispatch::{Reply, Request, Throttle, context},
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
@@ -17,7 +16,7 @@ use super::{
     timer::LazyTimer,
 };
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
-use cairn_proto::kafka::ExtendedRequest;
+use cairn_proto::kafka::RequestBody;
 use cairn_service::{Context, Principal, accept::ConnectionSlot, security::Client, socket::Socket};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{
@@ -234,10 +233,7 @@ impl Connection {
                 rest.await
             })));
         }
-        if let Body::Extended(
-            sasl @ (ExtendedRequest::SaslHandshake(_) | ExtendedRequest::SaslAuthenticate(_)),
-        ) = &request.body
-        {
+        if let sasl @ (RequestBody::SaslHandshake(_) | RequestBody::SaslAuthenticate(_)) = &request.body {
             let header = request.header;
             let sasl = sasl.clone();
             return Ok(Some(Box::pin(async move {

@@ -1,9 +1,9 @@
 //! Decides which requests run on the async threads. All others run on the admin threads.
 
-use super::call::{Body, Call};
+use super::call::Call;
 use cairn_base::ids::TopicId;
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi, ExtendedRequest, RequestBody,
+    ApiKey, RequestBody,
     metadata::{MetadataRequest, MetadataRequestTopic},
 };
 
@@ -25,28 +25,22 @@ const APIS: &[ApiKey] = &[
     ApiKey::OffsetCommit,
     ApiKey::OffsetForLeaderEpoch,
     ApiKey::SyncGroup,
-];
-const EXTENDED_APIS: &[ExtendedApi] = &[
-    ExtendedApi::AddOffsetsToTxn,
-    ExtendedApi::AddPartitionsToTxn,
-    ExtendedApi::ConsumerGroupHeartbeat,
-    ExtendedApi::EndTxn,
-    ExtendedApi::ShareAcknowledge,
-    ExtendedApi::ShareFetch,
-    ExtendedApi::ShareGroupHeartbeat,
-    ExtendedApi::TxnOffsetCommit,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::EndTxn,
+    ApiKey::ShareAcknowledge,
+    ApiKey::ShareFetch,
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::TxnOffsetCommit,
 ];
 
 /// Whether this is a short request of a producer or a consumer.
-pub(super) fn includes(call: &Call, body: &Body) -> bool {
+pub(super) fn includes(call: &Call, body: &RequestBody) -> bool {
     match body {
         _ if call.request_bytes > REQUEST_BYTES_MAX => false,
-        Body::Original(RequestBody::Metadata(request))
-        | Body::Extended(ExtendedRequest::Metadata(request)) => describes_few_partitions(call, request),
-        _ => {
-            APIS.iter().any(|api| api.number() == call.api)
-                || EXTENDED_APIS.iter().any(|api| api.number() == call.api)
-        }
+        RequestBody::Metadata(request) => describes_few_partitions(call, request),
+        _ => APIS.contains(&body.api()),
     }
 }
 

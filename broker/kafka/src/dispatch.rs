@@ -4,7 +4,7 @@
 
 use super::{
     Shared,
-    call::{Body, Call, DispatchError, ReplyHeader, throttle_time_ms},
+    call::{Call, DispatchError, ReplyHeader, throttle_time_ms},
     frame_reader::ReceivedFrame,
     handlers::{
         self,
@@ -17,8 +17,9 @@ use super::{
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
-    ApiKey, EarlierRequest, ExtendedApi, ExtendedRequest, Frame, Reader, RequestBody, RequestHeader,
-    api_versions::ApiVersionsResponse, response_frame,
+    ApiKey, Frame, Reader, RequestBody, RequestHeader,
+    api_versions::{ApiVersionsRequest, ApiVersionsResponse},
+    response_frame,
 };
 use cairn_service::{Context, ListenerKind, MemoryPermit, Principal, admin::audit::Caller};
 use parking_lot::Mutex;
@@ -34,7 +35,7 @@ use std::{
 /// Batches do not count. The limit fits 200,000 partitions.
 const DECODED_FACTOR: usize = 8;
 const DECODED_BYTES: usize = 64 << 10;
-const DECODED_BYTES_MAX: usize = 8 << 20;
+const DECODED_BYTES_MAX: usize = 10 << 20;
 /// The first versions in which a client pauses by itself when it is throttled (KIP-219).
 const PRODUCE_PAUSES_SINCE: i16 = 6;
 const FETCH_PAUSES_SINCE: i16 = 8;
@@ -44,7 +45,8 @@ const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 /// A decoded request.
 pub(super) struct Request {
     pub(super) header: ReplyHeader,
-    pub(super) body: Body,
+    /// Empty for an `ApiVersions` request of an unknown version.
+    pub(super) body: RequestBody,
     api: i16,
     client_id: Option<String>,
     bytes: usize,
@@ -57,7 +59,7 @@ pub(super) enum Reply {
     /// A produce request whose batches are in flight.
     Pending(PendingProduce, Option<Box<Throttle>>),
     /// A request to handle after the earlier ones.
-    Deferred(Call, Body),
+    Deferred(Call, RequestBody),
 }
 
 /// A pause that a quota imposes on a connection.
@@ -85,15 +87,10 @@ impl Request {
             Reader::new(frame.bytes, decoded_bytes_max.min(DECODED_BYTES_MAX)).ignoring_trailing_bytes();
         let header = RequestHeader::decode(&mut reader)?;
         let RequestHeader { api_key, correlation_id, api_version: version, .. } = header;
-        let body = if let Some(api) = header.api().filter(|api| handlers::serves(*api)) {
-            Body::Original(RequestBody::decode(api, version, &mut reader)?)
-        } else if let Some(api) = header.extended_api().filter(|api| handlers::SERVED_EXTENDED.contains(api))
-        {
-            Body::Extended(ExtendedRequest::decode(api, version, &mut reader)?)
-        } else if let Some(api) = header.earlier_api().filter(|api| handlers::SERVED_EARLIER.contains(api)) {
-            Body::Earlier(EarlierRequest::decode(api, version, &mut reader)?)
+        let body = if let Some(api) = header.api() {
+            RequestBody::decode(api, version, &mut reader)?
         } else if api_key == ApiKey::ApiVersions.number() {
-            Body::UnknownApiVersions
+            ApiVersionsRequest::default().into()
         } else {
             return Err(DispatchError::Unsupported { api: api_key, version });
         };
@@ -121,23 +118,20 @@ impl Request {
     pub(super) fn is_from_consumer(&self) -> bool {
         matches!(
             self.body,
-            Body::Original(RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
-                | Body::Earlier(EarlierRequest::OffsetCommit(_))
-                | Body::Extended(
-                    ExtendedRequest::ConsumerGroupHeartbeat(_)
-                        | ExtendedRequest::OffsetCommit(_)
-                        | ExtendedRequest::ShareFetch(_)
-                        | ExtendedRequest::ShareGroupHeartbeat(_)
-                )
+            RequestBody::Fetch(_)
+                | RequestBody::Heartbeat(_)
+                | RequestBody::OffsetCommit(_)
+                | RequestBody::ConsumerGroupHeartbeat(_)
+                | RequestBody::ShareFetch(_)
+                | RequestBody::ShareGroupHeartbeat(_)
         )
     }
 
     /// Whether a client may send this request to any broker, and needs a current response to make progress.
     pub(super) fn is_for_any_broker(&self) -> bool {
         match &self.body {
-            Body::Original(RequestBody::Metadata(_) | RequestBody::FindCoordinator(_))
-            | Body::Extended(ExtendedRequest::Metadata(_)) => true,
-            Body::Original(RequestBody::InitProducerId(request)) => request.transactional_id.is_none(),
+            RequestBody::Metadata(_) | RequestBody::FindCoordinator(_) => true,
+            RequestBody::InitProducerId(request) => request.transactional_id.is_none(),
             _ => false,
         }
     }
@@ -145,21 +139,15 @@ impl Request {
     /// Classifies the request for the prompts that follow the freeze of another broker.
     pub(super) fn refresh_kind(&self) -> RequestKind {
         match &self.body {
-            Body::Original(RequestBody::ApiVersions(request)) => {
+            body if is_unknown_api_versions(body, self.header.version) => RequestKind::Closable,
+            RequestBody::ApiVersions(request) => {
                 RequestKind::of_software(&request.client_software_name, &request.client_software_version)
             }
-            Body::Extended(ExtendedRequest::ApiVersions(request)) => {
-                RequestKind::of_software(&request.client_software_name, &request.client_software_version)
-            }
-            Body::Original(RequestBody::Metadata(_)) | Body::Extended(ExtendedRequest::Metadata(_)) => {
-                RequestKind::Metadata
-            }
-            Body::Extended(ExtendedRequest::ShareGroupHeartbeat(_)) => RequestKind::ShareHeartbeat,
-            Body::UnknownApiVersions
-            | Body::Original(RequestBody::FindCoordinator(_))
-            | Body::Extended(ExtendedRequest::ShareFetch(_) | ExtendedRequest::ShareAcknowledge(_)) => {
-                RequestKind::Closable
-            }
+            RequestBody::Metadata(_) => RequestKind::Metadata,
+            RequestBody::ShareGroupHeartbeat(_) => RequestKind::ShareHeartbeat,
+            RequestBody::FindCoordinator(_)
+            | RequestBody::ShareFetch(_)
+            | RequestBody::ShareAcknowledge(_) => RequestKind::Closable,
             _ => RequestKind::Other,
         }
     }
@@ -184,8 +172,7 @@ impl Request {
         let Self { header, body, api, bytes, memory, .. } = self;
         let security = shared.broker.security();
         let request = match body {
-            Body::Original(RequestBody::Produce(request)) => request.into(),
-            Body::Extended(ExtendedRequest::Produce(request)) => request.into(),
+            RequestBody::Produce(request) => request,
             body => {
                 let shared = Arc::clone(shared);
                 let memory = Mutex::new(memory);
@@ -217,7 +204,10 @@ impl Request {
 
 impl Call {
     /// Runs the handler, encodes its response and counts the request.
-    pub(super) async fn respond(&self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
+    pub(super) async fn respond(
+        &self,
+        body: RequestBody,
+    ) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
         let started = self.shared.broker.clock().now();
         let response = self.run_handler(body).await;
         let frame = response.as_ref().ok().map(|(frame, _)| frame);
@@ -225,14 +215,13 @@ impl Call {
         response
     }
 
-    async fn run_handler(&self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
+    async fn run_handler(&self, body: RequestBody) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
         let security = self.shared.broker.security();
         let caller = Caller { context: self.context.clone(), audit_log: security.audit_log().clone() };
         let (response, mut delay) = match body {
             // Version 0 is one that every client can read, and it lists the versions to use.
-            Body::UnknownApiVersions => {
-                let body =
-                    ApiVersionsResponse::unsupported_version().and_extended([ExtendedApi::ApiVersions]);
+            body if is_unknown_api_versions(&body, self.version) => {
+                let body = ApiVersionsResponse::unsupported_version();
                 return Ok((response_frame(self.correlation_id, 0, &body)?, None));
             }
             body if mutation_quota::is_paused_instead(self) => {
@@ -246,19 +235,23 @@ impl Call {
         }
         let mut response = response?;
         let is_fetch = self.api == ApiKey::Fetch.number();
-        if is_fetch || self.api == ExtendedApi::ShareFetch.number() {
+        if is_fetch || self.api == ApiKey::ShareFetch.number() {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));
         }
         delay = delay.max(mutation_quota::delay(self, &response));
         known_codes::replace_all(self.api, self.version, &mut response);
         handlers::set_throttle_time(&mut response, throttle_time_ms(delay));
-        let frame =
-            response.frame(ReplyHeader { correlation_id: self.correlation_id, version: self.version })?;
+        let frame = response.frame(self.correlation_id, self.version)?;
         Ok((
             frame,
             Throttle::new(&self.shared, &self.context, delay, is_fetch && self.version < FETCH_PAUSES_SINCE),
         ))
     }
+}
+
+/// Whether this is an `ApiVersions` request in a version that this broker does not know.
+fn is_unknown_api_versions(body: &RequestBody, version: i16) -> bool {
+    matches!(body, RequestBody::ApiVersions(_)) && !ApiKey::ApiVersions.served().contains(&version)
 }
 
 /// Returns the context for the requests of `principal` on one connection.

@@ -5,11 +5,7 @@
 //! client fails either way, and a current one that sends an old version can name the cause. Codes that only follow from a newer
 //! request field need no row.
 
-use super::call::Response;
-use cairn_proto::kafka::{
-    ApiKey, EarlierResponse as Earlier, ErrorCode, ExtendedApi, ExtendedResponse as Extended,
-    ResponseBody as Original,
-};
+use cairn_proto::kafka::{ApiKey, ErrorCode, ResponseBody};
 
 /// One row of the table.
 struct Replacement {
@@ -58,16 +54,16 @@ const REPLACEMENTS: &[Replacement] = replacements! {
         KAFKA_STORAGE_ERROR since 1 else NOT_LEADER_OR_FOLLOWER,
         OFFSET_NOT_AVAILABLE since 3 else NOT_LEADER_OR_FOLLOWER,
     }
-    ExtendedApi::AddPartitionsToTxn {
+    ApiKey::AddPartitionsToTxn {
         PRODUCER_FENCED since 2 else INVALID_PRODUCER_EPOCH,
     }
-    ExtendedApi::AddOffsetsToTxn {
+    ApiKey::AddOffsetsToTxn {
         PRODUCER_FENCED since 2 else INVALID_PRODUCER_EPOCH,
     }
-    ExtendedApi::EndTxn {
+    ApiKey::EndTxn {
         PRODUCER_FENCED since 2 else INVALID_PRODUCER_EPOCH,
     }
-    ExtendedApi::TxnOffsetCommit {
+    ApiKey::TxnOffsetCommit {
         // Java's producer has failed on this code up to Kafka 2.0.
         COORDINATOR_LOAD_IN_PROGRESS since 2 else COORDINATOR_NOT_AVAILABLE,
         TRANSACTION_ABORTABLE since 4 else INVALID_TXN_STATE,
@@ -88,7 +84,7 @@ pub(super) fn replace(api: i16, version: i16, code: &mut ErrorCode) {
 }
 
 /// Replaces the codes of a response to any API but `Produce`, which is encoded separately.
-pub(super) fn replace_all(api: i16, version: i16, response: &mut Response) {
+pub(super) fn replace_all(api: i16, version: i16, response: &mut ResponseBody) {
     if rows(api, version).next().is_none() {
         return;
     }
@@ -102,26 +98,20 @@ pub(super) fn replace_all(api: i16, version: i16, response: &mut Response) {
         };
     }
     match response {
-        Response::Original(Original::Fetch(body)) => visit!(body.responses.partitions),
-        Response::Original(Original::ListOffsets(body)) => visit!(body.topics.partitions),
-        Response::Earlier(Earlier::ListOffsets(body)) => visit!(body.topics.partitions),
-        Response::Original(Original::Metadata(body)) => {
+        ResponseBody::Fetch(body) => visit!(body.responses.partitions),
+        ResponseBody::ListOffsets(body) => visit!(body.topics.partitions),
+        ResponseBody::Metadata(body) => {
             visit!(body.topics);
             visit!(body.topics.partitions);
         }
-        Response::Original(Original::OffsetCommit(body)) | Response::Earlier(Earlier::OffsetCommit(body)) => {
-            visit!(body.topics.partitions);
-        }
-        Response::Original(Original::DeleteTopics(body)) | Response::Earlier(Earlier::DeleteTopics(body)) => {
-            visit!(body.responses);
-        }
-        Response::Original(Original::InitProducerId(body)) => visit!(body),
-        Response::Original(Original::OffsetForLeaderEpoch(body))
-        | Response::Earlier(Earlier::OffsetForLeaderEpoch(body)) => visit!(body.topics.partitions),
-        Response::Extended(Extended::AddPartitionsToTxn(body)) => visit!(body.topics.partitions),
-        Response::Extended(Extended::AddOffsetsToTxn(body)) => visit!(body),
-        Response::Extended(Extended::EndTxn(body)) => visit!(body),
-        Response::Extended(Extended::TxnOffsetCommit(body)) => visit!(body.topics.partitions),
+        ResponseBody::OffsetCommit(body) => visit!(body.topics.partitions),
+        ResponseBody::DeleteTopics(body) => visit!(body.responses),
+        ResponseBody::InitProducerId(body) => visit!(body),
+        ResponseBody::OffsetForLeaderEpoch(body) => visit!(body.topics.partitions),
+        ResponseBody::AddPartitionsToTxn(body) => visit!(body.topics.partitions),
+        ResponseBody::AddOffsetsToTxn(body) => visit!(body),
+        ResponseBody::EndTxn(body) => visit!(body),
+        ResponseBody::TxnOffsetCommit(body) => visit!(body.topics.partitions),
         _ => {}
     }
 }
@@ -136,9 +126,9 @@ mod tests {
         let sent = |version, error_code| {
             let partitions = vec![PartitionData { error_code, ..Default::default() }];
             let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
-            let mut response = Response::Original(FetchResponse { responses, ..Default::default() }.into());
+            let mut response = ResponseBody::Fetch(FetchResponse { responses, ..Default::default() });
             replace_all(ApiKey::Fetch.number(), version, &mut response);
-            let Response::Original(Original::Fetch(body)) = response else { unreachable!() };
+            let ResponseBody::Fetch(body) = response else { unreachable!() };
             body.responses[0].partitions[0].error_code
         };
         for (code, since) in [(ErrorCode::KAFKA_STORAGE_ERROR, 6), (ErrorCode::OFFSET_NOT_AVAILABLE, 12)] {

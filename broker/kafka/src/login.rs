@@ -2,7 +2,7 @@
 //! sent to the client before the connection closes, because clients otherwise retry indefinitely.
 
 use super::{
-    call::{Body, DispatchError, ReplyHeader},
+    call::{DispatchError, ReplyHeader},
     close_reason::CloseReason,
     connection::Connection,
 };
@@ -10,7 +10,7 @@ use bytes::{Buf as _, Bytes};
 use cairn_proto::{
     access::NOT_AUTHENTICATED,
     kafka::{
-        ErrorCode, ExtendedRequest, ExtendedResponse, SecretBytes,
+        ErrorCode, RequestBody, ResponseBody, SecretBytes,
         sasl::{SaslAuthenticateResponse, SaslHandshakeResponse},
     },
 };
@@ -22,11 +22,11 @@ impl Connection {
     pub(super) async fn log_in(
         &mut self,
         header: ReplyHeader,
-        request: ExtendedRequest,
+        request: RequestBody,
     ) -> Result<(), CloseReason> {
         let methods = self.client.listener.auth;
         let is_logged_in = self.client.session().is_some();
-        let ExtendedRequest::SaslHandshake(handshake) = request else {
+        let RequestBody::SaslHandshake(handshake) = request else {
             let problem = "SaslAuthenticate must follow SaslHandshake";
             self.send(header, failure(ErrorCode::ILLEGAL_SASL_STATE, problem.into())).await?;
             return if is_logged_in { Ok(()) } else { Err(CloseReason::Sasl(problem.into())) };
@@ -82,9 +82,7 @@ impl Connection {
         }
         let request = self.next_login_request().await?;
         match request.body {
-            Body::Extended(ExtendedRequest::SaslAuthenticate(message)) => {
-                Ok((Some(request.header), message.auth_bytes.0))
-            }
+            RequestBody::SaslAuthenticate(message) => Ok((Some(request.header), message.auth_bytes.0)),
             _ => Err(CloseReason::Sasl("the client sent another request during its SASL exchange".into())),
         }
     }
@@ -136,7 +134,7 @@ impl Connection {
     async fn send(
         &mut self,
         header: ReplyHeader,
-        response: impl Into<ExtendedResponse>,
+        response: impl Into<ResponseBody>,
     ) -> Result<(), CloseReason> {
         let frame =
             response.into().frame(header.correlation_id, header.version).map_err(DispatchError::from)?;

@@ -1,10 +1,9 @@
 //! Counts the requests of the Kafka listener by API. `Produce` is counted where its response is built.
 
-use super::handlers::{SERVED, SERVED_EXTENDED};
-use cairn_proto::kafka::Frame;
+use cairn_proto::kafka::{ApiKey, Frame};
 use cairn_service::Broker;
 use cairn_telemetry::metrics::ApiMeter;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 /// The meters of the served APIs, indexed by API key.
 #[derive(Debug)]
@@ -12,11 +11,9 @@ pub(super) struct ApiMeters(Vec<Option<Arc<ApiMeter>>>);
 
 impl ApiMeters {
     pub(super) fn new(broker: &Broker) -> Self {
-        let original = SERVED.iter().map(|api| (api.number(), api.name()));
-        let names: BTreeMap<i16, &str> =
-            original.chain(SERVED_EXTENDED.iter().map(|api| (api.number(), api.name()))).collect();
-        let meter = |number| Some(broker.reports().requests().kafka.meter(names.get(&number)?));
-        Self((0..=names.keys().copied().max().unwrap_or(0)).map(meter).collect())
+        let meter =
+            |number| Some(broker.reports().requests().kafka.meter(ApiKey::from_number(number)?.name()));
+        Self((0..=ApiKey::ALL.last().map_or(0, |api| api.number())).map(meter).collect())
     }
 
     /// Counts a request. `response` is `None` if the broker closes the connection instead of responding.

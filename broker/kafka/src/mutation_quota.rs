@@ -1,7 +1,7 @@
 //! How Kafka clients experience `controller_mutation_rate` (KIP-599). Current request versions get an error for each topic
 //! over the quota. Older ones lack that error code, so the broker accepts the whole request and then pauses the client.
 
-use super::call::{Call, Response};
+use super::call::Call;
 use cairn_access::QuotaKey;
 use cairn_proto::kafka::{ApiKey, ErrorCode, ResponseBody};
 use cairn_service::admin::mutation_quota::without_rejections;
@@ -25,18 +25,12 @@ pub(super) async fn run_whole<F: Future>(call: &Call, handler: F) -> F::Output {
 }
 
 /// Returns how long the client must pause after this response.
-pub(super) fn delay(call: &Call, response: &Response) -> Duration {
+pub(super) fn delay(call: &Call, response: &ResponseBody) -> Duration {
     let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     let is_rejected = match response {
-        Response::Original(ResponseBody::CreateTopics(body)) => {
-            body.topics.iter().any(|topic| topic.error_code == code)
-        }
-        Response::Original(ResponseBody::CreatePartitions(body)) => {
-            body.results.iter().any(|topic| topic.error_code == code)
-        }
-        Response::Original(ResponseBody::DeleteTopics(body)) => {
-            body.responses.iter().any(|topic| topic.error_code == code)
-        }
+        ResponseBody::CreateTopics(body) => body.topics.iter().any(|topic| topic.error_code == code),
+        ResponseBody::CreatePartitions(body) => body.results.iter().any(|topic| topic.error_code == code),
+        ResponseBody::DeleteTopics(body) => body.responses.iter().any(|topic| topic.error_code == code),
         _ => false,
     };
     match is_rejected || is_paused_instead(call) {

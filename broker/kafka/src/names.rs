@@ -45,6 +45,11 @@ pub(super) enum RequestedTopic {
 }
 
 impl RequestedTopic {
+    /// Takes the one of a message's two fields that its version has.
+    pub(super) fn new(has_id: bool, name: String, id: Uuid) -> Self {
+        if has_id { Self::Id(id) } else { Self::Name(name) }
+    }
+
     pub(super) fn key(&self) -> TopicKey<'_> {
         match self {
             Self::Name(name) => TopicKey::Name(name),
@@ -52,14 +57,12 @@ impl RequestedTopic {
         }
     }
 
-    /// The name in the request; empty if it had an id.
-    pub(super) fn into_name(self) -> String {
-        if let Self::Name(name) = self { name } else { String::new() }
-    }
-
-    /// The id in the request; nil if it had a name.
-    pub(super) fn id(&self) -> Uuid {
-        if let Self::Id(id) = self { *id } else { Uuid::nil() }
+    /// Returns the name and the id for a response. The one that the request lacked is empty or nil.
+    pub(super) fn into_name_and_id(self) -> (String, Uuid) {
+        match self {
+            Self::Name(name) => (name, Uuid::nil()),
+            Self::Id(id) => (String::new(), id),
+        }
     }
 }
 

@@ -2,11 +2,11 @@
 //! log, so consecutive commits share syncs and still take effect in order.
 
 use super::{
-    call::{Body, Call, DispatchError},
+    call::{Call, DispatchError},
     dispatch::Throttle,
 };
 use bytes::{BufMut as _, BytesMut};
-use cairn_proto::kafka::Frame;
+use cairn_proto::kafka::{Frame, RequestBody};
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, MaybeDone, maybe_done},
@@ -35,7 +35,7 @@ impl PendingCommits {
     }
 
     /// Runs a commit until its coordinator has submitted or rejected it.
-    pub(super) async fn start(&mut self, mut call: Call, body: Body) {
+    pub(super) async fn start(&mut self, mut call: Call, body: RequestBody) {
         let (sender, submitted) = oneshot::channel();
         *call.on_submitted.get_mut() = Some(sender);
         let mut commit = maybe_done(async move { call.respond(body).await }.boxed());

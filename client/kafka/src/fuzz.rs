@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_access::Mechanism;
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi, ExtendedResponse, Reader, ResponseBody,
+    ApiKey, Reader, ResponseBody,
     acls::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest},
     api_versions::ApiVersionsRequest,
     client_quotas::DescribeClientQuotasRequest,
@@ -108,19 +108,10 @@ pub fn response(data: &[u8]) -> bool {
 #[must_use]
 pub fn sample_response(entropy: &[u8]) -> Option<Vec<u8>> {
     let [api, version, entropy @ ..] = entropy else { return None };
-    let first = ApiKey::ALL.get(usize::from(*api) % (ApiKey::ALL.len() * 2));
-    let (key, version, frame) = match first {
-        Some(api) => {
-            let version = api.served().cycle().nth(usize::from(*version))?;
-            (api.number(), version, ResponseBody::sample(*api, version, entropy)?.frame(1, version).ok()?)
-        }
-        None => {
-            let api = ExtendedApi::ALL.iter().cycle().nth(usize::from(*api))?;
-            let version = api.served().cycle().nth(usize::from(*version))?;
-            (api.number(), version, ExtendedResponse::sample(*api, version, entropy)?.frame(1, version).ok()?)
-        }
-    };
-    let mut input = vec![u8::try_from(key).ok()?, u8::try_from(version).ok()?];
+    let api = *ApiKey::ALL.iter().cycle().nth(usize::from(*api))?;
+    let version = api.served().cycle().nth(usize::from(*version))?;
+    let frame = ResponseBody::sample(api, version, entropy)?.frame(1, version).ok()?;
+    let mut input = vec![u8::try_from(api.number()).ok()?, u8::try_from(version).ok()?];
     input.extend(frame.chunks().flatten().skip(size_of::<i32>()));
     Some(input)
 }

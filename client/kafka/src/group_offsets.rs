@@ -111,12 +111,14 @@ fn commit_request(group: &str, offsets: &[CommittedOffset]) -> OffsetCommitReque
             committed_offset: committed.offset,
             committed_leader_epoch: committed.leader_epoch.unwrap_or(-1),
             committed_metadata: Some(committed.metadata.clone()),
+            ..Default::default()
         };
         topics.entry(&committed.partition.topic).or_default().insert(committed.partition.partition, entry);
     }
     let topics = topics.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
         name: name.to_owned(),
         partitions: partitions.into_values().collect(),
+        ..Default::default()
     });
     OffsetCommitRequest { group_id: group.to_owned(), topics: topics.collect(), ..Default::default() }
 }

@@ -92,12 +92,18 @@ impl LeaderCall for OffsetAt {
             partition_index: one.number(),
             current_leader_epoch: one.leader.epoch,
             timestamp,
+            ..Default::default()
         });
         let topics = topics.into_iter().map(|(first, partitions)| ListOffsetsTopic {
             name: first.partition.topic.to_string(),
             partitions,
         });
-        ListOffsetsRequest { replica_id: CONSUMER, isolation_level, topics: topics.collect() }
+        ListOffsetsRequest {
+            replica_id: CONSUMER,
+            isolation_level,
+            topics: topics.collect(),
+            ..Default::default()
+        }
     }
 
     fn entries(response: ListOffsetsResponse) -> Entries<Self::Entry> {

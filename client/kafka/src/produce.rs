@@ -78,6 +78,7 @@ impl LeaderCall for Append {
         let topics = topics.into_iter().map(|(first, partition_data)| TopicProduceData {
             name: first.partition.topic.to_string(),
             partition_data,
+            ..Default::default()
         });
         ProduceRequest {
             transactional_id: None,

@@ -2,11 +2,10 @@
 //! and one of Kafka 4.4, except for the APIs of newer kinds of group. No range has a version that changes a message's shape.
 
 use cairn_proto::kafka::{
-    ApiKey, DecodeError, EncodeError, ExtendedApi, ExtendedRequest, ExtendedResponse, Frame, Message, Reader,
-    Request, ResponseHeader, acls, api_versions, client_quotas, consumer_group, describe_configs,
-    describe_groups, describe_log_dirs, describe_producers, fetch, find_coordinator, init_producer_id,
-    list_groups, list_offsets, metadata, offset_commit, offset_fetch, offset_for_leader_epoch, produce,
-    request_frame, sasl, scram_credentials, share_group,
+    ApiKey, DecodeError, EncodeError, Frame, Message, Reader, Request, ResponseHeader, acls, api_versions,
+    client_quotas, consumer_group, describe_configs, describe_groups, describe_log_dirs, describe_producers,
+    fetch, find_coordinator, init_producer_id, list_groups, list_offsets, metadata, offset_commit,
+    offset_fetch, offset_for_leader_epoch, produce, request_frame, sasl, scram_credentials, share_group,
 };
 use std::ops::RangeInclusive;
 
@@ -38,7 +37,7 @@ pub(crate) trait Call: Sync {
     ) -> Result<Option<Self::Response>, DecodeError>;
 }
 
-/// Implements [`Call`] for requests of [`ApiKey`].
+/// Implements [`Call`] for each request.
 macro_rules! calls {
     ($($api:ident, $request:ty, $versions:expr;)*) => {$(
         impl Call for $request {
@@ -73,36 +72,6 @@ macro_rules! calls {
     )*};
 }
 
-/// Implements [`Call`] for requests of [`ExtendedApi`].
-macro_rules! extended_calls {
-    ($($api:ident, $request:ty, $response:ty, $versions:expr;)*) => {$(
-        impl Call for $request {
-            type Response = $response;
-
-            const NAME: &'static str = stringify!($api);
-
-            fn key() -> i16 {
-                ExtendedApi::$api.number()
-            }
-
-            fn versions(&self) -> RangeInclusive<i16> {
-                $versions
-            }
-
-            fn encode(&self, correlation_id: i32, client_id: &str, version: i16) -> Result<Frame, EncodeError> {
-                ExtendedRequest::$api(self.clone()).frame(correlation_id, Some(client_id), version)
-            }
-
-            fn decode(reader: &mut Reader, correlation_id: i32, version: i16) -> Result<Option<$response>, DecodeError> {
-                Ok(match ExtendedResponse::decode_frame(ExtendedApi::$api, version, reader)? {
-                    (header, ExtendedResponse::$api(body)) if header.correlation_id == correlation_id => Some(body),
-                    _ => None,
-                })
-            }
-        }
-    )*};
-}
-
 /// Version 7 adds leader epochs, and version 10 topic ids. Only versions 8 to 10 report the operations on the cluster.
 fn metadata_versions(request: &metadata::MetadataRequest) -> RangeInclusive<i16> {
     if request.include_cluster_authorized_operations { 7..=10 } else { 7..=12 }
@@ -128,21 +97,16 @@ calls! {
     OffsetCommit, offset_commit::OffsetCommitRequest, |_| 6..=9;
     DescribeConfigs, describe_configs::DescribeConfigsRequest, |_| 1..=4;
     DescribeLogDirs, describe_log_dirs::DescribeLogDirsRequest, |_| 1..=4;
-}
-
-extended_calls! {
     // After version 0, SASL messages would have no Kafka header.
-    SaslHandshake, sasl::SaslHandshakeRequest, sasl::SaslHandshakeResponse, 1..=1;
-    SaslAuthenticate, sasl::SaslAuthenticateRequest, sasl::SaslAuthenticateResponse, 1..=2;
-    DescribeAcls, acls::DescribeAclsRequest, acls::DescribeAclsResponse, 1..=3;
-    CreateAcls, acls::CreateAclsRequest, acls::CreateAclsResponse, 1..=3;
-    DeleteAcls, acls::DeleteAclsRequest, acls::DeleteAclsResponse, 1..=3;
-    DescribeClientQuotas, client_quotas::DescribeClientQuotasRequest, client_quotas::DescribeClientQuotasResponse, 0..=1;
-    DescribeUserScramCredentials, scram_credentials::DescribeUserScramCredentialsRequest,
-        scram_credentials::DescribeUserScramCredentialsResponse, 0..=0;
-    ConsumerGroupDescribe, consumer_group::ConsumerGroupDescribeRequest,
-        consumer_group::ConsumerGroupDescribeResponse, 0..=1;
-    ShareGroupDescribe, share_group::ShareGroupDescribeRequest, share_group::ShareGroupDescribeResponse, 1..=1;
+    SaslHandshake, sasl::SaslHandshakeRequest, |_| 1..=1;
+    SaslAuthenticate, sasl::SaslAuthenticateRequest, |_| 1..=2;
+    DescribeAcls, acls::DescribeAclsRequest, |_| 1..=3;
+    CreateAcls, acls::CreateAclsRequest, |_| 1..=3;
+    DeleteAcls, acls::DeleteAclsRequest, |_| 1..=3;
+    DescribeClientQuotas, client_quotas::DescribeClientQuotasRequest, |_| 0..=1;
+    DescribeUserScramCredentials, scram_credentials::DescribeUserScramCredentialsRequest, |_| 0..=0;
+    ConsumerGroupDescribe, consumer_group::ConsumerGroupDescribeRequest, |_| 0..=1;
+    ShareGroupDescribe, share_group::ShareGroupDescribeRequest, |_| 1..=1;
 }
 
 /// A fetch that the leader must serve itself.

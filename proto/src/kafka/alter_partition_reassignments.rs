@@ -7,6 +7,8 @@ message! {
     pub struct AlterPartitionReassignmentsRequest {
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32 = 60_000,
+        /// Whether a reassignment may change a partition's number of replicas.
+        allow_replication_factor_change: bool [1+, else refuse] = true,
         /// The topics.
         topics: Vec<ReassignableTopic>,
     }
@@ -31,6 +33,8 @@ message! {
     pub struct AlterPartitionReassignmentsResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
+        /// Whether a reassignment may change a partition's number of replicas.
+        allow_replication_factor_change: bool [1+] = true,
         /// The error code for the whole request, or `NONE`.
         error_code: ErrorCode,
         /// A human-readable error message, if any.

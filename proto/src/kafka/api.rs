@@ -1,21 +1,12 @@
 //! The table of supported Kafka APIs: their keys, the versions that the broker serves and the versions that it
-//! advertises.
+//! advertises. The table includes the versions that Kafka 4.0 removed (KIP-896), except those of the old record formats.
 
 use super::{
-    alter_configs, alter_partition_reassignments,
     api_table::{NEVER, api_table, decode_in, encode_in},
-    api_versions, create_partitions, create_topics, delete_groups, delete_records, delete_topics,
-    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
-    describe_quorum, describe_topic_partitions, elect_leaders,
     error::{DecodeError, EncodeError},
-    fetch, find_coordinator, heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group,
-    list_groups, list_offsets, list_partition_reassignments, metadata, offset_commit, offset_delete,
-    offset_fetch, offset_for_leader_epoch,
     primitives::Wire,
-    produce,
     reader::Reader,
     sink::Sink,
-    sync_group,
 };
 
 /// A request or response body of one API.
@@ -46,79 +37,78 @@ pub trait Request: Message {
 /// A body that a broker sends.
 pub trait Response: Message {}
 
-/// Defines the APIs of the first release. Each body also implements [`Message`].
-macro_rules! apis {
-    ($(
-        $name:ident = $number:literal, $min:literal - $max:literal $(advertised $advertised:literal)?,
-        $flexible:expr, $module:ident::{$request:ident, $response:ident};
-    )*) => {
-        api_table! {
-            /// A Kafka API of the first release. Later ones are in [`ExtendedApi`](super::ExtendedApi).
-            ApiKey,
-            /// The body of any request of an [`ApiKey`].
-            RequestBody,
-            /// The body of any response of an [`ApiKey`].
-            ResponseBody;
-            $($name = $number, $min - $max $(advertised $advertised)?, $flexible, $module::{$request, $response};)*
-        }
-
-        $(
-            impl Message for $module::$request {
-                const API: ApiKey = ApiKey::$name;
-            }
-
-            impl Request for $module::$request {
-                type Response = $module::$response;
-            }
-
-            impl Message for $module::$response {
-                const API: ApiKey = ApiKey::$name;
-            }
-
-            impl Response for $module::$response {}
-        )*
-    };
-}
-
-apis! {
+api_table! {
     // Old librdkafka versions disable compression unless a Produce version below 3 is advertised.
-    Produce = 0, 3-12 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
+    Produce = 0, 3-13 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
     // Versions 17 and 18 add only tagged fields for Kafka's controllers, which the decoder skips.
     Fetch = 1, 4-18, 12, fetch::{FetchRequest, FetchResponse};
-    ListOffsets = 2, 1-9, 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-    Metadata = 3, 0-12, 9, metadata::{MetadataRequest, MetadataResponse};
-    OffsetCommit = 8, 2-9, 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-    OffsetFetch = 9, 1-8, 6, offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+    ListOffsets = 2, 0-11, 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+    Metadata = 3, 0-13, 9, metadata::{MetadataRequest, MetadataResponse};
+    OffsetCommit = 8, 0-10, 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+    OffsetFetch = 9, 0-10, 6, offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
     FindCoordinator = 10, 0-6, 3, find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
     JoinGroup = 11, 0-9, 6, join_group::{JoinGroupRequest, JoinGroupResponse};
     Heartbeat = 12, 0-4, 4, heartbeat::{HeartbeatRequest, HeartbeatResponse};
     LeaveGroup = 13, 0-5, 4, leave_group::{LeaveGroupRequest, LeaveGroupResponse};
     SyncGroup = 14, 0-5, 4, sync_group::{SyncGroupRequest, SyncGroupResponse};
-    DescribeGroups = 15, 0-5, 5, describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
+    DescribeGroups = 15, 0-6, 5, describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
     ListGroups = 16, 0-5, 3, list_groups::{ListGroupsRequest, ListGroupsResponse};
-    ApiVersions = 18, 0-4, 3, api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-    CreateTopics = 19, 2-7, 5, create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-    DeleteTopics = 20, 1-6, 4, delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+    SaslHandshake = 17, 0-1, NEVER, sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
+    ApiVersions = 18, 0-5, 3, api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+    CreateTopics = 19, 0-7, 5, create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+    DeleteTopics = 20, 0-6, 4, delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
     DeleteRecords = 21, 0-2, 2, delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
     InitProducerId = 22, 0-5, 2, init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-    OffsetForLeaderEpoch = 23, 2-4, 4,
+    OffsetForLeaderEpoch = 23, 0-4, 4,
         offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-    DescribeConfigs = 32, 1-4, 4, describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+    AddPartitionsToTxn = 24, 0-3, 3, transactions::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+    AddOffsetsToTxn = 25, 0-4, 3, transactions::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+    EndTxn = 26, 0-5, 3, transactions::{EndTxnRequest, EndTxnResponse};
+    TxnOffsetCommit = 28, 0-6, 3, transactions::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+    DescribeAcls = 29, 0-3, 2, acls::{DescribeAclsRequest, DescribeAclsResponse};
+    CreateAcls = 30, 0-3, 2, acls::{CreateAclsRequest, CreateAclsResponse};
+    DeleteAcls = 31, 0-3, 2, acls::{DeleteAclsRequest, DeleteAclsResponse};
+    DescribeConfigs = 32, 0-4, 4, describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
     AlterConfigs = 33, 0-2, 2, alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
-    DescribeLogDirs = 35, 1-4, 2, describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+    AlterReplicaLogDirs = 34, 0-2, 2, alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+    DescribeLogDirs = 35, 0-5, 2, describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+    SaslAuthenticate = 36, 0-2, 2, sasl::{SaslAuthenticateRequest, SaslAuthenticateResponse};
     CreatePartitions = 37, 0-3, 2, create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
-    DeleteGroups = 42, 0-2, 2, delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+    DeleteGroups = 42, 0-3, 2, delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
     ElectLeaders = 43, 0-2, 2, elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
     IncrementalAlterConfigs = 44, 0-1, 1,
         incremental_alter_configs::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-    AlterPartitionReassignments = 45, 0-0, 0,
+    AlterPartitionReassignments = 45, 0-1, 0,
         alter_partition_reassignments::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
     ListPartitionReassignments = 46, 0-0, 0,
         list_partition_reassignments::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
     OffsetDelete = 47, 0-0, NEVER, offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+    DescribeClientQuotas = 48, 0-1, 1, client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+    AlterClientQuotas = 49, 0-1, 1, client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+    DescribeUserScramCredentials = 50, 0-0, 0,
+        scram_credentials::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+    AlterUserScramCredentials = 51, 0-0, 0,
+        scram_credentials::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
     DescribeQuorum = 55, 0-2, 0, describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
-    DescribeCluster = 60, 0-1, 0, describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+    UpdateFeatures = 57, 0-2, 0, update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+    DescribeCluster = 60, 0-2, 0, describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
     DescribeProducers = 61, 0-0, 0, describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
+    DescribeTransactions = 65, 0-0, 0,
+        describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+    ListTransactions = 66, 0-2, 0, describe_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+    ConsumerGroupHeartbeat = 68, 0-1, 0,
+        consumer_group::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+    ConsumerGroupDescribe = 69, 0-1, 0, consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+    ListConfigResources = 74, 0-1, 0, list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
     DescribeTopicPartitions = 75, 0-0, 0,
         describe_topic_partitions::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+    ShareGroupHeartbeat = 76, 1-1, 0, share_group::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+    ShareGroupDescribe = 77, 1-1, 0, share_group::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+    ShareFetch = 78, 1-2, 0, share_fetch::{ShareFetchRequest, ShareFetchResponse};
+    ShareAcknowledge = 79, 1-2, 0, share_fetch::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+    DescribeShareGroupOffsets = 90, 0-1, 0,
+        share_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+    AlterShareGroupOffsets = 91, 0-0, 0, share_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+    DeleteShareGroupOffsets = 92, 0-0, 0,
+        share_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 }

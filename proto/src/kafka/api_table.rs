@@ -1,4 +1,4 @@
-//! The `api_table!` macro, which generates the enums of a set of APIs: their keys, their requests and their responses.
+//! The `api_table!` macro, which generates the enums of the API keys, the requests and the responses.
 
 use super::{
     error::{DecodeError, DecodeProblem, EncodeError, EncodeProblem},
@@ -45,36 +45,32 @@ pub(super) fn encode_in<B: Wire>(
     body.encode(sink, form.ok_or(EncodeError { field: api, problem: EncodeProblem::Version { version } })?)
 }
 
-/// Defines APIs, in ascending key order. A row is `Name = key, served versions [advertised from], flexible from,
-/// module::{request, response}`. A second row of one API has an unused number in place of its key, and then `continues First`.
+/// Defines the APIs, in ascending key order, and implements `Message` for their bodies. A row is
+/// `Name = key, served versions [advertised from], flexible from, module::{request, response}`.
 macro_rules! api_table {
-    (
-        $(#[$key_about:meta])* $key:ident, $(#[$request_about:meta])* $requests:ident, $(#[$response_about:meta])* $responses:ident;
-        $(
-            $name:ident = $number:literal $(continues $first:ident)?,
-            $min:literal - $max:literal $(advertised $advertised:literal)?,
-            $flexible:expr, $module:ident::{$request:ident, $response:ident};
-        )*
-    ) => {
-        $(#[$key_about])*
+    ($(
+        $name:ident = $number:literal, $min:literal - $max:literal $(advertised $advertised:literal)?,
+        $flexible:expr, $module:ident::{$request:ident, $response:ident};
+    )*) => {
+        /// A Kafka API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        pub enum $key {
+        pub enum ApiKey {
             $(
-                #[doc = concat!($("Continues ", stringify!($first), " under its key. ",)? "Number ", $number, ", served in versions ", $min, " to ", $max, ".")]
+                #[doc = concat!("Number ", $number, ", served in versions ", $min, " to ", $max, ".")]
                 $name = $number,
             )*
         }
 
-        impl $key {
-            /// All APIs of this set, in ascending key order.
+        impl ApiKey {
+            /// All APIs, in ascending key order.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
             fn row(self) -> super::api_table::Row {
                 match self {
                     $(Self::$name => super::api_table::Row {
-                        number: [$(Self::$first as i16,)? $number][0],
-                        name: [$(stringify!($first),)? stringify!($name)][0],
+                        number: $number,
+                        name: stringify!($name),
                         version_min: $min,
                         version_max: $max,
                         advertised_min: [$($advertised,)? $min][0],
@@ -82,9 +78,7 @@ macro_rules! api_table {
                     },)*
                 }
             }
-        }
 
-        impl $key {
             /// Returns the API with this key, or `None` if it is not supported.
             #[must_use]
             pub fn from_number(number: i16) -> Option<Self> {
@@ -129,16 +123,32 @@ macro_rules! api_table {
             }
         }
 
-        impl std::fmt::Display for $key {
+        impl std::fmt::Display for ApiKey {
             fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 out.write_str(self.name())
             }
         }
 
-        api_table! { @bodies $key, $(#[$request_about])* $requests, $($name $module::$request),* }
-        api_table! { @bodies $key, $(#[$response_about])* $responses, $($name $module::$response),* }
+        $(
+            impl Message for super::$module::$request {
+                const API: ApiKey = ApiKey::$name;
+            }
+
+            impl Request for super::$module::$request {
+                type Response = super::$module::$response;
+            }
+
+            impl Message for super::$module::$response {
+                const API: ApiKey = ApiKey::$name;
+            }
+
+            impl Response for super::$module::$response {}
+        )*
+
+        api_table! { @bodies #[doc = "The body of any request."] RequestBody, $($name super::$module::$request),* }
+        api_table! { @bodies #[doc = "The body of any response."] ResponseBody, $($name super::$module::$response),* }
     };
-    (@bodies $key:ident, $(#[$about:meta])* $any:ident, $($name:ident $body:ty),*) => {
+    (@bodies $(#[$about:meta])* $any:ident, $($name:ident $body:ty),*) => {
         $(#[$about])*
         #[derive(Debug, Clone, PartialEq)]
         pub enum $any {
@@ -157,9 +167,9 @@ macro_rules! api_table {
         impl $any {
             /// Returns the API that the body belongs to.
             #[must_use]
-            pub fn api(&self) -> $key {
+            pub fn api(&self) -> ApiKey {
                 match self {
-                    $(Self::$name(_) => $key::$name,)*
+                    $(Self::$name(_) => ApiKey::$name,)*
                 }
             }
 
@@ -167,9 +177,9 @@ macro_rules! api_table {
             ///
             /// # Errors
             /// The version is not served, or the bytes are malformed. See [`DecodeProblem`](super::DecodeProblem).
-            pub fn decode(api: $key, version: i16, reader: &mut super::Reader) -> Result<Self, super::DecodeError> {
+            pub fn decode(api: ApiKey, version: i16, reader: &mut super::Reader) -> Result<Self, super::DecodeError> {
                 match api {
-                    $($key::$name => super::api_table::decode_in(reader, version, api.form(version)).map(Self::$name),)*
+                    $(ApiKey::$name => super::api_table::decode_in(reader, version, api.form(version)).map(Self::$name),)*
                 }
             }
 
@@ -183,11 +193,11 @@ macro_rules! api_table {
             /// Generates a body that is valid in this version, for tests and fuzzing. The result is deterministic in
             /// `entropy`, and any bytes work. Returns `None` if the version is not served.
             #[must_use]
-            pub fn sample(api: $key, version: i16, entropy: &[u8]) -> Option<Self> {
+            pub fn sample(api: ApiKey, version: i16, entropy: &[u8]) -> Option<Self> {
                 let form = api.form(version)?;
                 let mut entropy = super::sample::Entropy::new(entropy);
                 Some(match api {
-                    $($key::$name => Self::$name(super::primitives::Wire::sample(&mut entropy, form)),)*
+                    $(ApiKey::$name => Self::$name(super::primitives::Wire::sample(&mut entropy, form)),)*
                 })
             }
         }

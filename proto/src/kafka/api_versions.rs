@@ -1,15 +1,19 @@
 //! ApiVersions: lists the APIs and versions that a broker serves. Most clients send it first, and must be able to read
 //! the response even if the broker does not support the request's version.
 
-use super::{EarlierApi, ExtendedApi, api::ApiKey, error_code::ErrorCode, table::message};
+use super::{api::ApiKey, error_code::ErrorCode, table::message};
 
 message! {
-    /// A request for the served APIs.
+    /// A request for the served APIs. From version 5 on it names both the cluster and the broker, or neither (KIP-1242).
     pub struct ApiVersionsRequest {
         /// Name of the client's library.
         client_software_name: String [3+],
         /// Version of the client's library.
         client_software_version: String [3+],
+        /// The cluster that the client expects at this address, or null.
+        cluster_id: Option<String> [5+],
+        /// The broker that the client expects at this address, or -1.
+        node_id: i32 [5+] = -1,
     }
 
     /// The served APIs.
@@ -69,34 +73,6 @@ impl ApiVersionsResponse {
         let mut api_keys: Vec<_> = apis.into_iter().map(ApiVersion::of).collect();
         api_keys.sort_unstable_by_key(|api| api.api_key);
         Self { api_keys, ..Self::default() }
-    }
-
-    /// Adds `apis` to the advertised ones. Later versions of an advertised API extend its range.
-    #[must_use]
-    pub fn and_extended(mut self, apis: impl IntoIterator<Item = ExtendedApi>) -> Self {
-        for api in apis {
-            let (min_version, max_version) = api.advertised().into_inner();
-            match self.api_keys.iter_mut().find(|listed| listed.api_key == api.number()) {
-                Some(listed) => {
-                    listed.min_version = listed.min_version.min(min_version);
-                    listed.max_version = listed.max_version.max(max_version);
-                }
-                None => self.api_keys.push(ApiVersion { api_key: api.number(), min_version, max_version }),
-            }
-        }
-        self.api_keys.sort_unstable_by_key(|api| api.api_key);
-        self
-    }
-
-    /// Extends the range of each advertised API to its versions in `apis`.
-    #[must_use]
-    pub fn and_earlier(mut self, apis: impl IntoIterator<Item = EarlierApi>) -> Self {
-        for api in apis {
-            if let Some(listed) = self.api_keys.iter_mut().find(|listed| listed.api_key == api.number()) {
-                listed.min_version = listed.min_version.min(*api.advertised().start());
-            }
-        }
-        self
     }
 
     /// Builds the response to a request of an unknown version, which lists the ApiVersions versions to retry with.

@@ -23,5 +23,7 @@ message! {
         group_id: String,
         /// The error code, or `NONE` on success.
         error_code: ErrorCode,
+        /// A human-readable error message, if any.
+        error_message: Option<String> [3+],
     }
 }

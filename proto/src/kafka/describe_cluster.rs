@@ -9,6 +9,8 @@ message! {
         include_cluster_authorized_operations: bool,
         /// The endpoints to list: 1 for brokers, 2 for controllers.
         endpoint_type: i8 [1+, else refuse] = 1,
+        /// Whether to list fenced brokers too.
+        include_fenced_brokers: bool [2+],
     }
 
     /// The cluster.
@@ -41,5 +43,7 @@ message! {
         port: i32,
         /// The broker's rack, if any.
         rack: Option<String>,
+        /// Whether the broker is fenced.
+        is_fenced: bool [2+],
     }
 }

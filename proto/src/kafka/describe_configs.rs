@@ -53,12 +53,14 @@ message! {
         value: Option<String>,
         /// Whether the config is read-only.
         read_only: bool,
+        /// Whether the resource has no value of its own.
+        is_default: bool [0-0],
         /// The code of the value's source.
-        config_source: i8 = -1,
+        config_source: i8 [1+] = -1,
         /// Whether the value is sensitive, in which case it is returned as null.
         is_sensitive: bool,
         /// The sources that could supply the value, in order of precedence.
-        synonyms: Vec<DescribeConfigsSynonym>,
+        synonyms: Vec<DescribeConfigsSynonym> [1+],
         /// The code of the value's type, or 0 if unknown.
         config_type: i8 [3+],
         /// What the config does.

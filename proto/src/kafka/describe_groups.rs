@@ -24,6 +24,8 @@ message! {
     pub struct DescribedGroup {
         /// The error code, or `NONE` on success.
         error_code: ErrorCode,
+        /// A human-readable error message, if any.
+        error_message: Option<String> [6+],
         /// The group id.
         group_id: String,
         /// The group's state, such as `Stable`.

@@ -39,6 +39,8 @@ message! {
         total_bytes: i64 [4+] = -1,
         /// Free space on the volume in bytes, or -1 if unknown.
         usable_bytes: i64 [4+] = -1,
+        /// Whether an operator has closed the directory to new replicas.
+        is_cordoned: bool [5+],
     }
 
     /// Replicas of one topic.

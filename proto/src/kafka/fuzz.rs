@@ -2,7 +2,6 @@
 //! any panic is a bug. Every message that decodes must encode and then decode to the same value.
 
 use super::{
-    EarlierRequest, ExtendedRequest,
     api::{ApiKey, RequestBody, ResponseBody},
     error::DecodeError,
     frame::Frame,
@@ -17,46 +16,12 @@ const MEMORY_BYTES_MAX: usize = 16 * 1024;
 /// Treats `data` as a request frame without its length prefix. Returns whether it decodes.
 pub fn request(data: &[u8]) -> bool {
     let Some((header, body)) = read_request(Bytes::copy_from_slice(data), MEMORY_BYTES_MAX) else {
-        return extended_request(data) || earlier_request(data);
+        return false;
     };
     let frame = body.frame(header.correlation_id, header.client_id.as_deref(), header.api_version);
     let Ok(frame) = frame else { panic!("cannot encode a decoded message: {frame:?}") };
     let again = read_request(content(frame), MEMORY_BYTES_MAX);
     assert_eq!(again, Some((header, body)), "the request changed in a round trip");
-    true
-}
-
-fn extended_request(data: &[u8]) -> bool {
-    let read = |frame: Bytes| {
-        let mut reader = Reader::new(frame, MEMORY_BYTES_MAX);
-        let header = RequestHeader::decode(&mut reader).ok()?;
-        let body = ExtendedRequest::decode(header.extended_api()?, header.api_version, &mut reader).ok()?;
-        Some((header, body))
-    };
-    let Some((header, body)) = read(Bytes::copy_from_slice(data)) else { return false };
-    let frame = body.frame(header.correlation_id, header.client_id.as_deref(), header.api_version);
-    assert_eq!(
-        frame.ok().map(content).and_then(read),
-        Some((header, body)),
-        "the request changed in a round trip"
-    );
-    true
-}
-
-fn earlier_request(data: &[u8]) -> bool {
-    let read = |frame: Bytes| {
-        let mut reader = Reader::new(frame, MEMORY_BYTES_MAX);
-        let header = RequestHeader::decode(&mut reader).ok()?;
-        let body = EarlierRequest::decode(header.earlier_api()?, header.api_version, &mut reader).ok()?;
-        Some((header, body))
-    };
-    let Some((header, body)) = read(Bytes::copy_from_slice(data)) else { return false };
-    let frame = body.frame(header.correlation_id, header.client_id.as_deref(), header.api_version);
-    assert_eq!(
-        frame.ok().map(content).and_then(read),
-        Some((header, body)),
-        "the request changed in a round trip"
-    );
     true
 }
 

@@ -4,9 +4,7 @@
 
 use super::{
     api::{ApiKey, Request, RequestBody, Response, ResponseBody, encode_body},
-    earlier_api::{EarlierApi, EarlierRequest, EarlierResponse},
     error::{DecodeError, EncodeError},
-    extended_api::{ExtendedApi, ExtendedRequest, ExtendedResponse},
     form::Form,
     frame::Frame,
     reader::Reader,
@@ -58,28 +56,9 @@ impl RequestHeader {
         ApiKey::from_number(self.api_key).filter(|api| api.served().contains(&self.api_version))
     }
 
-    /// Like [`RequestHeader::api`], for the APIs that were added after the first release.
-    #[must_use]
-    pub fn extended_api(&self) -> Option<ExtendedApi> {
-        ExtendedApi::ALL
-            .iter()
-            .copied()
-            .find(|api| api.number() == self.api_key && api.served().contains(&self.api_version))
-    }
-
-    /// Like [`RequestHeader::api`], for the versions that Kafka 4.0 removed.
-    #[must_use]
-    pub fn earlier_api(&self) -> Option<EarlierApi> {
-        EarlierApi::from_number(self.api_key).filter(|api| api.served().contains(&self.api_version))
-    }
-
     /// Returns `None` if the API or its version is not served.
     fn is_flexible(&self) -> Option<bool> {
-        let version = self.api_version;
-        self.api()
-            .map(|api| api.flexible(version))
-            .or_else(|| Some(self.extended_api()?.flexible(version)))
-            .or_else(|| Some(self.earlier_api()?.flexible(version)))
+        self.api().map(|api| api.flexible(self.api_version))
     }
 
     fn encode(&self, sink: &mut Sink) -> Result<(), EncodeError> {
@@ -199,95 +178,6 @@ impl RequestBody {
         let mut sink = Sink::for_frame();
         request_header(self.api(), version, correlation_id, client_id).encode(&mut sink)?;
         self.encode(version, &mut sink)?;
-        sink.into_frame()
-    }
-}
-
-impl ExtendedResponse {
-    fn has_tagged_header(api: ExtendedApi, version: i16) -> bool {
-        api != ExtendedApi::ApiVersions && api.flexible(version)
-    }
-
-    /// Encodes a complete response frame.
-    ///
-    /// # Errors
-    /// See [`response_frame`].
-    pub fn frame(&self, correlation_id: i32, version: i16) -> Result<Frame, EncodeError> {
-        let mut sink = Sink::for_frame();
-        sink.field("ResponseHeader.correlation_id", &correlation_id, CLASSIC)?;
-        if Self::has_tagged_header(self.api(), version) {
-            sink.put_tagged_fields(TaggedFields::default());
-        }
-        self.encode(version, &mut sink)?;
-        sink.into_frame()
-    }
-
-    /// Decodes a frame without its length prefix.
-    ///
-    /// # Errors
-    /// The version is not served, or the bytes are malformed.
-    pub fn decode_frame(
-        api: ExtendedApi,
-        version: i16,
-        reader: &mut Reader,
-    ) -> Result<(ResponseHeader, Self), DecodeError> {
-        let correlation_id = reader.field("ResponseHeader.correlation_id", CLASSIC)?;
-        if Self::has_tagged_header(api, version) {
-            reader.tagged_fields("ResponseHeader", |_, _| Ok(false))?;
-        }
-        Ok((ResponseHeader { correlation_id }, Self::decode(api, version, reader)?))
-    }
-}
-
-impl ExtendedRequest {
-    /// Encodes a complete request frame.
-    ///
-    /// # Errors
-    /// See [`request_frame`].
-    pub fn frame(
-        &self,
-        correlation_id: i32,
-        client_id: Option<&str>,
-        api_version: i16,
-    ) -> Result<Frame, EncodeError> {
-        let mut sink = Sink::for_frame();
-        let client_id = client_id.map(str::to_owned);
-        RequestHeader { api_key: self.api().number(), api_version, correlation_id, client_id }
-            .encode(&mut sink)?;
-        self.encode(api_version, &mut sink)?;
-        sink.into_frame()
-    }
-}
-
-impl EarlierResponse {
-    /// Encodes a complete response frame.
-    ///
-    /// # Errors
-    /// See [`response_frame`].
-    pub fn frame(&self, correlation_id: i32, version: i16) -> Result<Frame, EncodeError> {
-        let mut sink = Sink::for_frame();
-        sink.field("ResponseHeader.correlation_id", &correlation_id, CLASSIC)?;
-        self.encode(version, &mut sink)?;
-        sink.into_frame()
-    }
-}
-
-impl EarlierRequest {
-    /// Encodes a complete request frame.
-    ///
-    /// # Errors
-    /// See [`request_frame`].
-    pub fn frame(
-        &self,
-        correlation_id: i32,
-        client_id: Option<&str>,
-        api_version: i16,
-    ) -> Result<Frame, EncodeError> {
-        let mut sink = Sink::for_frame();
-        let client_id = client_id.map(str::to_owned);
-        RequestHeader { api_key: self.api().number(), api_version, correlation_id, client_id }
-            .encode(&mut sink)?;
-        self.encode(api_version, &mut sink)?;
         sink.into_frame()
     }
 }

@@ -11,6 +11,8 @@ message! {
         isolation_level: i8 [2+, else refuse],
         /// The topics.
         topics: Vec<ListOffsetsTopic>,
+        /// How long to wait for remote storage, in milliseconds.
+        timeout_ms: i32 [10+],
     }
 
     /// Partitions of one topic.
@@ -30,6 +32,8 @@ message! {
         /// The timestamp to look up, in milliseconds since 1970. Special values: -1 for the end offset, -2 for the
         /// start offset, -3 for the record with the largest timestamp.
         timestamp: i64,
+        /// The maximum number of offsets to return.
+        max_num_offsets: i32 [0-0] = 1,
     }
 
     /// Offsets found.
@@ -54,10 +58,12 @@ message! {
         partition_index: i32,
         /// The error code, or `NONE` on success.
         error_code: ErrorCode,
+        /// Offsets before which all records are older than the requested time, in descending order.
+        old_style_offsets: Vec<i64> [0-0],
         /// The time of the record found, or -1 if there is none.
-        timestamp: i64 = -1,
+        timestamp: i64 [1+] = -1,
         /// The offset found, or -1 if there is none.
-        offset: i64 = -1,
+        offset: i64 [1+] = -1,
         /// The leader's epoch, or -1 if unknown.
         leader_epoch: i32 [4+] = -1,
     }

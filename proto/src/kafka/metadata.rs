@@ -38,6 +38,8 @@ message! {
         topics: Vec<MetadataResponseTopic>,
         /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         cluster_authorized_operations: i32 [8-10] = i32::MIN,
+        /// The error code. A proxy sets it to send a client back to its bootstrap addresses (KIP-1102).
+        error_code: ErrorCode [13+],
     }
 
     /// A live broker.

@@ -1,6 +1,7 @@
 //! OffsetCommit: stores a group's offsets.
 
 use super::{error_code::ErrorCode, table::message};
+use uuid::Uuid;
 
 message! {
     /// Offsets to store.
@@ -8,9 +9,9 @@ message! {
         /// The group id.
         group_id: String,
         /// The member's generation, or -1 if the client is not a member.
-        generation_id_or_member_epoch: i32 = -1,
+        generation_id_or_member_epoch: i32 [1+, else refuse] = -1,
         /// The member id. Empty if none has been assigned yet.
-        member_id: String,
+        member_id: String [1+, else refuse],
         /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [7+, else refuse],
         /// How long to keep the offsets, in milliseconds, or -1 for the broker's default.
@@ -22,7 +23,9 @@ message! {
     /// Offsets in one topic.
     pub struct OffsetCommitRequestTopic {
         /// The topic name.
-        name: String,
+        name: String [0-9],
+        /// The topic id.
+        topic_id: Uuid [10+],
         /// The partitions.
         partitions: Vec<OffsetCommitRequestPartition>,
     }
@@ -35,6 +38,8 @@ message! {
         committed_offset: i64,
         /// The epoch of the last record that was read, or -1 if there is none.
         committed_leader_epoch: i32 [6+] = -1,
+        /// The time of the commit in milliseconds since 1970, or -1 for the broker's time.
+        commit_timestamp: i64 [1-1] = -1,
         /// Metadata to store with the offset.
         committed_metadata: Option<String>,
     }
@@ -50,7 +55,9 @@ message! {
     /// Results of one topic.
     pub struct OffsetCommitResponseTopic {
         /// The topic name.
-        name: String,
+        name: String [0-9],
+        /// The topic id.
+        topic_id: Uuid [10+],
         /// The partitions.
         partitions: Vec<OffsetCommitResponsePartition>,
     }

@@ -1,6 +1,7 @@
 //! OffsetFetch: returns committed offsets, of one group before version 8 and any number from then on.
 
 use super::{error_code::ErrorCode, table::message};
+use uuid::Uuid;
 
 message! {
     /// Groups and partitions to look up.
@@ -27,6 +28,10 @@ message! {
     pub struct OffsetFetchRequestGroup {
         /// The group id.
         group_id: String,
+        /// The member id, or null if the client is not a member.
+        member_id: Option<String> [9+],
+        /// The member epoch, or -1 if the client is not a member.
+        member_epoch: i32 [9+] = -1,
         /// The partitions, or null for all that have an offset.
         topics: Option<Vec<OffsetFetchRequestTopics>>,
     }
@@ -34,7 +39,9 @@ message! {
     /// Partitions of one topic.
     pub struct OffsetFetchRequestTopics {
         /// The topic name.
-        name: String,
+        name: String [0-9],
+        /// The topic id.
+        topic_id: Uuid [10+],
         /// The partition indexes.
         partition_indexes: Vec<i32>,
     }
@@ -86,7 +93,9 @@ message! {
     /// Offsets in one topic.
     pub struct OffsetFetchResponseTopics {
         /// The topic name.
-        name: String,
+        name: String [0-9],
+        /// The topic id.
+        topic_id: Uuid [10+],
         /// The partitions.
         partitions: Vec<OffsetFetchResponsePartitions>,
     }

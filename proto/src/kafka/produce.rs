@@ -6,6 +6,7 @@ use super::{
     table::message,
 };
 use bytes::Bytes;
+use uuid::Uuid;
 
 message! {
     /// Batches to append.
@@ -23,7 +24,9 @@ message! {
     /// Batches for one topic.
     pub struct TopicProduceData {
         /// The topic name.
-        name: String,
+        name: String [0-12],
+        /// The topic id.
+        topic_id: Uuid [13+],
         /// The partitions.
         partition_data: Vec<PartitionProduceData>,
     }
@@ -49,7 +52,9 @@ message! {
     /// Results of one topic.
     pub struct TopicProduceResponse {
         /// The topic name.
-        name: String,
+        name: String [0-12],
+        /// The topic id.
+        topic_id: Uuid [13+],
         /// The partitions.
         partition_responses: Vec<PartitionProduceResponse>,
     }

@@ -1,6 +1,11 @@
 //! The APIs of a transactional producer: AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit and EndTxn.
 
-use super::{error_code::ErrorCode, offset_commit::OffsetCommitResponseTopic, table::message};
+use super::{
+    error_code::ErrorCode,
+    offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
+    table::message,
+};
+use uuid::Uuid;
 
 message! {
     /// Partitions that the transaction will write to.
@@ -74,7 +79,9 @@ message! {
     /// Offsets in one topic.
     pub struct TxnOffsetCommitRequestTopic {
         /// The topic name.
-        name: String,
+        name: String [0-5],
+        /// The topic id.
+        topic_id: Uuid [6+],
         /// The partitions.
         partitions: Vec<TxnOffsetCommitRequestPartition>,
     }
@@ -96,7 +103,17 @@ message! {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
-        topics: Vec<OffsetCommitResponseTopic>,
+        topics: Vec<TxnOffsetCommitResponseTopic>,
+    }
+
+    /// Results of one topic.
+    pub struct TxnOffsetCommitResponseTopic {
+        /// The topic name.
+        name: String [0-5],
+        /// The topic id.
+        topic_id: Uuid [6+],
+        /// The partitions.
+        partitions: Vec<OffsetCommitResponsePartition>,
     }
 
     /// A commit or an abort.

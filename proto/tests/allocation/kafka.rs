@@ -16,8 +16,8 @@ use proptest::{
     test_runner::{Config, TestRunner},
 };
 
-/// An array of empty strings takes 24 bytes per input byte. Each string also takes its own length.
-const BYTES_PER_FRAME_BYTE: usize = 26;
+/// An empty group of OffsetFetch 8 takes 80 bytes for its three input bytes, and an empty string 24 for its one.
+const BYTES_PER_FRAME_BYTE: usize = 27;
 const RECORD_BYTES: usize = 1 << 20;
 /// The allowance for everything except record data.
 const ENVELOPE_BYTES: usize = 4096;
@@ -31,7 +31,8 @@ fn content(mut frame: Frame) -> Bytes {
 fn records_are_not_copied() {
     let records = Some(Bytes::from(vec![7; RECORD_BYTES]));
     let partition = PartitionProduceData { index: 0, records: records.clone() };
-    let topic = TopicProduceData { name: "topic".to_owned(), partition_data: vec![partition] };
+    let topic =
+        TopicProduceData { name: "topic".to_owned(), partition_data: vec![partition], ..Default::default() };
     let produce = ProduceRequest { topic_data: vec![topic], ..ProduceRequest::default() };
     let partition = PartitionData { records, ..PartitionData::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };

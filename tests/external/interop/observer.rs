@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedRequest, ExtendedResponse, Request,
+        ErrorCode, Request, RequestBody, ResponseBody,
         api_versions::ApiVersionsRequest,
         consumer_group::{ConsumerGroupDescribeRequest, DescribedConsumer},
         describe_groups::{DescribeGroupsRequest, DescribedGroup},
@@ -57,12 +57,8 @@ impl Observer {
         self.runtime.block_on(self.kafka.call(version, request))
     }
 
-    fn call_extended(
-        &mut self,
-        version: i16,
-        request: impl Into<ExtendedRequest>,
-    ) -> Result<ExtendedResponse> {
-        self.runtime.block_on(self.kafka.call_extended(version, request))
+    fn call_any(&mut self, version: i16, request: impl Into<RequestBody>) -> Result<ResponseBody> {
+        self.runtime.block_on(self.kafka.call_any(version, request))
     }
 
     pub(crate) fn create_topic(&mut self, name: &str, partitions: i32) -> Result<()> {
@@ -85,7 +81,7 @@ impl Observer {
             Ok(PartitionProduceData { index: *index, records: Some(builder.finish()?) })
         };
         let partition_data = values.iter().map(batch).collect::<Result<_>>()?;
-        let topic_data = vec![TopicProduceData { name: topic.into(), partition_data }];
+        let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
         let response =
             self.call(9, &ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() })?;
         for partition in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
@@ -158,7 +154,7 @@ impl Observer {
     pub(crate) fn commit(&mut self, group: &str, topic: &str, offset: i64) -> Result<()> {
         let partitions =
             vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
-        let topics = vec![OffsetCommitRequestTopic { name: topic.into(), partitions }];
+        let topics = vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }];
         let response =
             self.call(8, &OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() })?;
         let found =
@@ -196,7 +192,7 @@ impl Observer {
     /// Returns the members of a KIP-848 group. Fails for a classic group.
     pub(crate) fn consumer_group_members(&mut self, group: &str) -> Result<Vec<DescribedConsumer>> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let ExtendedResponse::ConsumerGroupDescribe(response) = self.call_extended(1, request)? else {
+        let ResponseBody::ConsumerGroupDescribe(response) = self.call_any(1, request)? else {
             bail!("the response belongs to another API");
         };
         let found = response.groups.into_iter().next().context("a group")?;

@@ -32,6 +32,7 @@ mod versions;
 use super::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::ApiKey;
+use cairn_tests::kafka::common_versions;
 
 /// The note recorded for a scenario that could not continue.
 pub(crate) const STOPPED: &str = "stopped";
@@ -129,7 +130,7 @@ pub(crate) async fn run_all(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Returns the nearest supported version of an API.
+/// Returns the nearest of an API's common versions.
 fn clamp_version(api: ApiKey, version: i16) -> i16 {
-    version.clamp(*api.served().start(), *api.served().end())
+    version.clamp(*common_versions(api).start(), *common_versions(api).end())
 }

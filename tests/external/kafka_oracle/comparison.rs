@@ -1,7 +1,8 @@
 //! Compares two transcripts field by field.
 
 use super::{normalize::Fields, side::Entry};
-use cairn_proto::kafka::{ApiKey, ExtendedApi};
+use cairn_proto::kafka::ApiKey;
+use cairn_tests::kafka::common_versions;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -72,22 +73,21 @@ fn repeated(transcript: &[Entry]) -> Vec<&str> {
     transcript.iter().map(|entry| entry.label.as_str()).filter(|label| !seen.insert(*label)).collect()
 }
 
-/// Returns the extended APIs, except those that `.ci/extended security-oracle` compares.
-pub(crate) fn compared_extended_apis() -> impl Iterator<Item = ExtendedApi> {
+/// Returns all APIs, except those that `.ci/extended security-oracle` compares.
+pub(crate) fn compared_apis() -> impl Iterator<Item = ApiKey> {
     let is_security =
-        |api: &ExtendedApi| ["Sasl", "Acls", "Quotas", "Scram"].iter().any(|part| api.name().contains(part));
-    ExtendedApi::ALL.iter().copied().filter(move |api| !is_security(api))
+        |api: &ApiKey| ["Sasl", "Acls", "Quotas", "Scram"].iter().any(|part| api.name().contains(part));
+    ApiKey::ALL.iter().copied().filter(move |api| !is_security(api))
 }
 
 /// Returns the supported API versions that no request used, as `API version`.
 pub(crate) fn untested_versions(transcript: &[Entry]) -> Vec<String> {
     let tested: BTreeSet<&str> =
         transcript.iter().filter_map(|entry| entry.label.split_once(" / ").map(|(label, _)| label)).collect();
-    let served =
-        ApiKey::ALL.iter().flat_map(|api| api.served().map(move |version| format!("{api} {version}")));
-    let extended =
-        compared_extended_apis().flat_map(|api| api.served().map(move |version| format!("{api} {version}")));
-    served.chain(extended).filter(|served| !tested.contains(served.as_str())).collect()
+    // Apache Kafka lacks the versions before the common ones.
+    let versions = |api: ApiKey| *common_versions(api).start()..=*api.served().end();
+    let served = compared_apis().flat_map(|api| versions(api).map(move |version| format!("{api} {version}")));
+    served.filter(|served| !tested.contains(served.as_str())).collect()
 }
 
 /// Formats differences for reading. Identical differences in several versions share one line.

@@ -5,7 +5,7 @@
 //! The fields come from the message's pretty `Debug` form, so that every field of every API is compared without a line of
 //! code for any of them.
 
-use cairn_proto::kafka::{ApiKey, ExtendedApi};
+use cairn_proto::kafka::ApiKey;
 use std::collections::{BTreeMap, HashMap};
 
 /// Path to value.
@@ -184,9 +184,7 @@ fn is_test_uuid(value: &str) -> bool {
 
 /// Returns an API's name, or its number if Cairn does not know it.
 pub(crate) fn api_name(number: i16) -> String {
-    let name = ApiKey::from_number(number).map(ApiKey::name);
-    name.or_else(|| ExtendedApi::from_number(number).map(ExtendedApi::name))
-        .map_or_else(|| number.to_string(), Into::into)
+    ApiKey::from_number(number).map_or_else(|| number.to_string(), |api| api.name().into())
 }
 
 /// Returns a field's normalised value, or `None` if the field is not compared.

@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use cairn_proto::{
     kafka::{
-        ExtendedRequest, ExtendedResponse, Request,
+        Request, RequestBody, ResponseBody,
         create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
     },
@@ -95,27 +95,27 @@ impl Side {
         self.record_result(label, result).await
     }
 
-    /// Like `call`, for an `ExtendedApi`.
-    pub(crate) async fn call_extended(
+    /// Like `call`, with the response as a `ResponseBody`.
+    pub(crate) async fn call_any(
         &mut self,
         case: &str,
         version: i16,
-        request: impl Into<ExtendedRequest>,
-    ) -> Result<Option<ExtendedResponse>> {
-        self.call_extended_with(case, version, request, |_| {}).await
+        request: impl Into<RequestBody>,
+    ) -> Result<Option<ResponseBody>> {
+        self.call_any_with(case, version, request, |_| {}).await
     }
 
-    /// Like `call_with`, for an `ExtendedApi`.
-    pub(crate) async fn call_extended_with(
+    /// Like `call_with`, with the response as a `ResponseBody`.
+    pub(crate) async fn call_any_with(
         &mut self,
         case: &str,
         version: i16,
-        request: impl Into<ExtendedRequest>,
-        prepare: impl Fn(&mut ExtendedResponse),
-    ) -> Result<Option<ExtendedResponse>> {
+        request: impl Into<RequestBody>,
+        prepare: impl Fn(&mut ResponseBody),
+    ) -> Result<Option<ResponseBody>> {
         let request = request.into();
         let label = format!("{} {version} / {} / {case}", request.api(), self.scenario);
-        let mut result = self.kafka.call_extended(version, request).await;
+        let mut result = self.kafka.call_any(version, request).await;
         if let Ok(response) = &mut result {
             prepare(response);
         }

@@ -133,7 +133,11 @@ impl Producer {
             let records = self.unacknowledged.get(self.sent).context("a batch")?.records.clone();
             let index = i32::try_from(self.partition)?;
             let partition_data = vec![PartitionProduceData { index, records: Some(records) }];
-            let topic_data = vec![TopicProduceData { name: self.shared.topic.to_string(), partition_data }];
+            let topic_data = vec![TopicProduceData {
+                name: self.shared.topic.to_string(),
+                partition_data,
+                ..Default::default()
+            }];
             let request = ProduceRequest { acks: -1, timeout_ms: 2000, topic_data, ..Default::default() };
             timeout(RESPONSE_TIMEOUT, connection.send(VERSION, &request)).await??;
             self.sent += 1;

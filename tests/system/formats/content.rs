@@ -213,7 +213,7 @@ async fn join_and_commit(cluster: &Cluster) -> Result<()> {
         group_id: group.into(),
         generation_id_or_member_epoch: joined.generation_id,
         member_id: joined.member_id,
-        topics: vec![OffsetCommitRequestTopic { name: "orders".into(), partitions }],
+        topics: vec![OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() }],
         ..Default::default()
     };
     let committed = kafka.call(5, &commit).await?;

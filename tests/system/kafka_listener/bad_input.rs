@@ -5,10 +5,7 @@ use super::{TestServer, batch};
 use anyhow::{Result, ensure};
 use bytes::Buf as _;
 use cairn_client::Client;
-use cairn_proto::kafka::{
-    ApiKey, EarlierApi, EarlierRequest, ErrorCode, ExtendedApi, ExtendedRequest, RequestBody,
-    metadata::MetadataRequest,
-};
+use cairn_proto::kafka::{ApiKey, ErrorCode, RequestBody, metadata::MetadataRequest};
 use cairn_sim::seed;
 use cairn_tests::{
     canary::Canary,
@@ -105,23 +102,13 @@ async fn corrupt_requests_get_a_response_or_close_the_connection() -> Result<()>
     for row in apis.api_keys {
         let api = ApiKey::from_number(row.api_key);
         for version in row.min_version..=row.max_version {
-            let extended = ExtendedApi::ALL
-                .iter()
-                .copied()
-                .find(|api| api.number() == row.api_key && api.served().contains(&version));
             for round in 0..6 {
                 let mut entropy = [0; 300];
                 random.fill_bytes(&mut entropy);
-                let classic = api.and_then(|api| RequestBody::sample(api, version, &entropy));
-                let extended = extended.and_then(|api| ExtendedRequest::sample(api, version, &entropy));
-                let earlier = EarlierApi::from_number(row.api_key);
-                let earlier = earlier.and_then(|api| EarlierRequest::sample(api, version, &entropy));
-                let mut encoded = match (classic, extended, earlier) {
-                    (Some(body), _, _) => body.frame(7, Some("damaged"), version)?,
-                    (_, Some(body), _) => body.frame(7, Some("damaged"), version)?,
-                    (_, _, Some(body)) => body.frame(7, Some("damaged"), version)?,
-                    (None, None, None) => continue,
+                let Some(body) = api.and_then(|api| RequestBody::sample(api, version, &entropy)) else {
+                    continue;
                 };
+                let mut encoded = body.frame(7, Some("damaged"), version)?;
                 let mut bytes = encoded.copy_to_bytes(encoded.remaining()).to_vec();
                 if round > 0 && bytes.len() > 12 {
                     let at = random.random_range(12..bytes.len());

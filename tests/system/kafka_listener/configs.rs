@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
     },
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
 };
-use cairn_tests::kafka::{KafkaConnection, expect_code};
+use cairn_tests::kafka::{KafkaConnection, common_versions, expect_code};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPIC: &str = "configured";
@@ -95,7 +95,7 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
     let client = Client::connect(server.broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named(TOPIC).config("retention.ms", "5000")).await?;
     let via_grpc = client.admin().describe_topic(TOPIC).await?;
-    for version in ApiKey::DescribeConfigs.served() {
+    for version in common_versions(ApiKey::DescribeConfigs) {
         let result = describe(&mut server.kafka, version, TOPIC_RESOURCE, TOPIC, None).await?;
         expect_code(result.error_code, ErrorCode::NONE, "DescribeConfigs")?;
         ensure!(
@@ -182,7 +182,7 @@ async fn repeated_resource_is_described_once() -> Result<()> {
 async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<()> {
     let arguments = ["--default-partitions", "6", "--auto-create-topics=false"];
     let mut server = TestServer::start_with(&arguments).await?;
-    for version in ApiKey::DescribeConfigs.served() {
+    for version in common_versions(ApiKey::DescribeConfigs) {
         let result = describe(&mut server.kafka, version, BROKER_RESOURCE, "1", None).await?;
         expect_code(result.error_code, ErrorCode::NONE, "DescribeConfigs")?;
         ensure!(result.configs.iter().all(|entry| !entry.is_sensitive), "{result:?}");

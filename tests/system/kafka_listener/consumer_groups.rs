@@ -6,14 +6,14 @@ mod share_names;
 use super::TestServer;
 use anyhow::{Result, bail, ensure};
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedResponse,
+    ErrorCode, ResponseBody,
     alter_configs::{AlterConfigsRequest, AlterConfigsResource},
     consumer_group::ConsumerGroupHeartbeatRequest as Heartbeat,
     describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
     describe_groups::DescribeGroupsRequest,
     incremental_alter_configs::{self as incremental, AlterableConfig, IncrementalAlterConfigsRequest},
-    later_versions::{OffsetFetchRequest, OffsetFetchRequestGroup},
     list_groups::ListGroupsRequest,
+    offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup},
 };
 use cairn_tests::kafka::{KafkaConnection, expect_code};
 use members::{Classic, Consumer, GROUP, TOPIC, assignment, commit, describe};
@@ -49,8 +49,11 @@ async fn fetch_offsets(member: &mut Consumer, member_epoch: i32) -> Result<(Erro
     let group_id = GROUP.into();
     let member_id = Some(member.id.clone());
     let groups = vec![OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None }];
-    let response = member.kafka.call_extended(9, OffsetFetchRequest { groups, require_stable: true }).await?;
-    let ExtendedResponse::OffsetFetch(response) = response else { bail!("{response:?}") };
+    let response = member
+        .kafka
+        .call_any(9, OffsetFetchRequest { groups, require_stable: true, ..Default::default() })
+        .await?;
+    let ResponseBody::OffsetFetch(response) = response else { bail!("{response:?}") };
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     Ok((response.groups[0].error_code, partitions.map(|partition| partition.partition_index).collect()))
 }
@@ -258,8 +261,8 @@ async fn invalid_heartbeats_create_no_group() -> Result<()> {
         );
     }
     let request = DescribeGroupsRequest { groups: vec![GROUP.into()], ..Default::default() };
-    let response = server.kafka.call_extended(6, request).await?;
-    let ExtendedResponse::DescribeGroups(response) = response else { bail!("{response:?}") };
+    let response = server.kafka.call_any(6, request).await?;
+    let ResponseBody::DescribeGroups(response) = response else { bail!("{response:?}") };
     expect_code(response.groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "DescribeGroups")?;
     let joined = member.call(0, Heartbeat { member_id: String::new(), ..join }).await?;
     ensure!(joined.member_id.is_some_and(|id| !id.is_empty()), "in version 0 the coordinator chooses the id");

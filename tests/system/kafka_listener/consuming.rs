@@ -17,7 +17,7 @@ use cairn_proto::{
     record::{Batch, DecompressLimit},
 };
 use cairn_tests::{
-    kafka::{Fetch, KafkaConnection, expect_code, metadata_request},
+    kafka::{Fetch, KafkaConnection, common_versions, expect_code, metadata_request},
     reading::read_all,
 };
 use std::time::{Duration, Instant};
@@ -254,7 +254,7 @@ async fn offsets_by_position_time_and_epoch() -> Result<()> {
     let data = server.kafka.fetch(FETCH, &fetch(topic_id, 0)).await?;
     let header = *Batch::parse(data.records.context("records")?)?.header();
     let first_ms = header.base_timestamp_ms;
-    for version in ApiKey::ListOffsets.served() {
+    for version in common_versions(ApiKey::ListOffsets) {
         for (timestamp, expected) in
             [(-1, 3), (-2, 0), (0, 0), (first_ms, 0), (first_ms + 1, 1), (first_ms + 3, -1)]
         {
@@ -277,7 +277,7 @@ async fn offsets_by_position_time_and_epoch() -> Result<()> {
     }
     let (_, epoch) = end_and_epoch(&mut server.kafka).await?;
     ensure!(epoch == header.leader_epoch, "epoch {epoch}, the batch has {}", header.leader_epoch);
-    for version in ApiKey::OffsetForLeaderEpoch.served() {
+    for version in common_versions(ApiKey::OffsetForLeaderEpoch) {
         for (requested, current, expected) in [
             (epoch, -1, Ok((epoch, 3))),
             (epoch, epoch, Ok((epoch, 3))),

@@ -3,13 +3,12 @@
 use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{
-    ApiKey, ErrorCode, ExtendedResponse, Message as _, Reader, ResponseHeader,
+    ApiKey, ErrorCode, Message as _, Reader, ResponseHeader,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
     describe_cluster::DescribeClusterRequest,
-    later_versions,
     metadata::{MetadataRequest, MetadataRequestTopic},
 };
-use cairn_tests::kafka::{expect_code, metadata_request};
+use cairn_tests::kafka::{common_versions, expect_code, metadata_request};
 use std::time::Duration;
 
 const TIER_1: [ApiKey; 10] = [
@@ -28,9 +27,12 @@ const TIER_1: [ApiKey; 10] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
     let mut server = TestServer::start().await?;
-    for version in ApiKey::ApiVersions.served() {
-        let request =
-            ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1.0".into() };
+    for version in common_versions(ApiKey::ApiVersions) {
+        let request = ApiVersionsRequest {
+            client_software_name: "raw".into(),
+            client_software_version: "1.0".into(),
+            ..Default::default()
+        };
         let response = server.kafka.call(version, &request).await?;
         expect_code(response.error_code, ErrorCode::NONE, "ApiVersions")?;
         for api in TIER_1 {
@@ -65,14 +67,13 @@ async fn api_versions_5_rejects_a_misrouted_connection() -> Result<()> {
         (cluster, node + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
         (Some("other"), node, ErrorCode::REBOOTSTRAP_REQUIRED),
     ] {
-        let mut request = later_versions::ApiVersionsRequest::default();
-        request.client_software_name = "raw".into();
-        request.client_software_version = "1.0".into();
-        request.cluster_id = cluster_id.map(str::to_owned);
-        request.node_id = node_id;
-        let ExtendedResponse::ApiVersions(response) = server.kafka.call_extended(5, request).await? else {
-            anyhow::bail!("the response belongs to another API");
+        let request = ApiVersionsRequest {
+            client_software_name: "raw".into(),
+            client_software_version: "1.0".into(),
+            cluster_id: cluster_id.map(str::to_owned),
+            node_id,
         };
+        let response = server.kafka.call(5, &request).await?;
         assert_eq!(response.error_code, expected, "{cluster_id:?} {node_id}");
         assert_eq!(response.api_keys.is_empty(), expected != ErrorCode::NONE);
     }
@@ -107,7 +108,7 @@ async fn metadata_in_every_version() -> Result<()> {
     let id = server.kafka.create_topic("known", 3).await?;
     ensure!(!id.is_nil(), "a topic id of zero");
     let port = server.broker.kafka_address().rsplit_once(':').context("a port")?.1.to_owned();
-    for version in ApiKey::Metadata.served() {
+    for version in common_versions(ApiKey::Metadata) {
         let all = MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() };
         for request in [all, metadata_request("known", true)] {
             let response = server.kafka.call(version, &request).await?;
@@ -206,7 +207,7 @@ async fn trap_15_metadata_auto_creates_topics_only_when_allowed() -> Result<()> 
 async fn the_cluster_is_described() -> Result<()> {
     let mut server = TestServer::start().await?;
     let cluster_id = server.kafka.call(12, &MetadataRequest::default()).await?.cluster_id;
-    for version in ApiKey::DescribeCluster.served() {
+    for version in common_versions(ApiKey::DescribeCluster) {
         let response = server.kafka.call(version, &DescribeClusterRequest::default()).await?;
         expect_code(response.error_code, ErrorCode::NONE, "DescribeCluster")?;
         ensure!(Some(&response.cluster_id) == cluster_id.as_ref(), "{response:?}");

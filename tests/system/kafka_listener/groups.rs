@@ -24,7 +24,7 @@ use cairn_proto::kafka::{
 };
 use cairn_tests::{
     fixture::{Fixture, stop_cleanly},
-    kafka::{KafkaConnection, expect_code, metadata_request},
+    kafka::{KafkaConnection, common_versions, expect_code, metadata_request},
     process::BrokerProcess,
 };
 use std::time::{Duration, Instant};
@@ -45,9 +45,9 @@ const SHORT_TIMEOUTS: [&str; 6] = [
 const SESSION_TIMEOUT_MS: i32 = 2000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Clamps `version` to the served range of an API.
+/// Clamps `version` to the common versions of an API.
 fn clamp_version(api: ApiKey, version: i16) -> i16 {
-    version.clamp(*api.served().start(), *api.served().end())
+    version.clamp(*common_versions(api).start(), *common_versions(api).end())
 }
 
 fn join_request(version: i16, member_id: &str) -> JoinGroupRequest {
@@ -172,7 +172,7 @@ impl Member {
             group_id: GROUP.into(),
             generation_id_or_member_epoch: generation,
             member_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+            topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
             ..Default::default()
         };
         let response = self.kafka.call(clamp_version(ApiKey::OffsetCommit, self.version), &request).await?;
@@ -225,9 +225,10 @@ async fn fetch_offsets(
     let partition_indexes = vec![0, 1, 2];
     let request = match version {
         8.. => {
-            let topic = OffsetFetchRequestTopics { name, partition_indexes };
+            let topic = OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() };
             let topics = (!all).then(|| vec![topic]);
-            let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics }];
+            let groups =
+                vec![OffsetFetchRequestGroup { group_id: group.into(), topics, ..Default::default() }];
             OffsetFetchRequest { groups, ..Default::default() }
         }
         _ => {
@@ -347,8 +348,11 @@ async fn group_survives_member_failure_and_broker_crash() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_apis_are_advertised() -> Result<()> {
     let mut server = TestServer::start().await?;
-    let request =
-        ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1.0".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "raw".into(),
+        client_software_version: "1.0".into(),
+        ..Default::default()
+    };
     let response = server.kafka.call(3, &request).await?;
     for (api, last) in [
         (ApiKey::FindCoordinator, 6),
@@ -501,7 +505,7 @@ async fn commits_alone_never_fill_the_journal() -> Result<()> {
             ..Default::default()
         };
         let partitions = (0..PARTITIONS).map(entry).collect();
-        let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }];
+        let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
         let response = kafka.call(8, &request).await?;
         for partition in &response.topics.first().context("a topic")?.partitions {
@@ -611,14 +615,14 @@ async fn a_group_with_very_many_offsets_can_be_deleted() -> Result<()> {
         let request = OffsetCommitRequest {
             group_id: group.clone(),
             generation_id_or_member_epoch: -1,
-            topics: vec![OffsetCommitRequestTopic { name: topic.clone(), partitions }],
+            topics: vec![OffsetCommitRequestTopic { name: topic.clone(), partitions, ..Default::default() }],
             ..Default::default()
         };
         let response = member.kafka.call(8, &request).await?;
         expect_code(response.topics[0].partitions[0].error_code, ErrorCode::NONE, "OffsetCommit")?;
     }
     expect_code(delete_group(&mut member.kafka, 2, &group).await?, ErrorCode::NONE, "DeleteGroups")?;
-    let groups = vec![OffsetFetchRequestGroup { group_id: group, topics: None }];
+    let groups = vec![OffsetFetchRequestGroup { group_id: group, topics: None, ..Default::default() }];
     let left = member.kafka.call(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
     ensure!(left.groups[0].topics.is_empty(), "offsets are left: {:?}", left.groups[0].topics.len());
     let listed = member.kafka.call(5, &ListGroupsRequest::default()).await?;

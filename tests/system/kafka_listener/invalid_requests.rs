@@ -3,17 +3,18 @@
 
 mod string_requests;
 
-use super::{TestServer, bad_input::expect_closed};
+use super::{CORE_APIS, TestServer, bad_input::expect_closed};
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, Bytes};
 use cairn_proto::kafka::{
-    ApiKey, EarlierApi, ErrorCode, ExtendedApi, Message as _, Reader, RequestBody, ResponseBody,
-    ResponseHeader,
-    api_versions::{ApiVersionsRequest, ApiVersionsResponse},
-    metadata::MetadataRequest,
+    ApiKey, ErrorCode, Message as _, Reader, RequestBody, ResponseBody, ResponseHeader,
+    api_versions::ApiVersionsResponse, metadata::MetadataRequest,
 };
 use cairn_sim::seed;
-use cairn_tests::{canary::Canary, kafka::KafkaConnection};
+use cairn_tests::{
+    canary::Canary,
+    kafka::{KafkaConnection, common_versions},
+};
 use rand::{Rng as _, RngExt as _};
 use std::time::Duration;
 use tokio::{
@@ -60,7 +61,7 @@ struct Case {
     wait_max: Duration,
 }
 
-/// A broker without topic auto-creation, a canary client, and all served API versions.
+/// A broker without topic auto-creation, a canary client, and the API versions to test.
 struct Tester {
     server: TestServer,
     witness: Canary,
@@ -85,14 +86,8 @@ impl Tester {
         let mut server = TestServer::start_with(&[&fixed, arguments].concat()).await?;
         server.kafka.create_topic(TOPIC, 1).await?;
         let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
-        let rows = server.kafka.call(0, &ApiVersionsRequest::default()).await?.api_keys;
-        // `bad_input` corrupts the requests of the extended APIs.
-        let rows = rows.iter().filter(|row| {
-            ExtendedApi::from_number(row.api_key).is_none() || ApiKey::from_number(row.api_key).is_some()
-        });
-        let apis: Option<Vec<ApiKey>> = rows.map(|row| ApiKey::from_number(row.api_key)).collect();
-        let apis = apis.context("an advertised API has no codec")?;
-        let apis = apis.into_iter().flat_map(|api| api.served().map(move |version| (api, version))).collect();
+        let versions = |api: ApiKey| common_versions(api).map(move |version| (api, version));
+        let apis = CORE_APIS.iter().copied().flat_map(versions).collect();
         Ok(Self { server, witness, apis })
     }
 
@@ -366,23 +361,19 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
         let expected = if responds_when_empty(api) { Expected::Response } else { Expected::Either };
         cases.push(case(api, version, "empty", encode_empty(api, version)?, expected));
     }
-    let known: Vec<ApiKey> = tester.apis.iter().map(|(api, _)| *api).collect();
     let raw_request = |api: i16, version: i16, rest: &[u8]| {
         let correlation_id = CORRELATION_ID.to_be_bytes();
         framed(&[&api.to_be_bytes()[..], &version.to_be_bytes(), &correlation_id, rest].concat())
     };
-    for api in known.iter().copied().filter(|api| *api != ApiKey::ApiVersions) {
-        let later = ExtendedApi::ALL.iter().rfind(|later| later.number() == api.number());
-        let first = *EarlierApi::from_number(api.number()).map_or(api.served(), EarlierApi::served).start();
-        let last = *later.map_or(api.served(), |later| later.served()).end();
+    for api in CORE_APIS.iter().copied().filter(|api| *api != ApiKey::ApiVersions) {
+        let (first, last) = api.served().into_inner();
         for version in [first - 1, last + 1, last + 100, i16::MIN, i16::MAX] {
             let bytes = raw_request(api.number(), version, b"\xff\xff\0\0\0\0\0\0\0\0")?;
             cases.push(case(api, version, "an unknown version", bytes, Expected::Closed));
         }
     }
     let numbers = (-3..=120).chain([i16::MIN, 1000, i16::MAX]);
-    let numbers = numbers.filter(|number| ExtendedApi::from_number(*number).is_none());
-    for number in numbers.filter(|number| !known.iter().any(|api| api.number() == *number)) {
+    for number in numbers.filter(|number| ApiKey::from_number(*number).is_none()) {
         for version in [-1, 0, 3, i16::MAX] {
             let bytes = raw_request(number, version, b"\xff\xff\0\0\0\0")?;
             let label = format!("API {number}, version {version}");
@@ -545,7 +536,7 @@ async fn fragmented_requests_succeed_and_slow_requests_time_out() -> Result<()> 
         ensure!(responses.len() == usize::from(responds_when_empty(*api)), "{api} {version}: {responses:?}");
     }
     let mut slow_clients = JoinSet::new();
-    let latest = tester.apis.iter().filter(|(api, version)| api.served().end() == version);
+    let latest = tester.apis.iter().filter(|(api, version)| common_versions(*api).end() == version);
     for (api, version) in latest.copied() {
         let address = address.clone();
         let frame = encode(&long_request(api, version)?, version)?;

@@ -66,15 +66,19 @@ async fn a_long_name_with_many_partitions_is_not_copied_for_each() -> Result<()>
 async fn offset_fetch_deduplicates_and_limits_groups() -> Result<()> {
     let arguments = ["--subscriptions-per-stream-max", "4", "--offsets-topic-partitions", "1"];
     let mut server = TestServer::start_with(&arguments).await?;
-    let all_offsets = |group: &str| OffsetFetchRequestGroup { group_id: group.into(), topics: None };
+    let all_offsets =
+        |group: &str| OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let groups = ["a", "b", "a", "a"].map(all_offsets).to_vec();
     let response = server.kafka.call(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
     let returned: Vec<_> = response.groups.iter().map(|group| group.group_id.as_str()).collect();
     ensure!(returned == ["a", "b"], "{returned:?}");
-    let topic_entry =
-        |name: &str, partition_indexes| OffsetFetchRequestTopics { name: name.into(), partition_indexes };
+    let topic_entry = |name: &str, partition_indexes| OffsetFetchRequestTopics {
+        name: name.into(),
+        partition_indexes,
+        ..Default::default()
+    };
     let topics = Some(vec![topic_entry("t", vec![1, 0, 1]), topic_entry("t", vec![0])]);
-    let groups = vec![OffsetFetchRequestGroup { group_id: "a".into(), topics }];
+    let groups = vec![OffsetFetchRequestGroup { group_id: "a".into(), topics, ..Default::default() }];
     let response = server.kafka.call(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
     let returned = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     let returned: Vec<_> = returned.map(|partition| partition.partition_index).collect();

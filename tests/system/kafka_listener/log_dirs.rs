@@ -4,7 +4,7 @@ use super::batch;
 use anyhow::{Result, bail};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse,
+        ErrorCode, ResponseBody,
         alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
         describe_log_dirs::DescribeLogDirsRequest,
     },
@@ -28,8 +28,8 @@ async fn only_the_directory_that_holds_a_replica_is_confirmed() -> Result<()> {
     for directory in &before.results {
         let topics = vec![kafka_message!(LogDirTopic { name: "t".into(), partitions: vec![0] })];
         let dirs = vec![kafka_message!(LogDir { path: directory.log_dir.clone(), topics })];
-        let response = kafka.call_extended(2, kafka_message!(AlterReplicaLogDirsRequest { dirs })).await?;
-        let ExtendedResponse::AlterReplicaLogDirs(altered) = &response else { bail!("{response:?}") };
+        let response = kafka.call_any(2, kafka_message!(AlterReplicaLogDirsRequest { dirs })).await?;
+        let ResponseBody::AlterReplicaLogDirs(altered) = &response else { bail!("{response:?}") };
         let expected =
             if directory.topics.is_empty() { ErrorCode::POLICY_VIOLATION } else { ErrorCode::NONE };
         assert_eq!(altered.results[0].partitions[0].error_code, expected);

@@ -18,7 +18,7 @@ use cairn_proto::{
     record::BatchOptions,
 };
 use cairn_tests::{
-    kafka::{Fetch, KafkaConnection, expect_code, metadata_request},
+    kafka::{Fetch, KafkaConnection, common_versions, expect_code, metadata_request},
     wire,
 };
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -185,7 +185,7 @@ async fn describe_log_dirs_reports_sizes() -> Result<()> {
         sent += i64::try_from(records.len())?;
         server.kafka.produce(11, TOPIC, records).await?;
     }
-    for version in ApiKey::DescribeLogDirs.served() {
+    for version in common_versions(ApiKey::DescribeLogDirs) {
         let response = log_dirs(&mut server.kafka, version, None).await?;
         let directory = &response.results[0];
         expect_code(directory.error_code, ErrorCode::NONE, "the directory")?;

@@ -19,7 +19,7 @@ const COMMITS: i32 = 300;
 fn commit(generation_id_or_member_epoch: i32, offset: i32) -> OffsetCommitRequest {
     let partitions =
         vec![OffsetCommitRequestPartition { committed_offset: offset.into(), ..Default::default() }];
-    let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }];
+    let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }];
     OffsetCommitRequest {
         group_id: GROUP.into(),
         generation_id_or_member_epoch,

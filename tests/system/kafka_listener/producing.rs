@@ -13,7 +13,7 @@ use cairn_proto::{
     record::{Batch, BatchOptions, Compression, HEADER_BYTES},
 };
 use cairn_tests::{
-    kafka::{Fetch, KafkaConnection, expect_code, produce_request},
+    kafka::{Fetch, KafkaConnection, common_versions, expect_code, produce_request},
     wire,
 };
 use uuid::Uuid;
@@ -115,7 +115,7 @@ async fn every_codec_round_trips_unchanged_in_every_version() -> Result<()> {
     let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let long = vec![b'x'; 30_000];
     let mut expected = Vec::new();
-    for version in ApiKey::Produce.served() {
+    for version in common_versions(ApiKey::Produce) {
         for codec in
             [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd]
         {

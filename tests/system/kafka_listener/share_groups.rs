@@ -4,7 +4,7 @@ use super::{TestServer, batch};
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::Client;
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedApi, ExtendedRequest, ExtendedResponse,
+    ApiKey, ErrorCode, RequestBody, ResponseBody,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
     create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
     list_groups::ListGroupsRequest,
@@ -32,12 +32,12 @@ const SIX_VALUES: [&[u8]; 6] = [b"job"; 6];
 /// Sends a request in its newest version, and checks the first error code of the response.
 async fn expect(
     kafka: &mut KafkaConnection,
-    request: impl Into<ExtendedRequest>,
+    request: impl Into<RequestBody>,
     code: ErrorCode,
-) -> Result<ExtendedResponse> {
+) -> Result<ResponseBody> {
     let request = request.into();
     let version = *request.api().served().end();
-    let response = kafka.call_extended(version, request).await?;
+    let response = kafka.call_any(version, request).await?;
     let found = response.frame(0, version)?.first_error().unwrap_or(ErrorCode::NONE);
     ensure!(found == code, "expected {code}: {response:?}");
     Ok(response)
@@ -65,14 +65,14 @@ impl Worker {
 
     async fn send(&mut self, request: ShareFetchRequest) -> Result<Vec<(i64, i16)>> {
         let response = expect(&mut self.kafka, request, ErrorCode::NONE).await?;
-        let ExtendedResponse::ShareFetch(response) = response else { bail!("{response:?}") };
+        let ResponseBody::ShareFetch(response) = response else { bail!("{response:?}") };
         Ok(acquired(&response))
     }
 
     /// Returns the partition's result, which may be an error.
     async fn try_fetch(&mut self) -> Result<FetchedPartition> {
-        let response = self.kafka.call_extended(2, self.member.fetch(10, &[])).await?;
-        let ExtendedResponse::ShareFetch(mut response) = response else { bail!("{response:?}") };
+        let response = self.kafka.call_any(2, self.member.fetch(10, &[])).await?;
+        let ResponseBody::ShareFetch(mut response) = response else { bail!("{response:?}") };
         response.responses.pop().and_then(|mut topic| topic.partitions.pop()).context("a partition")
     }
 
@@ -92,18 +92,21 @@ async fn start(arguments: &[&str]) -> Result<(TestServer, Uuid)> {
 /// Returns the start offset and the lag of each partition that the group has read.
 async fn offsets(kafka: &mut KafkaConnection) -> Result<Vec<(i64, i64)>> {
     let response = expect(kafka, describe_offsets(GROUP), ErrorCode::NONE).await?;
-    let ExtendedResponse::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
+    let ResponseBody::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.map(|partition| (partition.start_offset, partition.lag)).collect())
 }
 
 /// Returns whether the broker advertises `ShareFetch`, and its finalized `share.version`.
 async fn advertised(kafka: &mut KafkaConnection) -> Result<(bool, Option<i16>)> {
-    let request =
-        ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "raw".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let ApiVersionsResponse { api_keys, finalized_features, .. } = kafka.call(4, &request).await?;
     let feature = finalized_features.iter().find(|feature| feature.name == "share.version");
-    let has_api = api_keys.iter().any(|api| api.api_key == ExtendedApi::ShareFetch.number());
+    let has_api = api_keys.iter().any(|api| api.api_key == ApiKey::ShareFetch.number());
     Ok((has_api, feature.map(|feature| feature.max_version_level)))
 }
 

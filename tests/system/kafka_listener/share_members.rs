@@ -2,7 +2,7 @@
 
 use super::{TestServer, batch};
 use anyhow::{Context as _, Result, bail};
-use cairn_proto::kafka::{ErrorCode, ExtendedRequest, ExtendedResponse, share_fetch::ShareFetchRequest};
+use cairn_proto::kafka::{ErrorCode, RequestBody, ResponseBody, share_fetch::ShareFetchRequest};
 use cairn_tests::{
     kafka::{KafkaConnection, expect_code},
     kafka_share::{ACCEPT, RELEASE, ShareMember, acquired, configure_group, describe_offsets},
@@ -13,14 +13,14 @@ const TOPIC: &str = "jobs";
 const GROUP: &str = "workers";
 
 /// Returns the first error code of a version 1 response.
-async fn code(kafka: &mut KafkaConnection, request: impl Into<ExtendedRequest>) -> Result<ErrorCode> {
-    Ok(kafka.call_extended(1, request).await?.frame(0, 1)?.first_error().unwrap_or(ErrorCode::NONE))
+async fn code(kafka: &mut KafkaConnection, request: impl Into<RequestBody>) -> Result<ErrorCode> {
+    Ok(kafka.call_any(1, request).await?.frame(0, 1)?.first_error().unwrap_or(ErrorCode::NONE))
 }
 
 /// Returns the acquired offsets with their delivery counts.
 async fn fetch(kafka: &mut KafkaConnection, request: ShareFetchRequest) -> Result<Vec<(i64, i16)>> {
-    let response = kafka.call_extended(2, request).await?;
-    let ExtendedResponse::ShareFetch(response) = response else { bail!("{response:?}") };
+    let response = kafka.call_any(2, request).await?;
+    let ResponseBody::ShareFetch(response) = response else { bail!("{response:?}") };
     expect_code(response.error_code, ErrorCode::NONE, "a fetch")?;
     Ok(acquired(&response))
 }
@@ -28,8 +28,8 @@ async fn fetch(kafka: &mut KafkaConnection, request: ShareFetchRequest) -> Resul
 /// Joins, which fails until the coordinator has stored the group's start. Returns the member's partitions.
 async fn join(server: &TestServer, member: &ShareMember) -> Result<Vec<i32>> {
     eventually("the member joins", async || {
-        let response = server.connect().await?.call_extended(1, member.heartbeat(0, &[TOPIC])).await?;
-        let ExtendedResponse::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
+        let response = server.connect().await?.call_any(1, member.heartbeat(0, &[TOPIC])).await?;
+        let ResponseBody::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
         expect_code(response.error_code, ErrorCode::NONE, "a join")?;
         let topics = response.assignment.context("an assignment")?.topic_partitions;
         Ok(Some(topics.into_iter().flat_map(|topic| topic.partitions).collect()))
@@ -50,8 +50,8 @@ async fn join_stores_the_start_and_members_divide_the_partitions() -> Result<()>
     assert_eq!(join(&server, &a).await?, [0, 1]);
     server.kafka.produce(9, TOPIC, batch(&[b"after"])?).await?;
 
-    let response = server.kafka.call_extended(1, describe_offsets(GROUP)).await?;
-    let ExtendedResponse::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
+    let response = server.kafka.call_any(1, describe_offsets(GROUP)).await?;
+    let ResponseBody::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|partition| partition.start_offset).collect::<Vec<_>>(), [1, 0]);
     assert_eq!(fetch(&mut server.kafka, a.fetch(5, &[])).await?, [(1, 1)]);

@@ -7,7 +7,7 @@ use cairn_proto::kafka::{
     create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
     delete_topics::{DeleteTopicState, DeleteTopicsRequest},
 };
-use cairn_tests::kafka::{expect_code, metadata_request};
+use cairn_tests::kafka::{common_versions, expect_code, metadata_request};
 use uuid::Uuid;
 
 fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
@@ -22,7 +22,7 @@ fn set(name: &str, value: &str) -> CreatableTopicConfig {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
     let mut server = TestServer::start().await?;
-    for version in ApiKey::CreateTopics.served() {
+    for version in common_versions(ApiKey::CreateTopics) {
         let defaults = format!("defaults-{version}");
         let with = |config| CreatableTopic { configs: vec![config], ..topic("configured", 1, 1) };
         let rows = [
@@ -86,7 +86,7 @@ async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
 async fn topics_are_deleted_by_name_or_id_and_recreated_with_a_new_id() -> Result<()> {
     let mut server = TestServer::start().await?;
     let mut last = Uuid::nil();
-    for version in ApiKey::DeleteTopics.served() {
+    for version in common_versions(ApiKey::DeleteTopics) {
         let id = server.kafka.create_topic("gone", 1).await?;
         ensure!(id != last && !id.is_nil(), "{id} again");
         last = id;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_client::{Client, NewTopic};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedRequest, ExtendedResponse,
+        ErrorCode, RequestBody, ResponseBody,
         fetch::FetchRequest,
         init_producer_id::InitProducerIdRequest,
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
@@ -55,11 +55,11 @@ async fn retry<T>(mut attempt: impl AsyncFnMut() -> Result<Option<T>>) -> Result
 async fn call(
     kafka: &mut KafkaConnection,
     version: i16,
-    request: impl Into<ExtendedRequest>,
-) -> Result<(ErrorCode, ExtendedResponse)> {
+    request: impl Into<RequestBody>,
+) -> Result<(ErrorCode, ResponseBody)> {
     let request = request.into();
     retry(async || {
-        let response = kafka.call_extended(version, request.clone()).await?;
+        let response = kafka.call_any(version, request.clone()).await?;
         let code = response.frame(0, version)?.first_error().unwrap_or(ErrorCode::NONE);
         Ok((!RETRIABLE.contains(&code)).then_some((code, response)))
     })
@@ -133,7 +133,11 @@ impl Producer {
             group_id: add.group_id,
             producer_id,
             producer_epoch,
-            topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC.into(),
+                partitions,
+                ..Default::default()
+            }],
             ..Default::default()
         };
         assert_eq!(call(kafka, if self.is_version_2 { 5 } else { 3 }, commit).await?.0, ErrorCode::NONE);
@@ -146,7 +150,7 @@ impl Producer {
         let producer_epoch = self.epoch;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let (code, response) = call(kafka, if self.is_version_2 { 5 } else { 3 }, request).await?;
-        let ExtendedResponse::EndTxn(response) = response else { bail!("{response:?}") };
+        let ResponseBody::EndTxn(response) = response else { bail!("{response:?}") };
         if self.is_version_2 && code.is_none() {
             self.id = response.producer_id;
             self.epoch = response.producer_epoch;

@@ -4,7 +4,7 @@
 mod administration;
 mod groups;
 
-use super::{TestServer, batch};
+use super::{CORE_APIS, TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, Bytes};
 use cairn_proto::{
@@ -25,7 +25,7 @@ use cairn_proto::{
 use cairn_sim::seed;
 use cairn_tests::{
     fixture::stop_cleanly,
-    kafka::{Fetch, KafkaConnection, expect_code, metadata_request, produce_request},
+    kafka::{Fetch, KafkaConnection, common_versions, expect_code, metadata_request, produce_request},
 };
 use rand::Rng as _;
 use std::time::Duration;
@@ -76,6 +76,7 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
         ApiVersionsRequest {
             client_software_name: "librdkafka".into(),
             client_software_version: "1.6.0".into(),
+            ..Default::default()
         }
         .into(),
         MetadataRequest::default().into(),
@@ -95,7 +96,7 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
         |api: ApiKey, version| api.flexible(version) && (api, version) != (ApiKey::ApiVersions, 4);
     let mut checked = 0;
     for request in requests {
-        for version in request.api().served().filter(|version| is_checked(request.api(), *version)) {
+        for version in common_versions(request.api()).filter(|version| is_checked(request.api(), *version)) {
             let (body, tagged) = tagged_fields(&mut server.kafka, version, &request).await?;
             ensure!(tagged == 0, "version {version} of {request:?}: {tagged} tagged fields in {body:?}");
             checked += 1;
@@ -104,11 +105,9 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
     ensure!(checked > 30, "only {checked} requests");
     // Then send random requests for all other APIs. Skip those that would wait, such as JoinGroup and Fetch.
     let mut random = seed::random();
-    for row in versions(&mut server.kafka).await?.api_keys {
-        // The extended APIs define no tagged fields.
-        let Some(api) = ApiKey::from_number(row.api_key) else { continue };
+    for &api in CORE_APIS {
         let waits = [ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Fetch, ApiKey::Produce].contains(&api);
-        for version in api.served().filter(|version| is_checked(api, *version) && !waits) {
+        for version in common_versions(api).filter(|version| is_checked(api, *version) && !waits) {
             for length in [0, 40, 200] {
                 let mut entropy = vec![0; length];
                 random.fill_bytes(&mut entropy);
@@ -242,7 +241,7 @@ async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
                 &format!("Fetch {version}"),
             )?;
         }
-        for version in ApiKey::ListOffsets.served().filter(|version| *version >= 4) {
+        for version in common_versions(ApiKey::ListOffsets).filter(|version| *version >= 4) {
             let partition =
                 ListOffsetsPartition { current_leader_epoch: sent, timestamp: -1, ..Default::default() };
             let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
@@ -252,7 +251,7 @@ async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
             expect_code(result.error_code, expected, &format!("ListOffsets {version}"))?;
             ensure!(!expected.is_none() || result.leader_epoch == epoch, "{result:?}");
         }
-        for version in ApiKey::OffsetForLeaderEpoch.served() {
+        for version in common_versions(ApiKey::OffsetForLeaderEpoch) {
             let partition =
                 OffsetForLeaderPartition { partition: 0, current_leader_epoch: sent, leader_epoch: epoch };
             let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![partition] }];
@@ -278,7 +277,7 @@ async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
 async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result<()> {
     let mut server = TestServer::start().await?;
     let mut ids = std::collections::BTreeSet::new();
-    for version in ApiKey::Metadata.served().filter(|version| *version >= 1) {
+    for version in common_versions(ApiKey::Metadata).filter(|version| *version >= 1) {
         let response = server.kafka.call(version, &MetadataRequest::default()).await?;
         let listed = response.brokers.iter().any(|broker| broker.node_id == response.controller_id);
         ensure!(listed && response.controller_id >= 0, "version {version}: {response:?}");
@@ -286,7 +285,7 @@ async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result
             ids.insert(response.cluster_id.context("a cluster id")?);
         }
     }
-    for version in ApiKey::DescribeCluster.served() {
+    for version in common_versions(ApiKey::DescribeCluster) {
         let response = server.kafka.call(version, &DescribeClusterRequest::default()).await?;
         let controller = response.brokers.iter().find(|entry| entry.broker_id == response.controller_id);
         let controller = controller.with_context(|| format!("no controller in {response:?}"))?;
@@ -302,7 +301,7 @@ async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_14_minus_one_is_the_default_in_every_version() -> Result<()> {
     let mut server = TestServer::start_with(&["--default-partitions", "3"]).await?;
-    for version in ApiKey::CreateTopics.served() {
+    for version in common_versions(ApiKey::CreateTopics) {
         for (partitions, replicas, expected) in [(-1, -1, 3), (2, -1, 2), (-1, 1, 3)] {
             let name = format!("{TOPIC}-{version}{partitions}{replicas}");
             let topic = CreatableTopic {

@@ -45,6 +45,7 @@ async fn commit(kafka: &mut KafkaConnection, offset: i64) -> Result<ErrorCode> {
         topics: vec![OffsetCommitRequestTopic {
             name: TOPIC.into(),
             partitions: (0..i32::try_from(PARTITIONS)?).map(partition).collect(),
+            ..Default::default()
         }],
         ..Default::default()
     };
@@ -54,7 +55,7 @@ async fn commit(kafka: &mut KafkaConnection, offset: i64) -> Result<ErrorCode> {
 }
 
 async fn fetch_offsets(kafka: &mut KafkaConnection) -> Result<Vec<i64>> {
-    let groups = vec![OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None }];
+    let groups = vec![OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None, ..Default::default() }];
     let response = kafka.call(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
     let group = response.groups.into_iter().next().context("a group")?;
     let partitions = group.topics.into_iter().flat_map(|topic| topic.partitions);

@@ -4,7 +4,7 @@ use super::{Secured, TOPIC, USER, cairn, code, command_line::as_admin, sasl};
 use anyhow::{Result, bail};
 use cairn_client::{Acl, Operation, Pattern};
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedResponse,
+    ErrorCode, ResponseBody,
     acls::{AclCreation, CreateAclsRequest},
 };
 use cairn_tests::doctor::Doctor;
@@ -22,8 +22,8 @@ async fn create_over_kafka(secured: &Secured, acls: &[Acl]) -> Result<Vec<ErrorC
     let request = CreateAclsRequest { creations: creations.collect() };
     let mut connection = secured.kafka().await?;
     sasl::plain(&mut connection, "admin", &secured.files.admin_password()?).await?;
-    match connection.call_extended(3, request).await? {
-        ExtendedResponse::CreateAcls(response) => {
+    match connection.call_any(3, request).await? {
+        ResponseBody::CreateAcls(response) => {
             Ok(response.results.iter().map(|result| result.error_code).collect())
         }
         other => bail!("{other:?}"),

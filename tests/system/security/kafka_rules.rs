@@ -6,10 +6,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use cairn_client::{NewTopic, Operation::*, Pattern, PatternType, ResourceType};
 use cairn_proto::{
-    kafka::{
-        self as k, ApiKey, ErrorCode, ExtendedApi, ExtendedRequest, Frame, Reader, RequestBody, ResponseBody,
-        ResponseHeader,
-    },
+    kafka::{self as k, ApiKey, ErrorCode, Frame, RequestBody},
     record::BatchOptions,
 };
 use cairn_tests::{
@@ -38,10 +35,8 @@ mod cluster;
 mod share_groups;
 mod topic_ids;
 
-enum Call {
-    Original(RequestBody, i16),
-    Extended(ExtendedRequest),
-}
+/// A request and its version.
+struct Call(RequestBody, i16);
 
 struct Rule(Call, Needs);
 
@@ -50,38 +45,24 @@ fn rule<const N: usize>(
     request: impl Into<RequestBody>,
     needs: [(cairn_client::Operation, &Pattern); N],
 ) -> Rule {
-    Rule(
-        Call::Original(request.into(), version),
-        needs.map(|(operation, pattern)| (operation, pattern.clone())).into(),
-    )
+    Rule(Call(request.into(), version), needs.map(|(operation, pattern)| (operation, pattern.clone())).into())
 }
 
 impl Call {
-    fn api(&self) -> (i16, &'static str) {
-        match self {
-            Self::Original(body, _) => (body.api().number(), body.api().name()),
-            Self::Extended(body) => (body.api().number(), body.api().name()),
-        }
+    fn latest(request: impl Into<RequestBody>) -> Self {
+        let request = request.into();
+        let version = *request.api().served().end();
+        Self(request, version)
+    }
+
+    fn api(&self) -> ApiKey {
+        self.0.api()
     }
 
     /// Returns the response, encoded again.
     async fn send(&self, connection: &mut KafkaConnection) -> Result<Frame> {
-        match self {
-            Self::Extended(body) => {
-                let version = *body.api().served().end();
-                Ok(connection.call_extended(version, body.clone()).await?.frame(0, version)?)
-            }
-            Self::Original(body, version) => {
-                connection
-                    .send_bytes(
-                        &body.frame(0, None, *version)?.chunks().cloned().collect::<Vec<_>>().concat(),
-                    )
-                    .await?;
-                let mut reader = Reader::new(connection.receive_bytes().await?, 1 << 24);
-                ResponseHeader::decode(&mut reader, body.api(), *version)?;
-                Ok(ResponseBody::decode(body.api(), *version, &mut reader)?.frame(0, *version)?)
-            }
-        }
+        let Self(body, version) = self;
+        Ok(connection.call_any(*version, body.clone()).await?.frame(0, *version)?)
     }
 }
 
@@ -242,14 +223,12 @@ fn group_rules(name: &str) -> Vec<Rule> {
     ]
 }
 
-fn extended<const N: usize>(
-    request: impl Into<ExtendedRequest>,
+/// Like `rule`, in the latest version.
+fn latest<const N: usize>(
+    request: impl Into<RequestBody>,
     needs: [(cairn_client::Operation, &Pattern); N],
 ) -> Rule {
-    Rule(
-        Call::Extended(request.into()),
-        needs.map(|(operation, pattern)| (operation, pattern.clone())).into(),
-    )
+    Rule(Call::latest(request), needs.map(|(operation, pattern)| (operation, pattern.clone())).into())
 }
 
 fn transaction_rules(name: &str) -> Vec<Rule> {
@@ -260,15 +239,16 @@ fn transaction_rules(name: &str) -> Vec<Rule> {
     let offsets =
         m!(transactions::TxnOffsetCommitRequestTopic { name: name, partitions: [Default::default()] });
     vec![
-        extended(
+        latest(
             m!(transactions::AddPartitionsToTxnRequest { transactional_id: "x", topics: [added] }),
             [(Write, id), (Write, topic)],
         ),
-        extended(
+        latest(
             m!(transactions::AddOffsetsToTxnRequest { transactional_id: "x", group_id: GROUP }),
             [(Write, id), (Read, group)],
         ),
-        extended(
+        rule(
+            5,
             m!(transactions::TxnOffsetCommitRequest {
                 transactional_id: "x",
                 group_id: GROUP,
@@ -276,13 +256,13 @@ fn transaction_rules(name: &str) -> Vec<Rule> {
             }),
             [(Write, id), (Read, group), (Read, topic)],
         ),
-        extended(m!(transactions::EndTxnRequest { transactional_id: "x" }), [(Write, id)]),
-        extended(
+        latest(m!(transactions::EndTxnRequest { transactional_id: "x" }), [(Write, id)]),
+        latest(
             m!(describe_transactions::DescribeTransactionsRequest { transactional_ids: ["x".to_owned()] }),
             [(Describe, id)],
         ),
         // `permissions` checks that the list is filtered.
-        extended(m!(describe_transactions::ListTransactionsRequest {}), []),
+        latest(m!(describe_transactions::ListTransactionsRequest {}), []),
     ]
 }
 
@@ -297,15 +277,12 @@ fn consumer_group_rules(name: &str) -> Vec<Rule> {
         topic_partitions: Vec::new()
     });
     let groups = || ["modern".to_owned()];
-    let fetch = m!(later_versions::OffsetFetchRequestGroup { group_id: "modern" });
+    let fetch = m!(offset_fetch::OffsetFetchRequestGroup { group_id: "modern" });
     vec![
-        extended(
-            m!(consumer_group::ConsumerGroupDescribeRequest { group_ids: groups() }),
-            [(Describe, group)],
-        ),
-        extended(m!(describe_groups::DescribeGroupsRequest { groups: groups() }), [(Describe, group)]),
-        extended(m!(later_versions::OffsetFetchRequest { groups: [fetch] }), [(Describe, group)]),
-        extended(heartbeat, [(Read, group), (Describe, topic)]),
+        latest(m!(consumer_group::ConsumerGroupDescribeRequest { group_ids: groups() }), [(Describe, group)]),
+        latest(m!(describe_groups::DescribeGroupsRequest { groups: groups() }), [(Describe, group)]),
+        rule(9, m!(offset_fetch::OffsetFetchRequest { groups: [fetch] }), [(Describe, group)]),
+        latest(heartbeat, [(Read, group), (Describe, topic)]),
     ]
 }
 
@@ -339,9 +316,9 @@ async fn every_api_needs_exactly_its_permissions() -> Result<()> {
     secured.admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let mut connection = secured.user_kafka().await?;
     let advertised = connection.call(0, &k::api_versions::ApiVersionsRequest::default()).await?.api_keys;
-    let logins = [ExtendedApi::SaslHandshake.number(), ExtendedApi::SaslAuthenticate.number()];
+    let logins = [ApiKey::SaslHandshake.number(), ApiKey::SaslAuthenticate.number()];
     let covered: BTreeSet<i16> =
-        rules(TOPIC)?.iter().map(|Rule(call, _)| call.api().0).chain(logins).collect();
+        rules(TOPIC)?.iter().map(|Rule(call, _)| call.api().number()).chain(logins).collect();
     assert_eq!(advertised.iter().map(|api| api.api_key).collect::<BTreeSet<_>>(), covered);
     let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
     for Rule(call, needs) in
@@ -353,7 +330,7 @@ async fn every_api_needs_exactly_its_permissions() -> Result<()> {
         let is_denied = async || {
             Ok(call.send(&mut connection).await?.first_error().is_some_and(|code| codes.contains(&code)))
         };
-        secured.check_rule(call.api().1, &needs, is_denied).await?;
+        secured.check_rule(call.api().name(), &needs, is_denied).await?;
     }
     Ok(())
 }
@@ -378,7 +355,7 @@ async fn only_api_versions_works_before_the_login() -> Result<()> {
     for Rule(call, _) in rules(TOPIC)? {
         let mut connection = secured.kafka().await?;
         let is_served = call.send(&mut connection).await.is_ok();
-        ensure!(is_served == (call.api().0 == ApiKey::ApiVersions.number()), "{:?}", call.api());
+        ensure!(is_served == (call.api() == ApiKey::ApiVersions), "{:?}", call.api());
         ensure!(is_served || connection.wait_for_close(Duration::from_secs(5)).await?.1.is_empty());
     }
     assert_eq!(secured.admin.describe_topic(TOPIC).await?.partitions[0].high_watermark, Some(0));

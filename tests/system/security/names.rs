@@ -33,7 +33,7 @@ async fn group_descriptions_omit_topics_that_the_caller_may_not_describe() -> Re
         if is_assigned {
             secured.admin.create_topic(NewTopic::named(SECRET)).await?;
         }
-        kafka.call_extended(1, join.clone()).await?;
+        kafka.call_any(1, join.clone()).await?;
         for is_allowed in [false, true] {
             secured.grant(&needs[..2 + usize::from(is_allowed)]).await?;
             let classic = DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() };
@@ -41,7 +41,7 @@ async fn group_descriptions_omit_topics_that_the_caller_may_not_describe() -> Re
             let responses = [
                 format!("{:?}", user.describe_group("g").await?),
                 format!("{:?}", kafka.call(5, &classic).await?),
-                format!("{:?}", kafka.call_extended(0, modern).await?),
+                format!("{:?}", kafka.call_any(0, modern).await?),
             ];
             assert!(responses[..2].iter().all(|response| response.contains(TOPIC)), "{responses:#?}");
             let [grpc, classic, modern] = responses.each_ref().map(|response| response.contains(SECRET));

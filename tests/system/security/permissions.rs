@@ -6,7 +6,7 @@ use super::{Secured, TOPIC, USER, code};
 use anyhow::{Context as _, Result};
 use cairn_client::{Acl, AclMode, NewTopic, Operation, Pattern, PatternType, Record, ResourceType, StartAt};
 use cairn_proto::kafka::{
-    ExtendedResponse, consumer_group::ConsumerGroupHeartbeatRequest, list_groups::ListGroupsRequest,
+    ResponseBody, consumer_group::ConsumerGroupHeartbeatRequest, list_groups::ListGroupsRequest,
     metadata::MetadataRequest,
 };
 use cairn_tests::waiting::eventually;
@@ -69,8 +69,8 @@ async fn pattern_subscription_skips_topics_that_the_member_may_not_describe() ->
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let response = secured.user_kafka().await?.call_extended(1, join).await?;
-    let ExtendedResponse::ConsumerGroupHeartbeat(response) = response else { anyhow::bail!("{response:?}") };
+    let response = secured.user_kafka().await?.call_any(1, join).await?;
+    let ResponseBody::ConsumerGroupHeartbeat(response) = response else { anyhow::bail!("{response:?}") };
     let assigned =
         response.assignment.with_context(|| format!("{:?}", response.error_code))?.topic_partitions;
     let allowed: uuid::Uuid = secured.admin.describe_topic("team-a").await?.summary.topic_id.parse()?;

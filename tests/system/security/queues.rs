@@ -6,7 +6,7 @@ use crate::{function_deploy::expect, queues::next};
 use anyhow::{Context as _, Result};
 use cairn_client::{AckError, Acl, ConsumeError, Operation, Pattern, QuotaEntity, QuotaKey, Record};
 use cairn_proto::{
-    kafka::{ErrorCode, ExtendedRequest},
+    kafka::{ErrorCode, RequestBody},
     v1::{TakeRequest, queues_client::QueuesClient},
 };
 use cairn_tests::{kafka::KafkaConnection, kafka_share::ShareMember};
@@ -71,8 +71,8 @@ async fn manuals_acls_suffice_for_a_redrive_and_a_discard() -> Result<()> {
     Ok(())
 }
 
-async fn first_error(kafka: &mut KafkaConnection, request: impl Into<ExtendedRequest>) -> Result<ErrorCode> {
-    Ok(kafka.call_extended(1, request).await?.frame(0, 1)?.first_error().unwrap_or(ErrorCode::NONE))
+async fn first_error(kafka: &mut KafkaConnection, request: impl Into<RequestBody>) -> Result<ErrorCode> {
+    Ok(kafka.call_any(1, request).await?.frame(0, 1)?.first_error().unwrap_or(ErrorCode::NONE))
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 use super::{PASSWORD, Secured, TOPIC, USER, sasl};
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::{EntityName, Operation, Pattern, QuotaEntity, QuotaKey, Record, StartAt};
-use cairn_proto::{kafka::ExtendedResponse, record::BatchOptions};
+use cairn_proto::{kafka::ResponseBody, record::BatchOptions};
 use cairn_tests::{
     kafka::{Fetch, metadata_request, produce_request},
     kafka_share::{ShareMember, acquired, configure_group},
@@ -84,8 +84,8 @@ async fn share_fetch_counts_against_the_consumer_quota() -> Result<()> {
     let topic = secured.admin.describe_topic(TOPIC).await?;
     configure_group(&mut kafka, "workers", &[("share.auto.offset.reset", "earliest")]).await?;
     let mut member = ShareMember::new("workers", "a", topic.summary.topic_id.parse()?);
-    let response = kafka.call_extended(2, member.fetch(1, &[])).await?;
-    let ExtendedResponse::ShareFetch(response) = response else { bail!("{response:?}") };
+    let response = kafka.call_any(2, member.fetch(1, &[])).await?;
+    let ResponseBody::ShareFetch(response) = response else { bail!("{response:?}") };
     assert_eq!(acquired(&response), [(0, 1)]);
     assert!(response.throttle_time_ms > 170_000, "{}", response.throttle_time_ms);
     Ok(())

@@ -6,7 +6,7 @@ use cairn_access::Mechanism::{self, ScramSha256, ScramSha512};
 use cairn_client::{Acl, AclFilter, Operation, Pattern, Record};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse, SecretBytes,
+        ErrorCode, ResponseBody, SecretBytes,
         fetch::{FetchRequest, PartitionData},
         scram_credentials::{
             AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -36,8 +36,8 @@ async fn alter_credentials(
 ) -> Result<Vec<ErrorCode>> {
     let mut connection = secured.kafka().await?;
     sasl::plain(&mut connection, "admin", &secured.files.admin_password()?).await?;
-    match connection.call_extended(0, request).await? {
-        ExtendedResponse::AlterUserScramCredentials(response) => {
+    match connection.call_any(0, request).await? {
+        ResponseBody::AlterUserScramCredentials(response) => {
             Ok(response.results.iter().map(|result| result.error_code).collect())
         }
         other => bail!("{other:?}"),

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::Mechanism;
 use cairn_proto::kafka::{
-    ExtendedResponse, SecretBytes,
+    ResponseBody, SecretBytes,
     sasl::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse},
 };
 use cairn_security::scram;
@@ -15,8 +15,8 @@ pub(super) async fn handshake(
     version: i16,
     mechanism: &str,
 ) -> Result<SaslHandshakeResponse> {
-    match connection.call_extended(version, SaslHandshakeRequest { mechanism: mechanism.into() }).await? {
-        ExtendedResponse::SaslHandshake(response) => Ok(response),
+    match connection.call_any(version, SaslHandshakeRequest { mechanism: mechanism.into() }).await? {
+        ResponseBody::SaslHandshake(response) => Ok(response),
         other => bail!("{other:?}"),
     }
 }
@@ -25,11 +25,8 @@ pub(super) async fn step(
     connection: &mut KafkaConnection,
     message: String,
 ) -> Result<SaslAuthenticateResponse> {
-    match connection
-        .call_extended(2, SaslAuthenticateRequest { auth_bytes: SecretBytes(message.into()) })
-        .await?
-    {
-        ExtendedResponse::SaslAuthenticate(response) => Ok(response),
+    match connection.call_any(2, SaslAuthenticateRequest { auth_bytes: SecretBytes(message.into()) }).await? {
+        ResponseBody::SaslAuthenticate(response) => Ok(response),
         other => bail!("{other:?}"),
     }
 }

@@ -4,7 +4,7 @@
 use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, kafka::connect};
 use anyhow::{Result, bail, ensure};
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedRequest, ExtendedResponse, Request,
+    ErrorCode, Request, RequestBody, ResponseBody,
     consumer_group::ConsumerGroupHeartbeatRequest,
     delete_groups::DeleteGroupsRequest,
     delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
@@ -47,10 +47,14 @@ async fn call<R: Request>(cluster: &Cluster, version: i16, request: R) -> Result
 
 /// Sends requests that need no write, all at once. Returns the error codes of the leader and of the coordinator.
 async fn responses_from_memory(cluster: &Cluster) -> Result<([ErrorCode; 4], [ErrorCode; 2])> {
-    let partitions =
-        vec![ListOffsetsPartition { timestamp: -1, current_leader_epoch: -1, partition_index: 0 }];
+    let partitions = vec![ListOffsetsPartition {
+        timestamp: -1,
+        current_leader_epoch: -1,
+        partition_index: 0,
+        ..Default::default()
+    }];
     let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
-    let latest = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
+    let latest = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics, ..Default::default() };
     let partitions =
         vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: 0 }];
     let topics = vec![OffsetForLeaderTopic { topic: "t".into(), partitions }];
@@ -148,10 +152,10 @@ async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Resu
     wait_until_broker_1_serves(&cluster).await
 }
 
-async fn call_extended(cluster: &Cluster, request: impl Into<ExtendedRequest>) -> Result<ErrorCode> {
-    match connect(cluster, 1).await?.call_extended(0, request).await? {
-        ExtendedResponse::ConsumerGroupHeartbeat(response) => Ok(response.error_code),
-        ExtendedResponse::DescribeTransactions(response) => Ok(response.transaction_states[0].error_code),
+async fn call_any(cluster: &Cluster, request: impl Into<RequestBody>) -> Result<ErrorCode> {
+    match connect(cluster, 1).await?.call_any(0, request).await? {
+        ResponseBody::ConsumerGroupHeartbeat(response) => Ok(response.error_code),
+        ResponseBody::DescribeTransactions(response) => Ok(response.transaction_states[0].error_code),
         other => bail!("unexpected response: {other:?}"),
     }
 }
@@ -188,10 +192,10 @@ async fn redirected_requests(cluster: &Cluster) -> Result<[(&'static str, bool);
     let (join, sync, heartbeat, delete, delete_offsets, describe, native, commit, reset) = tokio::try_join!(
         call(cluster, 5, join),
         call(cluster, 3, sync),
-        call_extended(cluster, heartbeat),
+        call_any(cluster, heartbeat),
         call(cluster, 1, DeleteGroupsRequest { groups_names: vec!["g".into()] }),
         call(cluster, 0, OffsetDeleteRequest { group_id: "g".into(), topics: Vec::new() }),
-        call_extended(cluster, DescribeTransactionsRequest { transactional_ids: vec!["x".into()] }),
+        call_any(cluster, DescribeTransactionsRequest { transactional_ids: vec!["x".into()] }),
         async { anyhow::Ok(groups.clone().heartbeat(native).await?.into_inner().error()) },
         async { anyhow::Ok(groups.clone().commit_offsets(commit).await?.into_inner().error()) },
         async { anyhow::Ok(groups.clone().commit_offsets(reset).await?.into_inner().error()) },

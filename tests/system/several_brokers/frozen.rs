@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::Record;
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse,
+        ErrorCode, ResponseBody,
         api_versions::ApiVersionsRequest,
         share_group::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
     },
@@ -36,8 +36,8 @@ async fn heartbeat(
     connection: &mut KafkaConnection,
     request: ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse> {
-    let response = connection.call_extended(1, request).await?;
-    let ExtendedResponse::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
+    let response = connection.call_any(1, request).await?;
+    let ResponseBody::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
     expect_code(response.error_code, ErrorCode::NONE, "a heartbeat")?;
     Ok(response)
 }
@@ -77,8 +77,8 @@ async fn clients_are_prompted_to_refresh_and_keep_their_locks() -> Result<()> {
     let (mut holder, mut session) = eventually("a lock", async || {
         let mut connection = connect_as_librdkafka(&cluster, leader).await?;
         let mut session = member.clone();
-        let response = connection.call_extended(2, session.fetch(1, &[])).await?;
-        let ExtendedResponse::ShareFetch(response) = response else { bail!("{response:?}") };
+        let response = connection.call_any(2, session.fetch(1, &[])).await?;
+        let ResponseBody::ShareFetch(response) = response else { bail!("{response:?}") };
         Ok((!acquired(&response).is_empty()).then_some((connection, session)))
     })
     .await?;
@@ -97,8 +97,8 @@ async fn clients_are_prompted_to_refresh_and_keep_their_locks() -> Result<()> {
     idle.wait_for_close(TIMEOUT).await?;
     let listed = observer.call(12, &metadata_request("t", false)).await?.brokers;
     ensure!(listed.iter().all(|broker| broker.node_id != i32::from(frozen)), "{listed:?}");
-    let response = holder.call_extended(1, session.acknowledge(&[(0, 0, &[ACCEPT])])).await?;
-    let ExtendedResponse::ShareAcknowledge(response) = response else { bail!("{response:?}") };
+    let response = holder.call_any(1, session.acknowledge(&[(0, 0, &[ACCEPT])])).await?;
+    let ResponseBody::ShareAcknowledge(response) = response else { bail!("{response:?}") };
     expect_code(response.error_code, ErrorCode::NONE, "an acknowledgement in the open session")?;
     cluster.pause(frozen, false)
 }

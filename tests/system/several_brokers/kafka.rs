@@ -37,7 +37,7 @@ fn produce_request() -> Result<ProduceRequest> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1, None, Some(b"value"), &[])?;
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(builder.finish()?) }];
-    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data }];
+    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
     Ok(ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() })
 }
 

@@ -158,7 +158,11 @@ impl Member {
             group_id: GROUP.into(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] }],
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.into(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let (broker, response) =

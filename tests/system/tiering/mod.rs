@@ -68,9 +68,14 @@ impl Tiered {
     /// Returns the leader's response to `ListOffsets`.
     async fn offset(&self, topic: &str, partition: u32, timestamp: i64) -> Result<i64> {
         let partition_index = partition.try_into()?;
-        let partitions = vec![ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp }];
+        let partitions = vec![ListOffsetsPartition {
+            partition_index,
+            current_leader_epoch: -1,
+            timestamp,
+            ..Default::default()
+        }];
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
-        let request = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
+        let request = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics, ..Default::default() };
         eventually("a leader returns the offset", async || {
             for broker in self.cluster.ids().into_iter().filter_map(|id| self.cluster.broker(id).ok()) {
                 let response = KafkaConnection::open(broker.kafka_address()).await?.call(9, &request).await?;

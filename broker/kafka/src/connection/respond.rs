@@ -1,20 +1,15 @@
 //! Runs the handler of a request that must complete before the next one starts.
 
 use super::Connection;
-use crate::{
-    call::{Body, Call},
-    close_reason::CloseReason,
-    data_path,
-    dispatch::Throttle,
-};
+use crate::{call::Call, close_reason::CloseReason, data_path, dispatch::Throttle};
 use cairn_base::ids::TopicPartition;
-use cairn_proto::kafka::Frame;
+use cairn_proto::kafka::{Frame, RequestBody};
 use cairn_service::admin_threads;
 use std::pin::pin;
 use tokio_util::sync::CancellationToken;
 
 impl Connection {
-    pub(super) async fn respond(&mut self, mut call: Call, body: Body) -> Result<(), CloseReason> {
+    pub(super) async fn respond(&mut self, mut call: Call, body: RequestBody) -> Result<(), CloseReason> {
         self.flush_pending().await?;
         *call.starved.get_mut() = self.starved;
         let disconnected = self.frames.disconnected(&mut self.stream);
@@ -40,7 +35,7 @@ struct Handled {
 /// Runs a request's handler. A disconnection ends only its waits.
 async fn handle(
     call: Call,
-    body: Body,
+    body: RequestBody,
     disconnected: impl Future<Output = ()>,
 ) -> Result<Handled, CloseReason> {
     let (frame, throttle) = tokio::select! {
@@ -59,7 +54,7 @@ async fn handle(
 /// Like [`handle`]. Waits for the handler to stop, so that it cannot store a session after its connection has ended.
 async fn handle_on_admin_threads(
     call: Call,
-    body: Body,
+    body: RequestBody,
     disconnected: impl Future<Output = ()>,
 ) -> Result<Handled, CloseReason> {
     let cancel = CancellationToken::new();

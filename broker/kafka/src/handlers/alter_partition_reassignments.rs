@@ -5,16 +5,12 @@ use crate::{error_code::ToErrorCode as _, names::item_weight};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{BrokerSet, ProposeError, Rejection};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        alter_partition_reassignments::{
-            AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
-            ReassignablePartitionResponse, ReassignableTopicResponse,
-        },
-        later_versions,
+use cairn_proto::kafka::{
+    ErrorCode,
+    alter_partition_reassignments::{
+        AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+        ReassignablePartitionResponse, ReassignableTopicResponse,
     },
-    kafka_message,
 };
 use cairn_service::{Access, AdmissionError, Placement, Reassignment, TopicError};
 
@@ -24,29 +20,10 @@ pub(super) async fn handle(
     call: &Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> Result<AlterPartitionReassignmentsResponse, AdmissionError> {
-    reassign(call, request, Placement::Explicit).await
-}
-
-/// Handles version 1, in which the client can forbid a change of the replication factor.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: later_versions::AlterPartitionReassignmentsRequest,
-) -> Result<later_versions::AlterPartitionReassignmentsResponse, AdmissionError> {
-    let later_versions::AlterPartitionReassignmentsRequest {
-        timeout_ms,
-        allow_replication_factor_change,
-        topics,
-        ..
-    } = request;
+    let allow_replication_factor_change = request.allow_replication_factor_change;
     let placement = if allow_replication_factor_change { Placement::Explicit } else { Placement::SameFactor };
-    let AlterPartitionReassignmentsResponse { error_code, error_message, responses, .. } =
-        reassign(call, AlterPartitionReassignmentsRequest { timeout_ms, topics }, placement).await?;
-    Ok(kafka_message!(later_versions::AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change,
-        error_code,
-        error_message,
-        responses
-    }))
+    let response = reassign(call, request, placement).await?;
+    Ok(AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..response })
 }
 
 async fn reassign(

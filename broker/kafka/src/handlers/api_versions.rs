@@ -1,13 +1,11 @@
 //! `ApiVersions`: lists the supported APIs and their versions, and checks that the client reached the broker that it expects.
 
-use super::{Call, SERVED, SERVED_EARLIER, SERVED_EXTENDED};
+use super::Call;
 use cairn_base::levels::Feature;
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedApi,
+    ApiKey, ErrorCode,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey},
-    later_versions,
 };
-use cairn_service::AdmissionError;
 
 /// The first version in which clients send their software name and version.
 const SOFTWARE_NAME_SINCE: i16 = 3;
@@ -20,19 +18,8 @@ pub(super) const FEATURES: [(&str, i16, Feature); 3] = [
     ("transaction.version", 2, Feature::Transactions),
 ];
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(
-    call: &Call,
-    request: ApiVersionsRequest,
-) -> Result<ApiVersionsResponse, AdmissionError> {
-    Ok(respond(call, [&request.client_software_name, &request.client_software_version]))
-}
-
 /// From version 5, a client that reached the wrong broker is sent back to its bootstrap addresses (KIP-1242).
-pub(super) async fn handle_later(
-    call: &Call,
-    request: later_versions::ApiVersionsRequest,
-) -> ApiVersionsResponse {
+pub(super) async fn handle(call: &Call, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let broker = &call.shared.broker;
     let is_this_broker = |cluster: &str, node: i32| {
         u32::try_from(node) == Ok(broker.id().get())
@@ -57,10 +44,8 @@ fn respond(call: &Call, software: [&str; 2]) -> ApiVersionsResponse {
         return rejection(ErrorCode::INVALID_REQUEST);
     }
     let level = call.shared.broker.feature_level();
-    let is_usable = |api: &ExtendedApi| needed_feature(*api).is_none_or(|feature| level.allows(feature));
-    let mut response = ApiVersionsResponse::advertise(SERVED.iter().copied())
-        .and_extended(SERVED_EXTENDED.iter().copied().filter(is_usable))
-        .and_earlier(SERVED_EARLIER.iter().copied());
+    let is_usable = |api: &ApiKey| needed_feature(*api).is_none_or(|feature| level.allows(feature));
+    let mut response = ApiVersionsResponse::advertise(ApiKey::ALL.iter().copied().filter(is_usable));
     if call.version >= FEATURES_SINCE {
         response.finalized_features_epoch = level.get().into();
         for (name, version, feature) in FEATURES {
@@ -81,23 +66,22 @@ fn respond(call: &Call, software: [&str; 2]) -> ApiVersionsResponse {
 }
 
 /// Returns the feature without which an API is not advertised, so that clients fail at once or choose another protocol.
-fn needed_feature(api: ExtendedApi) -> Option<Feature> {
-    use ExtendedApi as Api;
+fn needed_feature(api: ApiKey) -> Option<Feature> {
     match api {
-        Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn | Api::TxnOffsetCommit => {
-            Some(Feature::Transactions)
-        }
-        Api::TxnOffsetCommitById | Api::DescribeTransactions | Api::ListTransactions => {
-            Some(Feature::Transactions)
-        }
-        Api::ConsumerGroupHeartbeat | Api::ConsumerGroupDescribe => Some(Feature::ConsumerGroups),
-        Api::ShareGroupHeartbeat
-        | Api::ShareGroupDescribe
-        | Api::ShareFetch
-        | Api::ShareAcknowledge
-        | Api::DescribeShareGroupOffsets
-        | Api::AlterShareGroupOffsets
-        | Api::DeleteShareGroupOffsets => Some(Feature::ShareGroups),
+        ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions => Some(Feature::Transactions),
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ConsumerGroupDescribe => Some(Feature::ConsumerGroups),
+        ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::AlterShareGroupOffsets
+        | ApiKey::DeleteShareGroupOffsets => Some(Feature::ShareGroups),
         _ => None,
     }
 }

@@ -2,32 +2,13 @@
 
 use super::Call;
 use crate::error_code::ToErrorCode as _;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
-        later_versions,
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode,
+    delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
 };
-use cairn_service::AdmissionError;
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(
-    call: &Call,
-    request: DeleteGroupsRequest,
-) -> Result<DeleteGroupsResponse, AdmissionError> {
-    let results = handle_later(call, request).await.results.into_iter();
-    let results = results
-        .map(|result| DeletableGroupResult { group_id: result.group_id, error_code: result.error_code });
-    Ok(DeleteGroupsResponse { results: results.collect(), ..Default::default() })
-}
-
-/// Handles version 3, which adds error messages.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: DeleteGroupsRequest,
-) -> later_versions::DeleteGroupsResponse {
+pub(super) async fn handle(call: &Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     // A group that is named twice is deleted and reported once.
     let mut seen = BTreeSet::new();
@@ -35,11 +16,7 @@ pub(super) async fn handle_later(
         let deleted = call.shared.broker.groups().delete_group(&call.context, &group_id).await;
         let error_message = deleted.as_ref().err().map(ToString::to_string);
         let error_code = deleted.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
-        results.push(kafka_message!(later_versions::DeletableGroupResult {
-            group_id,
-            error_code,
-            error_message
-        }));
+        results.push(DeletableGroupResult { group_id, error_code, error_message });
     }
-    kafka_message!(later_versions::DeleteGroupsResponse { results })
+    DeleteGroupsResponse { results, ..Default::default() }
 }

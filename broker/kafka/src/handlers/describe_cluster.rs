@@ -1,15 +1,11 @@
 //! `DescribeCluster`: returns the brokers and the cluster id.
 
 use super::Call;
-use crate::names::{broker_number, controller_number, host_and_port, kafka_brokers};
+use crate::names::{controller_number, kafka_broker};
 use cairn_access::{Operation, Pattern, ResourceType};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
-        later_versions,
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode,
+    describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
 use cairn_service::{Access, AdmissionError, ClusterView};
 
@@ -36,7 +32,6 @@ pub(super) fn cluster_operations(view: &ClusterView<'_>) -> i32 {
     }
 }
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: DescribeClusterRequest,
@@ -52,9 +47,16 @@ pub(super) async fn handle(
         CONTROLLERS => return reject(ErrorCode::MISMATCHED_ENDPOINT_TYPE, "this is a broker endpoint"),
         _ => return reject(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, "unsupported endpoint type"),
     }
-    let brokers = kafka_brokers(&view).map(|(broker_id, record, host, port)| {
-        let rack = record.rack.clone();
-        DescribeClusterBroker { broker_id, host, port, rack }
+    let listed = view.brokers().filter(|(_, record)| request.include_fenced_brokers || !record.fenced);
+    let brokers = listed.filter_map(|(id, _)| {
+        let (broker_id, record, host, port) = kafka_broker(&view, *id)?;
+        Some(DescribeClusterBroker {
+            broker_id,
+            host,
+            port,
+            rack: record.rack.clone(),
+            is_fenced: record.fenced,
+        })
     });
     let mut response = DescribeClusterResponse {
         cluster_id: view.cluster_id(),
@@ -66,40 +68,6 @@ pub(super) async fn handle(
         response.cluster_authorized_operations = cluster_operations(&view);
     }
     Ok(response)
-}
-
-/// Handles version 2, which can list fenced brokers too.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: later_versions::DescribeClusterRequest,
-) -> Result<later_versions::DescribeClusterResponse, AdmissionError> {
-    let later_versions::DescribeClusterRequest {
-        include_cluster_authorized_operations, endpoint_type, ..
-    } = request;
-    let earlier =
-        handle(call, DescribeClusterRequest { include_cluster_authorized_operations, endpoint_type }).await?;
-    let view = call.view()?;
-    let listed = view.brokers().filter(|(_, record)| {
-        earlier.error_code.is_none() && (request.include_fenced_brokers || !record.fenced)
-    });
-    let brokers = listed.filter_map(|(id, record)| {
-        let (host, port) = host_and_port(record.endpoints.kafka_at(view.listener)?)?;
-        Some(kafka_message!(later_versions::DescribeClusterBroker {
-            broker_id: broker_number(*id),
-            host,
-            port,
-            rack: record.rack.clone(),
-            is_fenced: record.fenced
-        }))
-    });
-    Ok(kafka_message!(later_versions::DescribeClusterResponse {
-        brokers: brokers.collect(),
-        error_code: earlier.error_code,
-        error_message: earlier.error_message,
-        cluster_id: earlier.cluster_id,
-        controller_id: earlier.controller_id,
-        cluster_authorized_operations: earlier.cluster_authorized_operations
-    }))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::Call;
 use crate::{
-    config_resource::{ConfigResource, source_number, type_number},
+    config_resource::{BROKER, ConfigResource, source_number, type_number},
     error_code::{ApiError, ToErrorCode as _},
 };
 use cairn_proto::kafka::{
@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
         DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     },
 };
-use cairn_service::{AdmissionError, DescribedConfig};
+use cairn_service::{AdmissionError, ConfigSource, DescribedConfig};
 use std::collections::BTreeSet;
 
 /// The optional details that the client requested.
@@ -22,7 +22,6 @@ struct Include {
     documentation: bool,
 }
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: DescribeConfigsRequest,
@@ -56,7 +55,7 @@ pub(super) async fn handle(
             configs: configs
                 .iter()
                 .filter(|config| is_requested(config))
-                .map(|config| encode_config(config, include))
+                .map(|config| encode_config(config, resource.resource_type, include))
                 .collect(),
         });
     }
@@ -85,7 +84,11 @@ fn describe(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<Descr
     }
 }
 
-fn encode_config(config: &DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
+fn encode_config(
+    config: &DescribedConfig,
+    resource_type: i8,
+    include: Include,
+) -> DescribeConfigsResourceResult {
     let synonym = |synonym: &cairn_service::ConfigSynonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
         value: Some(synonym.value.clone()),
@@ -95,11 +98,34 @@ fn encode_config(config: &DescribedConfig, include: Include) -> DescribeConfigsR
         name: config.name.to_owned(),
         value: config.synonyms.first().map(|effective| effective.value.clone()),
         read_only: config.read_only,
+        is_default: is_default(resource_type, config.source()),
         config_source: source_number(config.source()),
         // None of the settings is a secret.
         is_sensitive: false,
         synonyms: config.synonyms.iter().filter(|_| include.synonyms).map(synonym).collect(),
         config_type: type_number(config.config_type),
         documentation: include.documentation.then(|| config.documentation.to_owned()),
+    }
+}
+
+/// A value that a topic inherits counts as a default. Otherwise a tool that writes the other values back would pin it to the topic.
+fn is_default(resource_type: i8, source: ConfigSource) -> bool {
+    match resource_type {
+        BROKER => matches!(source, ConfigSource::Default),
+        _ => !matches!(source, ConfigSource::Topic | ConfigSource::Group),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config_resource::TOPIC;
+
+    #[test]
+    fn inherited_value_is_a_default_only_for_a_topic() {
+        assert!(is_default(TOPIC, ConfigSource::Cluster));
+        assert!(!is_default(TOPIC, ConfigSource::Topic));
+        assert!(!is_default(BROKER, ConfigSource::Cluster));
+        assert!(is_default(BROKER, ConfigSource::Default));
     }
 }

@@ -8,9 +8,7 @@ use cairn_coordinator::group::{DescribedMember, Description};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember},
-    later_versions,
 };
-use cairn_service::AdmissionError;
 use std::collections::BTreeSet;
 
 const GROUP_OPERATIONS: &[Operation] = &[
@@ -23,35 +21,11 @@ const GROUP_OPERATIONS: &[Operation] = &[
 /// The only state in which an assignor is reported. Assignments keep their old values until new ones replace them.
 const STABLE: &str = "Stable";
 const DEAD: &str = "Dead";
+/// The first version in which a group that does not exist is an error.
+const NOT_FOUND_SINCE: i16 = 6;
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(
-    call: &Call,
-    request: DescribeGroupsRequest,
-) -> Result<DescribeGroupsResponse, AdmissionError> {
-    Ok(DescribeGroupsResponse { groups: describe_all(call, request), ..Default::default() })
-}
-
-/// Handles version 6 and later.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: DescribeGroupsRequest,
-) -> later_versions::DescribeGroupsResponse {
-    let convert = |group: DescribedGroup| {
-        let is_missing = group.group_state == DEAD;
-        later_versions::DescribedGroup {
-            error_code: if is_missing { ErrorCode::GROUP_ID_NOT_FOUND } else { group.error_code },
-            error_message: is_missing.then(|| "the group does not exist".to_owned()),
-            group_id: group.group_id,
-            group_state: group.group_state,
-            protocol_type: group.protocol_type,
-            protocol_data: group.protocol_data,
-            members: group.members,
-            authorized_operations: if is_missing { i32::MIN } else { group.authorized_operations },
-        }
-    };
-    let groups = describe_all(call, request).into_iter().map(convert).collect();
-    later_versions::DescribeGroupsResponse { groups, ..Default::default() }
+pub(super) async fn handle(call: &Call, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    DescribeGroupsResponse { groups: describe_all(call, request), ..Default::default() }
 }
 
 /// Returns the operations that the client may perform on a group, as Kafka's bit field.
@@ -67,6 +41,10 @@ fn describe_all(call: &Call, request: DescribeGroupsRequest) -> Vec<DescribedGro
             Ok(None) => DescribedGroup { group_state: DEAD.into(), ..Default::default() },
             Err(error) => DescribedGroup { error_code: error.code(), ..Default::default() },
         };
+        if result.group_state == DEAD && call.version >= NOT_FOUND_SINCE {
+            result.error_code = ErrorCode::GROUP_ID_NOT_FOUND;
+            result.error_message = Some("the group does not exist".to_owned());
+        }
         if request.include_authorized_operations && result.error_code.is_none() {
             result.authorized_operations = authorized_operations(call, &group_id);
         }

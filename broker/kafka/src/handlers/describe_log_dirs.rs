@@ -3,16 +3,12 @@
 use super::Call;
 use crate::error_code::ToErrorCode as _;
 use cairn_base::ids::PartitionIndex;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        describe_log_dirs::{
-            DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-            DescribeLogDirsTopic,
-        },
-        later_versions,
+use cairn_proto::kafka::{
+    ErrorCode,
+    describe_log_dirs::{
+        DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+        DescribeLogDirsTopic,
     },
-    kafka_message,
 };
 use cairn_service::{AdmissionError, DirectorySize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,25 +43,6 @@ pub(super) async fn handle(
     })
 }
 
-/// Handles version 5. No directory is ever cordoned.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: DescribeLogDirsRequest,
-) -> Result<later_versions::DescribeLogDirsResponse, AdmissionError> {
-    let DescribeLogDirsResponse { error_code, results, .. } = handle(call, request).await?;
-    let convert = |DescribeLogDirsResult { error_code, log_dir, topics, total_bytes, usable_bytes }| {
-        kafka_message!(later_versions::DescribeLogDirsResult {
-            error_code,
-            log_dir,
-            topics,
-            total_bytes,
-            usable_bytes
-        })
-    };
-    let results = results.into_iter().map(convert).collect();
-    Ok(kafka_message!(later_versions::DescribeLogDirsResponse { error_code, results }))
-}
-
 fn result(directory: DirectorySize) -> DescribeLogDirsResult {
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
     for ((name, partition), bytes) in directory.partitions {
@@ -88,6 +65,7 @@ fn result(directory: DirectorySize) -> DescribeLogDirsResult {
         topics,
         total_bytes: unknown_or(directory.total_bytes),
         usable_bytes: unknown_or(directory.free_bytes),
+        is_cordoned: false,
     }
 }
 

@@ -22,7 +22,6 @@ use std::{collections::BTreeSet, ops::Bound};
 /// Maximum partitions per page, regardless of the requested limit.
 const PARTITIONS_MAX: usize = 2000;
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: DescribeTopicPartitionsRequest,

@@ -12,7 +12,6 @@ use cairn_service::AdmissionError;
 /// The first version that lists several members.
 const BATCHED_SINCE: i16 = 3;
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: LeaveGroupRequest,

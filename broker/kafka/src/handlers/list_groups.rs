@@ -15,7 +15,6 @@ fn group_type(kind: GroupKind) -> &'static str {
     }
 }
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: ListGroupsRequest,

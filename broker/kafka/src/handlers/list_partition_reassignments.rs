@@ -8,7 +8,6 @@ use cairn_proto::kafka::list_partition_reassignments::{
 };
 use cairn_service::AdmissionError;
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: ListPartitionReassignmentsRequest,

@@ -20,15 +20,12 @@ use crate::{
 };
 use cairn_access::{Operation, ResourceType};
 use cairn_metadata::{BrokerRecord, BrokerSet, PartitionRecord, Topic};
-use cairn_proto::{
-    kafka::{
-        ErrorCode, later_versions,
-        metadata::{
-            MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
-            MetadataResponsePartition, MetadataResponseTopic,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    metadata::{
+        MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+        MetadataResponsePartition, MetadataResponseTopic,
     },
-    kafka_message,
 };
 use cairn_service::{AdmissionError, Broker, ClusterView, Context, TopicError};
 use futures_util::future::join_all;
@@ -100,15 +97,6 @@ pub(super) async fn handle(
         response.cluster_authorized_operations = cluster_operations(&view);
     }
     Ok(response)
-}
-
-/// Handles version 13. Its error code is for proxies that send a client back to its bootstrap addresses (KIP-1102).
-pub(super) async fn handle_later(
-    call: &Call,
-    request: MetadataRequest,
-) -> Result<later_versions::MetadataResponse, AdmissionError> {
-    let MetadataResponse { brokers, cluster_id, controller_id, topics, .. } = handle(call, request).await?;
-    Ok(kafka_message!(later_versions::MetadataResponse { brokers, cluster_id, controller_id, topics }))
 }
 
 /// The operations that the client may perform on a topic, as a bit field.

@@ -1,5 +1,6 @@
 //! `OffsetCommit`: stores a group's offsets. Unknown partitions and oversized metadata are rejected individually. The
-//! remaining offsets are stored atomically.
+//! remaining offsets are stored atomically. The commit time of version 1 is ignored, so that the broker's clock decides when an
+//! offset expires.
 
 use super::Call;
 use crate::{
@@ -8,24 +9,28 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_coordinator::{CommittedOffsets, METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset};
-use cairn_proto::{
-    kafka::{
-        ErrorCode, by_topic_id,
-        offset_commit::{
-            OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitResponse,
-            OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    offset_commit::{
+        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitResponse,
+        OffsetCommitResponsePartition, OffsetCommitResponseTopic,
     },
-    kafka_message,
 };
 use cairn_service::{AdmissionError, ClusterView};
+
+/// The first version that identifies topics by id.
+const TOPIC_IDS_SINCE: i16 = 10;
 
 pub(super) async fn handle(
     call: &Call,
     request: OffsetCommitRequest,
 ) -> Result<OffsetCommitResponse, AdmissionError> {
     call.view()?;
-    let topics = request.topics.into_iter().map(|topic| (RequestedTopic::Name(topic.name), topic.partitions));
+    let has_ids = call.version >= TOPIC_IDS_SINCE;
+    let topics = request
+        .topics
+        .into_iter()
+        .map(|topic| (RequestedTopic::new(has_ids, topic.name, topic.topic_id), topic.partitions));
     let (offsets, parsed) = ParsedOffsets::parse(call, topics);
     let member = MemberRef {
         member_id: request.member_id,
@@ -33,25 +38,11 @@ pub(super) async fn handle(
         generation: request.generation_id_or_member_epoch,
     };
     let code = commit(call, &request.group_id, &member, offsets).await;
-    Ok(OffsetCommitResponse { topics: parsed.results_by_name(code), ..Default::default() })
-}
-
-/// Handles version 10, which identifies topics by id.
-pub(super) async fn handle_by_id(
-    call: &Call,
-    request: by_topic_id::OffsetCommitRequest,
-) -> Result<by_topic_id::OffsetCommitResponse, AdmissionError> {
-    call.view()?;
-    let topics =
-        request.topics.into_iter().map(|topic| (RequestedTopic::Id(topic.topic_id), topic.partitions));
-    let (offsets, parsed) = ParsedOffsets::parse(call, topics);
-    let member = MemberRef {
-        member_id: request.member_id,
-        instance_id: request.group_instance_id,
-        generation: request.generation_id_or_member_epoch,
-    };
-    let code = commit(call, &request.group_id, &member, offsets).await;
-    Ok(kafka_message!(by_topic_id::OffsetCommitResponse { topics: parsed.results_by_id(code) }))
+    let topics = parsed.results(code).map(|(topic, partitions)| {
+        let (name, topic_id) = topic.into_name_and_id();
+        OffsetCommitResponseTopic { name, topic_id, partitions }
+    });
+    Ok(OffsetCommitResponse { topics: topics.collect(), ..Default::default() })
 }
 
 async fn commit(call: &Call, group: &str, member: &MemberRef, offsets: CommittedOffsets) -> ErrorCode {
@@ -97,22 +88,8 @@ impl ParsedOffsets {
         (offsets, Self(results))
     }
 
-    pub(super) fn results_by_name(self, code: ErrorCode) -> Vec<OffsetCommitResponseTopic> {
-        self.results(code)
-            .map(|(topic, partitions)| OffsetCommitResponseTopic { name: topic.into_name(), partitions })
-            .collect()
-    }
-
-    pub(super) fn results_by_id(self, code: ErrorCode) -> Vec<by_topic_id::OffsetCommitResponseTopic> {
-        self.results(code)
-            .map(|(topic, partitions)| {
-                kafka_message!(by_topic_id::OffsetCommitResponseTopic { topic_id: topic.id(), partitions })
-            })
-            .collect()
-    }
-
     /// Returns each partition's own error, or else `code`, the result of the commit. A denial of the whole commit hides the former.
-    fn results(
+    pub(super) fn results(
         mut self,
         code: ErrorCode,
     ) -> impl Iterator<Item = (RequestedTopic, Vec<OffsetCommitResponsePartition>)> {

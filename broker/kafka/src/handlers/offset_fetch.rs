@@ -1,7 +1,7 @@
 //! `OffsetFetch`: returns committed offsets, with -1 for a partition that has none. An error is set on the group and on
 //! each requested partition, because some clients check only the partitions.
 
-pub(super) mod by_id;
+mod by_id;
 
 use super::Call;
 use crate::{
@@ -14,7 +14,7 @@ use cairn_coordinator::{
     groups::{MemberRef, PartitionKey},
 };
 use cairn_proto::kafka::{
-    ErrorCode, later_versions,
+    ErrorCode,
     offset_fetch::{
         OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
         OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -26,6 +26,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The first version that fetches several groups at once.
 const BATCHED_SINCE: i16 = 8;
+/// The first version in which a request with too many partitions gets an error, instead of losing its connection.
+const LIMIT_ERROR_SINCE: i16 = 9;
+/// The first version that identifies topics by id.
+const TOPIC_IDS_SINCE: i16 = 10;
 /// The total wait for all groups of a request to load. Clients retry afterwards.
 const READY_TIMEOUT_MS: i32 = 5_000;
 
@@ -35,28 +39,28 @@ pub(super) async fn handle(
 ) -> Result<OffsetFetchResponse, AdmissionError> {
     let single =
         request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
-    call.shared
-        .broker
-        .admission()
-        .check_subscription_count(single.sum::<usize>() + batch_weight(request.groups.iter()))?;
+    let weight = single.sum::<usize>() + request.groups.iter().map(group_weight).sum::<usize>();
+    match call.shared.broker.admission().check_subscription_count(weight) {
+        Err(_) if call.version >= LIMIT_ERROR_SINCE => return Ok(reject_all(request.groups)),
+        checked => checked?,
+    }
     if call.version >= BATCHED_SINCE {
-        let groups = request.groups.into_iter().map(|group| (group, None)).collect();
-        return Ok(fetch_groups(call, groups, request.require_stable).await);
+        return fetch_groups(call, request.groups, request.require_stable).await;
     }
     let context = call.context_with_timeout(READY_TIMEOUT_MS);
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
             name: topic.name,
             partition_indexes: topic.partition_indexes,
+            ..Default::default()
         });
         topics.collect()
     });
     let group = fetch_group(
         call,
         &context,
-        OffsetFetchRequestGroup { group_id: request.group_id, topics },
+        OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() },
         request.require_stable,
-        None,
     )
     .await;
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
@@ -66,69 +70,51 @@ pub(super) async fn handle(
     Ok(OffsetFetchResponse { error_code: group.error_code, topics: topics.collect(), ..Default::default() })
 }
 
-/// Handles version 9, in which a KIP-848 member identifies itself.
-pub(super) async fn handle_later(
-    call: &Call,
-    request: later_versions::OffsetFetchRequest,
-) -> OffsetFetchResponse {
-    let split = |group: later_versions::OffsetFetchRequestGroup| {
-        let later_versions::OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics } = group;
-        let member = MemberRef {
-            member_id: member_id.unwrap_or_default(),
-            instance_id: None,
-            generation: member_epoch,
-        };
-        (OffsetFetchRequestGroup { group_id, topics }, (member_epoch > 0).then_some(member))
-    };
-    let groups: Vec<_> = request.groups.into_iter().map(split).collect();
-    if call
-        .shared
-        .broker
-        .admission()
-        .check_subscription_count(batch_weight(groups.iter().map(|(group, _)| group)))
-        .is_err()
-    {
-        let reject = |(group, _): (OffsetFetchRequestGroup, _)| OffsetFetchResponseGroup {
-            group_id: group.group_id,
-            error_code: ErrorCode::INVALID_REQUEST,
-            topics: Vec::new(),
-        };
-        return OffsetFetchResponse {
-            groups: groups.into_iter().map(reject).collect(),
-            ..Default::default()
-        };
-    }
-    fetch_groups(call, groups, request.require_stable).await
+/// How much a group counts against the limit on partitions per request.
+fn group_weight(group: &OffsetFetchRequestGroup) -> usize {
+    let topics = group.topics.iter().flatten();
+    // A group without topics requests all its committed offsets, so it counts too.
+    topics.map(|topic| item_weight(&topic.name, topic.partition_indexes.len())).sum::<usize>().max(1)
 }
 
-/// How much these groups count against the limit on partitions per request.
-fn batch_weight<'a>(groups: impl Iterator<Item = &'a OffsetFetchRequestGroup>) -> usize {
-    let weight = |group: &OffsetFetchRequestGroup| match group.topics.as_deref() {
-        // A group without topics requests all its committed offsets.
-        None | Some([]) => 1,
-        Some(topics) => {
-            topics.iter().map(|topic| item_weight(&topic.name, topic.partition_indexes.len())).sum()
-        }
+fn reject_all(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchResponse {
+    let reject = |group: OffsetFetchRequestGroup| OffsetFetchResponseGroup {
+        group_id: group.group_id,
+        error_code: ErrorCode::INVALID_REQUEST,
+        topics: Vec::new(),
     };
-    groups.map(weight).sum()
+    OffsetFetchResponse { groups: groups.into_iter().map(reject).collect(), ..Default::default() }
 }
 
 async fn fetch_groups(
     call: &Call,
-    requested: Vec<(OffsetFetchRequestGroup, Option<MemberRef>)>,
+    requested: Vec<OffsetFetchRequestGroup>,
     is_stable: bool,
-) -> OffsetFetchResponse {
+) -> Result<OffsetFetchResponse, AdmissionError> {
     // All groups share one deadline.
     let context = call.context_with_timeout(READY_TIMEOUT_MS);
     // Skip duplicates, because a result may contain all of a group's offsets.
     let mut seen = BTreeSet::new();
     let mut groups = Vec::new();
-    for (group, member) in requested {
-        if seen.insert(group.group_id.clone()) {
-            groups.push(fetch_group(call, &context, group, is_stable, member).await);
+    for group in requested {
+        if !seen.insert(group.group_id.clone()) {
+            continue;
         }
+        groups.push(match call.version >= TOPIC_IDS_SINCE {
+            true => by_id::fetch_group(call, &context, group, is_stable).await?,
+            false => fetch_group(call, &context, group, is_stable).await,
+        });
     }
-    OffsetFetchResponse { groups, ..Default::default() }
+    Ok(OffsetFetchResponse { groups, ..Default::default() })
+}
+
+/// Returns the KIP-848 member that sent the request, if it identifies itself.
+fn member(request: &OffsetFetchRequestGroup) -> Option<MemberRef> {
+    (request.member_epoch > 0).then(|| MemberRef {
+        member_id: request.member_id.clone().unwrap_or_default(),
+        instance_id: None,
+        generation: request.member_epoch,
+    })
 }
 
 /// Converts a partition's result to the single-group format of older versions.
@@ -147,9 +133,9 @@ async fn fetch_group(
     context: &Context,
     request: OffsetFetchRequestGroup,
     is_stable: bool,
-    member: Option<MemberRef>,
 ) -> OffsetFetchResponseGroup {
-    let OffsetFetchRequestGroup { group_id, mut topics } = request;
+    let member = member(&request);
+    let OffsetFetchRequestGroup { group_id, mut topics, .. } = request;
     dedup_partitions(topics.iter_mut().flatten());
     let is_denied = |name: &&String| call.authorize(Access::topic(Operation::Describe, name)).is_err();
     let denied: BTreeSet<String> =
@@ -172,7 +158,7 @@ async fn fetch_group(
         };
         let encode = |index: i32| partition(&found, (topic.name.clone(), index), error_code);
         let partitions = topic.partition_indexes.iter().map(|index| encode(*index)).collect();
-        OffsetFetchResponseTopics { name: topic.name.clone(), partitions }
+        OffsetFetchResponseTopics { name: topic.name.clone(), partitions, ..Default::default() }
     });
     OffsetFetchResponseGroup { topics: topics.collect(), group_id, error_code }
 }
@@ -220,7 +206,7 @@ fn partition_error(group_error: ErrorCode, is_stable: bool) -> ErrorCode {
 /// Keeps only the first occurrence of each partition, because a result can be much larger than its request.
 fn dedup_partitions<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>) {
     let mut seen = BTreeSet::new();
-    for OffsetFetchRequestTopics { name, partition_indexes } in topics {
+    for OffsetFetchRequestTopics { name, partition_indexes, .. } in topics {
         partition_indexes.retain(|index| seen.insert((name.clone(), *index)));
     }
 }
@@ -234,6 +220,7 @@ fn topics_of(found: &StableOffsets) -> Vec<OffsetFetchRequestTopics> {
     let topic = |(name, partition_indexes): (&String, Vec<i32>)| OffsetFetchRequestTopics {
         name: name.clone(),
         partition_indexes,
+        ..Default::default()
     };
     topics.into_iter().map(topic).collect()
 }

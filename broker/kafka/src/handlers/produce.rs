@@ -1,11 +1,10 @@
 //! `Produce`: appends batches. They are queued before the next request is processed, so a connection's batches keep
 //! their order. The response is sent when the last batch completes or the client's timeout expires.
 
-mod versions;
-
 use crate::{
     call::{DispatchError, ReplyHeader, throttle_time_ms},
     error_code::{ToErrorCode, api_error},
+    known_codes,
     leader_hint::LeaderHints,
     names::{RequestedTopic, partition},
     timer::LazyTimer,
@@ -19,8 +18,9 @@ use cairn_base::{
 use cairn_metadata::Topic;
 use cairn_proto::{
     kafka::{
-        ErrorCode, Frame,
+        ApiKey, ErrorCode, Frame,
         produce::{self as wire, BatchIndexAndErrorMessage, PartitionProduceResponse},
+        response_frame,
     },
     record::{BatchError, BatchHeader, Compression},
 };
@@ -32,6 +32,8 @@ use std::{sync::Arc, time::Duration};
 const ZSTD_SINCE: i16 = 7;
 /// The first version in which a batch adds its partition to the transaction (KIP-890).
 const REGISTERS_SINCE: i16 = 12;
+/// The first version that identifies topics by id.
+const TOPIC_IDS_SINCE: i16 = 13;
 
 type ApiError = (ErrorCode, String);
 
@@ -60,7 +62,7 @@ pub(crate) fn start(
     broker: &Broker,
     context: &Arc<Context>,
     reply_header: ReplyHeader,
-    request: versions::Request,
+    request: wire::ProduceRequest,
 ) -> Result<PendingProduce, DispatchError> {
     let received_at = broker.clock().now();
     let view = broker.view(context)?;
@@ -70,9 +72,11 @@ pub(crate) fn start(
         .map(|id| view.permissions.check(Access::transactional_id(Operation::Write, id)));
     let acks = transaction.transpose().map_err(api_error).and_then(|_| acks(request.acks));
     let rules = Rules { version: reply_header.version };
-    let mut batches = Vec::with_capacity(request.topics.iter().map(|(_, partitions)| partitions.len()).sum());
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for (requested, partition_data) in request.topics {
+    let mut batches =
+        Vec::with_capacity(request.topic_data.iter().map(|topic| topic.partition_data.len()).sum());
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for wire::TopicProduceData { name, topic_id, partition_data } in request.topic_data {
+        let requested = RequestedTopic::new(reply_header.version >= TOPIC_IDS_SINCE, name, topic_id);
         let (topic, unknown) = match &requested {
             RequestedTopic::Name(name) => {
                 (view.topic(Operation::Write, name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
@@ -140,11 +144,12 @@ impl PendingProduce {
     /// # Errors
     /// An `acks=0` batch failed. Closing the connection is the only way to signal this to the producer.
     pub(crate) fn reply(self, broker: &Broker) -> Result<Option<Frame>, DispatchError> {
+        let ReplyHeader { correlation_id, version } = self.reply_header;
         let mut outcomes = self.batches.take().into_iter();
         let mut first_error = None;
         let mut hints = LeaderHints::new(self.context.principal.listener_name());
         let mut encode = |(index, outcome): (i32, Result<TopicPartition, ApiError>)| {
-            let response = match outcome {
+            let mut response = match outcome {
                 Ok(partition) => match outcomes.next().flatten() {
                     Some(Err(error)) => {
                         broker.partitions().record_invalid_batch(&self.context, partition.topic, &error);
@@ -159,12 +164,14 @@ impl PendingProduce {
                 first_error.get_or_insert(name);
                 broker.metrics().count_error("produce", name);
             }
+            known_codes::replace(ApiKey::Produce.number(), version, &mut response.error_code);
             response
         };
-        let topics = self
-            .topics
-            .into_iter()
-            .map(|topic| (topic.requested, topic.partitions.into_iter().map(&mut encode).collect()));
+        let topics = self.topics.into_iter().map(|topic| {
+            let (name, topic_id) = topic.requested.into_name_and_id();
+            let partition_responses = topic.partitions.into_iter().map(&mut encode).collect();
+            wire::TopicProduceResponse { name, topic_id, partition_responses }
+        });
         let responses = topics.collect();
         let node_endpoints = hints.endpoints;
         let elapsed = broker.clock().now().since(self.received_at);
@@ -173,12 +180,10 @@ impl PendingProduce {
         match (self.no_ack, first_error.is_some()) {
             (true, true) => Err(DispatchError::NoAckRejected),
             (true, false) => Ok(None),
-            (false, _) => Ok(Some(versions::encode_response(
-                self.reply_header,
-                responses,
-                node_endpoints,
-                throttle_time_ms,
-            )?)),
+            (false, _) => {
+                let response = wire::ProduceResponse { responses, throttle_time_ms, node_endpoints };
+                Ok(Some(response_frame(correlation_id, version, &response)?))
+            }
         }
     }
 }

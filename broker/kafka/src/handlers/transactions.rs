@@ -13,19 +13,14 @@ use cairn_coordinator::{
     groups::MemberRef,
     transaction::{Identity, Request, TransactionError},
 };
-use cairn_proto::{
-    kafka::{
-        ErrorCode, by_topic_id,
-        offset_commit::{
-            OffsetCommitRequestPartition, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-        },
-        transactions::{
-            AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
-            AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, TransactionTopic,
-            TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    offset_commit::{OffsetCommitRequestPartition, OffsetCommitResponsePartition, OffsetCommitResponseTopic},
+    transactions::{
+        AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+        AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, TransactionTopic, TxnOffsetCommitRequest,
+        TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse, TxnOffsetCommitResponseTopic,
     },
-    kafka_message,
 };
 use cairn_replication::TransactionRejection;
 use cairn_service::{Access, AdmissionError, GroupCallError, TransactionCallError, TransactionRef};
@@ -33,6 +28,8 @@ use std::collections::BTreeSet;
 
 /// The first version of `EndTxn` and `TxnOffsetCommit` in protocol version 2 (KIP-890).
 const PROTOCOL_2_SINCE: i16 = 5;
+/// The first version of `TxnOffsetCommit` that identifies topics by id.
+const TOPIC_IDS_SINCE: i16 = 6;
 
 pub(super) fn identity(producer_id: i64, epoch: i16) -> Identity {
     Identity { producer_id: ProducerId(producer_id), epoch }
@@ -86,6 +83,7 @@ pub(super) async fn add_partitions(
             OffsetCommitResponseTopic {
                 name,
                 partitions: partitions.into_iter().zip(found).map(encode).collect(),
+                ..Default::default()
             }
         });
     AddPartitionsToTxnResponse { topics: topics.collect(), ..Default::default() }
@@ -113,11 +111,15 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
         committed_offset: sent.committed_offset,
         committed_leader_epoch: sent.committed_leader_epoch,
         committed_metadata: sent.committed_metadata,
+        ..Default::default()
     };
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (RequestedTopic::Name(topic.name), topic.partitions.into_iter().map(plain).collect()));
+    let has_ids = call.version >= TOPIC_IDS_SINCE;
+    let topics = request.topics.into_iter().map(|topic| {
+        (
+            RequestedTopic::new(has_ids, topic.name, topic.topic_id),
+            topic.partitions.into_iter().map(plain).collect(),
+        )
+    });
     let (offsets, parsed) = ParsedOffsets::parse(call, topics);
     let member = MemberRef {
         member_id: request.member_id,
@@ -131,26 +133,11 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
         registers: call.version >= PROTOCOL_2_SINCE,
     };
     let code = commit(call, &request.group_id, &member, transaction, offsets).await;
-    TxnOffsetCommitResponse { topics: parsed.results_by_name(code), ..Default::default() }
-}
-
-/// Handles version 6, which identifies topics by id.
-pub(super) async fn commit_offsets_by_id(
-    call: &Call,
-    request: by_topic_id::TxnOffsetCommitRequest,
-) -> by_topic_id::TxnOffsetCommitResponse {
-    let topics =
-        request.topics.into_iter().map(|topic| (RequestedTopic::Id(topic.topic_id), topic.partitions));
-    let (offsets, parsed) = ParsedOffsets::parse(call, topics);
-    let member = MemberRef {
-        member_id: request.member_id,
-        instance_id: request.group_instance_id,
-        generation: request.generation_id,
-    };
-    let producer = identity(request.producer_id, request.producer_epoch);
-    let transaction = TransactionRef { id: &request.transactional_id, producer, registers: true };
-    let code = commit(call, &request.group_id, &member, transaction, offsets).await;
-    kafka_message!(by_topic_id::TxnOffsetCommitResponse { topics: parsed.results_by_id(code) })
+    let topics = parsed.results(code).map(|(topic, partitions)| {
+        let (name, topic_id) = topic.into_name_and_id();
+        TxnOffsetCommitResponseTopic { name, topic_id, partitions }
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }
 
 async fn commit(

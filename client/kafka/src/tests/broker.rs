@@ -3,7 +3,7 @@
 use crate::{Client, Config, Overrides, Uuid};
 use bytes::{Buf as _, Bytes};
 use cairn_proto::kafka::{
-    ExtendedRequest, ExtendedResponse, Frame, Reader, RequestBody, RequestHeader, ResponseBody,
+    Frame, Reader, RequestBody, RequestHeader, ResponseBody,
     api_versions::{ApiVersion, ApiVersionsResponse},
     metadata::{MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
 };
@@ -36,30 +36,19 @@ pub(super) const KAFKA_4_4: Versions = &[
 
 pub(super) const TOPIC_ID: Uuid = Uuid::from_u128(7);
 
-#[derive(Debug)]
-pub(super) enum Request {
-    First(Box<RequestBody>),
-    Extended(Box<ExtendedRequest>),
-}
-
 pub(super) enum Reply {
-    First(Box<ResponseBody>),
-    Extended(Box<ExtendedResponse>),
+    Body(Box<ResponseBody>),
     /// Bytes to send as they are, before the connection closes.
     Raw(&'static [u8]),
     Silence,
 }
 
-pub(super) fn first(body: impl Into<ResponseBody>) -> Reply {
-    Reply::First(Box::new(body.into()))
-}
-
-pub(super) fn extended(body: impl Into<ExtendedResponse>) -> Reply {
-    Reply::Extended(Box::new(body.into()))
+pub(super) fn reply(body: impl Into<ResponseBody>) -> Reply {
+    Reply::Body(Box::new(body.into()))
 }
 
 /// Takes the broker's port and a request.
-type Script = Arc<Mutex<dyn FnMut(u16, Request) -> Reply + Send>>;
+type Script = Arc<Mutex<dyn FnMut(u16, RequestBody) -> Reply + Send>>;
 
 pub(super) struct Broker {
     pub(super) port: u16,
@@ -69,7 +58,7 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) async fn start(
         versions: Versions,
-        script: impl FnMut(u16, Request) -> Reply + Send + 'static,
+        script: impl FnMut(u16, RequestBody) -> Reply + Send + 'static,
     ) -> Self {
         Self::start_with(versions, None, script).await
     }
@@ -77,7 +66,7 @@ impl Broker {
     pub(super) async fn start_with(
         versions: Versions,
         tls: Option<ServerConfig>,
-        script: impl FnMut(u16, Request) -> Reply + Send + 'static,
+        script: impl FnMut(u16, RequestBody) -> Reply + Send + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -139,20 +128,13 @@ async fn serve(
         let is_served =
             |[key, min, max]: &[i16; 3]| *key == header.api_key && (*min..=*max).contains(&version);
         assert!(versions.iter().any(is_served), "{header:?}");
-        let request = match header.api() {
-            Some(api) => Request::First(Box::new(RequestBody::decode(api, version, &mut reader).unwrap())),
-            None => {
-                let api = header.extended_api().unwrap();
-                Request::Extended(Box::new(ExtendedRequest::decode(api, version, &mut reader).unwrap()))
-            }
-        };
+        let request = RequestBody::decode(header.api().unwrap(), version, &mut reader).unwrap();
         let reply = match header.api_key {
-            18 => first(api_versions(versions)),
+            18 => reply(api_versions(versions)),
             _ => (*script.lock())(port, request),
         };
         let bytes = match reply {
-            Reply::First(body) => flatten(body.frame(header.correlation_id, version).unwrap()),
-            Reply::Extended(body) => flatten(body.frame(header.correlation_id, version).unwrap()),
+            Reply::Body(body) => flatten(body.frame(header.correlation_id, version).unwrap()),
             Reply::Raw(bytes) => return stream.write_all(bytes).await.ok(),
             Reply::Silence => continue,
         };
@@ -176,7 +158,7 @@ fn api_versions(versions: Versions) -> ApiVersionsResponse {
 
 /// Describes brokers with the ids 0, 1 and so on, and a topic `orders` whose partitions have these leaders, in epoch 5.
 pub(super) fn metadata(ports: &[u16], leaders: &[i32], topic_id: Uuid) -> Reply {
-    first(metadata_response(ports, leaders, topic_id))
+    reply(metadata_response(ports, leaders, topic_id))
 }
 
 pub(super) fn metadata_response(ports: &[u16], leaders: &[i32], topic_id: Uuid) -> MetadataResponse {

@@ -1,9 +1,7 @@
 //! Versions, routing, retries and limits.
 
 use super::{
-    broker::{
-        Broker, KAFKA_2_8, KAFKA_4_4, Reply, Request, TOPIC_ID, extended, first, metadata, metadata_response,
-    },
+    broker::{Broker, KAFKA_2_8, KAFKA_4_4, Reply, TOPIC_ID, metadata, metadata_response, reply},
     fetching::batch,
 };
 use crate::{
@@ -12,7 +10,7 @@ use crate::{
 use cairn_access::{Acl, Operation, Pattern};
 use cairn_proto::{
     kafka::{
-        ExtendedRequest, RequestBody,
+        RequestBody,
         acls::{
             AclCreationResult, AclDescription, CreateAclsResponse, DeleteAclsFilterResult,
             DeleteAclsResponse, DescribeAclsResource, DescribeAclsResponse,
@@ -49,18 +47,15 @@ fn fence() -> Acl {
 
 fn offset(error_code: ErrorCode, offset: i64) -> Reply {
     let partitions = vec![ListOffsetsPartitionResponse { error_code, offset, ..Default::default() }];
-    first(ListOffsetsResponse {
+    reply(ListOffsetsResponse {
         topics: vec![ListOffsetsTopicResponse { name: "orders".into(), partitions }],
         ..Default::default()
     })
 }
 
 /// A cluster of one broker, with the topic `orders` and a streams group `app`.
-fn cluster(port: u16, request: Request) -> Reply {
-    match request {
-        Request::First(body) => respond(port, &body),
-        Request::Extended(body) => respond_extended(&body),
-    }
+fn cluster(port: u16, request: RequestBody) -> Reply {
+    respond(port, &request)
 }
 
 fn respond(port: u16, request: &RequestBody) -> Reply {
@@ -74,7 +69,7 @@ fn respond(port: u16, request: &RequestBody) -> Reply {
             let leader_epoch = request.topics[0].partitions[0].leader_epoch;
             let partitions = vec![EpochEndOffset { leader_epoch, end_offset: 8, ..Default::default() }];
             let topics = vec![OffsetForLeaderTopicResult { topic: name, partitions }];
-            first(OffsetForLeaderEpochResponse { topics, ..Default::default() })
+            reply(OffsetForLeaderEpochResponse { topics, ..Default::default() })
         }
         RequestBody::DescribeProducers(_) => {
             let producers = [-1, 9].map(|current_txn_start_offset| ProducerState {
@@ -83,29 +78,29 @@ fn respond(port: u16, request: &RequestBody) -> Reply {
             });
             let partitions =
                 vec![PartitionResponse { active_producers: producers.to_vec(), ..Default::default() }];
-            first(DescribeProducersResponse {
+            reply(DescribeProducersResponse {
                 topics: vec![TopicResponse { name, partitions }],
                 ..Default::default()
             })
         }
         RequestBody::InitProducerId(_) => {
-            first(InitProducerIdResponse { producer_id: 3, ..Default::default() })
+            reply(InitProducerIdResponse { producer_id: 3, ..Default::default() })
         }
         RequestBody::Produce(request) if request.acks == -1 => {
             let partition_responses =
                 vec![PartitionProduceResponse { base_offset: 10, ..Default::default() }];
-            first(ProduceResponse {
-                responses: vec![TopicProduceResponse { name, partition_responses }],
+            reply(ProduceResponse {
+                responses: vec![TopicProduceResponse { name, partition_responses, ..Default::default() }],
                 ..Default::default()
             })
         }
         RequestBody::DescribeConfigs(request) => {
             let resource_name = request.resources[0].resource_name.clone();
             let results = vec![DescribeConfigsResult { resource_name, ..Default::default() }];
-            first(DescribeConfigsResponse { results, ..Default::default() })
+            reply(DescribeConfigsResponse { results, ..Default::default() })
         }
-        RequestBody::DescribeLogDirs(_) => first(DescribeLogDirsResponse::default()),
-        RequestBody::FindCoordinator(_) => first(FindCoordinatorResponse {
+        RequestBody::DescribeLogDirs(_) => reply(DescribeLogDirsResponse::default()),
+        RequestBody::FindCoordinator(_) => reply(FindCoordinatorResponse {
             host: "127.0.0.1".into(),
             port: port.into(),
             ..Default::default()
@@ -116,18 +111,19 @@ fn respond(port: u16, request: &RequestBody) -> Reply {
                 ..Default::default()
             });
             let topics = vec![OffsetFetchResponseTopic { name, partitions: partitions.to_vec() }];
-            first(OffsetFetchResponse { topics, ..Default::default() })
+            reply(OffsetFetchResponse { topics, ..Default::default() })
         }
         RequestBody::OffsetCommit(_) => {
             let topics = vec![OffsetCommitResponseTopic {
                 name,
                 partitions: vec![OffsetCommitResponsePartition::default()],
+                ..Default::default()
             }];
-            first(OffsetCommitResponse { topics, ..Default::default() })
+            reply(OffsetCommitResponse { topics, ..Default::default() })
         }
         RequestBody::DescribeGroups(_) => {
             let groups = vec![DescribedGroup { group_state: "Dead".into(), ..Default::default() }];
-            first(DescribeGroupsResponse { groups, ..Default::default() })
+            reply(DescribeGroupsResponse { groups, ..Default::default() })
         }
         RequestBody::ListGroups(_) => {
             let group = ListedGroup {
@@ -136,24 +132,25 @@ fn respond(port: u16, request: &RequestBody) -> Reply {
                 group_state: "Stable".into(),
                 group_type: "streams".into(),
             };
-            first(ListGroupsResponse { groups: vec![group], ..Default::default() })
+            reply(ListGroupsResponse { groups: vec![group], ..Default::default() })
         }
-        other => panic!("{other:?}"),
+        other => respond_to_admin(other),
     }
 }
 
-fn respond_extended(request: &ExtendedRequest) -> Reply {
+/// Responds to the APIs for newer kinds of group, ACLs, quotas and users.
+fn respond_to_admin(request: &RequestBody) -> Reply {
     let error_code = ErrorCode::GROUP_ID_NOT_FOUND;
     match request {
-        ExtendedRequest::ConsumerGroupDescribe(_) => {
+        RequestBody::ConsumerGroupDescribe(_) => {
             let groups = vec![DescribedConsumerGroup { error_code, ..Default::default() }];
-            extended(ConsumerGroupDescribeResponse { groups, ..Default::default() })
+            reply(ConsumerGroupDescribeResponse { groups, ..Default::default() })
         }
-        ExtendedRequest::ShareGroupDescribe(_) => {
+        RequestBody::ShareGroupDescribe(_) => {
             let groups = vec![kafka_message!(DescribedShareGroup { error_code })];
-            extended(kafka_message!(ShareGroupDescribeResponse { groups }))
+            reply(kafka_message!(ShareGroupDescribeResponse { groups }))
         }
-        ExtendedRequest::DescribeAcls(_) => {
+        RequestBody::DescribeAcls(_) => {
             let entry = |operation| AclDescription {
                 principal: "User:*".into(),
                 host: "*".into(),
@@ -167,20 +164,20 @@ fn respond_extended(request: &ExtendedRequest) -> Reply {
                 pattern_type: 3,
                 acls,
             };
-            extended(DescribeAclsResponse { resources: vec![resource], ..Default::default() })
+            reply(DescribeAclsResponse { resources: vec![resource], ..Default::default() })
         }
-        ExtendedRequest::CreateAcls(_) => {
-            extended(CreateAclsResponse { results: vec![AclCreationResult::default()], ..Default::default() })
+        RequestBody::CreateAcls(_) => {
+            reply(CreateAclsResponse { results: vec![AclCreationResult::default()], ..Default::default() })
         }
-        ExtendedRequest::DeleteAcls(request) if request.filters[0].principal.as_deref() == Some("User:*") => {
-            extended(DeleteAclsResponse {
+        RequestBody::DeleteAcls(request) if request.filters[0].principal.as_deref() == Some("User:*") => {
+            reply(DeleteAclsResponse {
                 filter_results: vec![DeleteAclsFilterResult::default()],
                 ..Default::default()
             })
         }
-        ExtendedRequest::DescribeClientQuotas(_) => extended(DescribeClientQuotasResponse::default()),
-        ExtendedRequest::DescribeUserScramCredentials(_) => {
-            extended(DescribeUserScramCredentialsResponse::default())
+        RequestBody::DescribeClientQuotas(_) => reply(DescribeClientQuotasResponse::default()),
+        RequestBody::DescribeUserScramCredentials(_) => {
+            reply(DescribeUserScramCredentialsResponse::default())
         }
         other => panic!("{other:?}"),
     }
@@ -263,9 +260,7 @@ async fn call_follows_the_leader_to_another_broker() {
     let new_port = new.port;
     let mut leader = 0;
     let old = Broker::start(KAFKA_4_4, move |port, request| match request {
-        Request::First(body) if matches!(*body, RequestBody::Metadata(_)) => {
-            metadata(&[port, new_port], &[leader], TOPIC_ID)
-        }
+        RequestBody::Metadata(_) => metadata(&[port, new_port], &[leader], TOPIC_ID),
         _ => {
             leader = 1;
             offset(ErrorCode::NOT_LEADER_OR_FOLLOWER, -1)
@@ -278,19 +273,17 @@ async fn call_follows_the_leader_to_another_broker() {
 #[tokio::test]
 async fn deposed_leader_that_still_lists_itself_is_not_read() {
     let new = Broker::start(KAFKA_4_4, |port, request| match request {
-        Request::First(body) if matches!(*body, RequestBody::Metadata(_)) => {
+        RequestBody::Metadata(_) => {
             let mut response = metadata_response(&[port], &[0], TOPIC_ID);
             response.topics[0].partitions[0].leader_epoch = 6;
-            first(response)
+            reply(response)
         }
         _ => offset(ErrorCode::NONE, 10),
     })
     .await;
     let new_port = new.port;
     let deposed = Broker::start(KAFKA_4_4, move |port, request| match request {
-        Request::First(body) if matches!(*body, RequestBody::Metadata(_)) => {
-            metadata(&[port, new_port], &[0], TOPIC_ID)
-        }
+        RequestBody::Metadata(_) => metadata(&[port, new_port], &[0], TOPIC_ID),
         _ => offset(ErrorCode::NONE, 4),
     })
     .await;
@@ -303,10 +296,10 @@ async fn confirming_client_reads_no_leader_while_a_live_replica_is_unreachable()
     let other_port = unreachable.port;
     for (replicas, is_confirmed) in [(vec![0], true), (vec![0, 1], false)] {
         let leader = Broker::start(KAFKA_4_4, move |port, request| match request {
-            Request::First(body) if matches!(*body, RequestBody::Metadata(_)) => {
+            RequestBody::Metadata(_) => {
                 let mut response = metadata_response(&[port, other_port], &[0], TOPIC_ID);
                 response.topics[0].partitions[0].replica_nodes.clone_from(&replicas);
-                first(response)
+                reply(response)
             }
             _ => offset(ErrorCode::NONE, 4),
         })
@@ -325,14 +318,14 @@ async fn address_that_belongs_to_another_cluster_is_not_used() {
     let other = Broker::start(KAFKA_4_4, |port, _| {
         let mut response = metadata_response(&[port], &[0], TOPIC_ID);
         response.cluster_id = Some("target".into());
-        first(response)
+        reply(response)
     })
     .await;
     let other_port = other.port;
     let source = Broker::start(KAFKA_4_4, move |port, _| {
         let mut response = metadata_response(&[port, other_port], &[1], TOPIC_ID);
         response.cluster_id = Some("source".into());
-        first(response)
+        reply(response)
     })
     .await;
     let error = source.client().list_offsets(&orders(), OffsetAt::Start).await.remove(0).unwrap_err();

@@ -1,6 +1,6 @@
 //! Fetches by name and by id, and the splitting of their batches.
 
-use super::broker::{Broker, KAFKA_2_8, KAFKA_4_4, Reply, Request, TOPIC_ID, first, metadata};
+use super::broker::{Broker, KAFKA_2_8, KAFKA_4_4, Reply, TOPIC_ID, metadata, reply};
 use crate::{Error, ErrorCode, FetchOptions, Fetched, Position, TopicPartition, Uuid, fetch::split};
 use bytes::Bytes;
 use cairn_proto::{
@@ -75,28 +75,23 @@ fn respond(request: &FetchRequest) -> Reply {
         topic_id: topic.topic_id,
         partitions: partitions.collect(),
     };
-    first(FetchResponse { responses: vec![topic], ..FetchResponse::default() })
+    reply(FetchResponse { responses: vec![topic], ..FetchResponse::default() })
 }
 
 fn position(partition: u32, offset: i64) -> Position {
     Position { partition: TopicPartition::new("orders", partition), topic_id: Some(TOPIC_ID), offset }
 }
 
-fn body(request: Request) -> RequestBody {
-    let Request::First(body) = request else { panic!("{request:?}") };
-    *body
-}
-
 #[tokio::test]
 async fn fetch_goes_to_each_leader_and_keeps_the_order_of_the_positions() {
     for versions in [KAFKA_2_8, KAFKA_4_4] {
-        let other = Broker::start(versions, |port, request| match body(request) {
+        let other = Broker::start(versions, |port, request| match request {
             RequestBody::Fetch(fetch) if fetch.topics[0].partitions[0].partition == 1 => respond(&fetch),
             _ => metadata(&[port], &[0], TOPIC_ID),
         })
         .await;
         let other_port = other.port;
-        let broker = Broker::start(versions, move |port, request| match body(request) {
+        let broker = Broker::start(versions, move |port, request| match request {
             RequestBody::Fetch(fetch) if fetch.topics[0].partitions.len() == 2 => respond(&fetch),
             _ => metadata(&[port, other_port], &[0, 1, 0, -1], TOPIC_ID),
         })
@@ -124,7 +119,7 @@ async fn fetch_goes_to_each_leader_and_keeps_the_order_of_the_positions() {
 #[tokio::test]
 async fn fetch_by_name_returns_no_record_of_a_recreated_topic() {
     let mut topic_id = TOPIC_ID;
-    let broker = Broker::start(KAFKA_2_8, move |port, request| match body(request) {
+    let broker = Broker::start(KAFKA_2_8, move |port, request| match request {
         RequestBody::Fetch(fetch) => {
             topic_id = Uuid::from_u128(8);
             respond(&fetch)
@@ -142,13 +137,13 @@ async fn fetch_by_name_returns_no_record_of_a_recreated_topic() {
 #[tokio::test]
 async fn leader_that_names_another_replica_is_read_in_an_older_version() {
     let mut is_first = true;
-    let broker = Broker::start(KAFKA_4_4, move |port, request| match body(request) {
+    let broker = Broker::start(KAFKA_4_4, move |port, request| match request {
         RequestBody::Fetch(fetch) if fetch.topics[0].topic_id.is_nil() => respond(&fetch),
         RequestBody::Fetch(_) => {
             assert!(std::mem::take(&mut is_first), "the client did not keep the older version");
             let partitions = vec![PartitionData { preferred_read_replica: 1, ..PartitionData::default() }];
             let topic = FetchableTopicResponse { topic: String::new(), topic_id: TOPIC_ID, partitions };
-            first(FetchResponse { responses: vec![topic], ..FetchResponse::default() })
+            reply(FetchResponse { responses: vec![topic], ..FetchResponse::default() })
         }
         _ => metadata(&[port], &[0], TOPIC_ID),
     })
@@ -163,8 +158,8 @@ async fn leader_that_names_another_replica_is_read_in_an_older_version() {
 #[tokio::test]
 async fn omitted_partition_is_an_error_and_retriable_only_if_throttled() {
     for (throttle_time_ms, is_retriable) in [(0, false), (1, true)] {
-        let broker = Broker::start(KAFKA_4_4, move |port, request| match body(request) {
-            RequestBody::Fetch(_) => first(FetchResponse { throttle_time_ms, ..FetchResponse::default() }),
+        let broker = Broker::start(KAFKA_4_4, move |port, request| match request {
+            RequestBody::Fetch(_) => reply(FetchResponse { throttle_time_ms, ..FetchResponse::default() }),
             _ => metadata(&[port], &[0], TOPIC_ID),
         })
         .await;

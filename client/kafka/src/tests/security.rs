@@ -1,7 +1,7 @@
 //! Logins and TLS.
 
 use super::{
-    broker::{Broker, KAFKA_2_8, Reply, Request, TOPIC_ID, extended, metadata},
+    broker::{Broker, KAFKA_2_8, Reply, TOPIC_ID, metadata, reply},
     settings::FIXTURES,
 };
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use cairn_access::Mechanism;
 use cairn_proto::kafka::{
-    ExtendedRequest, SecretBytes,
+    RequestBody, SecretBytes,
     sasl::{SaslAuthenticateResponse, SaslHandshakeResponse},
 };
 use cairn_security::{
@@ -48,15 +48,14 @@ struct Login {
 }
 
 impl Login {
-    fn respond(&mut self, port: u16, request: Request) -> Reply {
-        let Request::Extended(request) = request else { return metadata(&[port], &[0], TOPIC_ID) };
-        match *request {
-            ExtendedRequest::SaslHandshake(handshake) => {
+    fn respond(&mut self, port: u16, request: RequestBody) -> Reply {
+        match request {
+            RequestBody::SaslHandshake(handshake) => {
                 self.mechanism = handshake.mechanism;
                 self.handshakes.fetch_add(1, Ordering::Relaxed);
-                extended(SaslHandshakeResponse::default())
+                reply(SaslHandshakeResponse::default())
             }
-            ExtendedRequest::SaslAuthenticate(request) => extended(match self.step(&request.auth_bytes.0) {
+            RequestBody::SaslAuthenticate(request) => reply(match self.step(&request.auth_bytes.0) {
                 Some(message) => SaslAuthenticateResponse {
                     auth_bytes: SecretBytes(message.into()),
                     session_lifetime_ms: self.session_lifetime_ms,
@@ -68,7 +67,7 @@ impl Login {
                     ..Default::default()
                 },
             }),
-            other => panic!("{other:?}"),
+            _ => metadata(&[port], &[0], TOPIC_ID),
         }
     }
 

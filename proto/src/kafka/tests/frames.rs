@@ -52,7 +52,8 @@ fn consecutive_large_records_produce_no_empty_chunk() {
 #[test]
 fn produced_records_are_slices_of_the_frame() {
     let partition = PartitionProduceData { index: 0, records: Some(Bytes::from(vec![7; 5000])) };
-    let topic = TopicProduceData { name: "t".to_owned(), partition_data: vec![partition] };
+    let topic =
+        TopicProduceData { name: "t".to_owned(), partition_data: vec![partition], ..Default::default() };
     let body = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
     for version in [3, 9, 11] {
         let frame = content(request_frame(1, None, version, &body).unwrap());

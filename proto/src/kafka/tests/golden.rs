@@ -46,6 +46,7 @@ fn api_versions() {
     let body = ApiVersionsRequest {
         client_software_name: "golden-client".to_owned(),
         client_software_version: "1.2".to_owned(),
+        ..Default::default()
     };
     let bytes = "0012 0003 00000007 0006 676f6c64656e 00 0e 676f6c64656e2d636c69656e74 04 312e32 00";
     request(3, 7, bytes, &body);
@@ -55,14 +56,17 @@ fn api_versions() {
     let mut body = ApiVersionsResponse { api_keys: vec![row], ..ApiVersionsResponse::default() };
     body.throttle_time_ms = 5;
     response(3, 7, "00000007 0000 02 0012 0000 0004 00 00000005 00", &body);
-    let rejection = ApiVersionsResponse::unsupported_version();
+    // Kafka 4.3 serves one version fewer.
+    let rejection =
+        ApiVersionsResponse { api_keys: body.api_keys, ..ApiVersionsResponse::unsupported_version() };
     response(0, 7, "00000007 0023 00000001 0012 0000 0004", &rejection);
 }
 
 #[test]
 fn produce() {
     let partition = PartitionProduceData { index: 2, records: Some(Bytes::from_static(RECORDS)) };
-    let topic = TopicProduceData { name: "orders".to_owned(), partition_data: vec![partition] };
+    let topic =
+        TopicProduceData { name: "orders".to_owned(), partition_data: vec![partition], ..Default::default() };
     let mut body =
         ProduceRequest { acks: -1, timeout_ms: 1500, topic_data: vec![topic], ..ProduceRequest::default() };
     let bytes =

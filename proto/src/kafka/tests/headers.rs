@@ -3,9 +3,9 @@
 use super::{content, hex};
 use crate::kafka::{
     ApiKey, DecodeProblem, ErrorCode, Reader, RequestHeader, ResponseHeader,
-    api_versions::{ApiVersion, ApiVersionsResponse},
+    api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse},
     heartbeat::HeartbeatResponse,
-    response_frame,
+    request_frame, response_frame,
 };
 
 fn header(bytes: &str) -> (RequestHeader, usize) {
@@ -36,28 +36,23 @@ fn api_versions_request_of_unknown_version_needs_only_the_header_prefix() {
     assert_eq!(unread_bytes, 6);
     let body = ApiVersionsResponse::unsupported_version();
     assert_eq!(body.error_code, ErrorCode::UNSUPPORTED_VERSION);
-    assert_eq!(body.api_keys, [ApiVersion { api_key: 18, min_version: 0, max_version: 4 }]);
+    assert_eq!(body.api_keys, [ApiVersion { api_key: 18, min_version: 0, max_version: 5 }]);
 }
 
 #[test]
 fn api_versions_5_adds_two_request_fields_and_keeps_the_response() {
-    use crate::kafka::{ExtendedApi, ExtendedRequest, ExtendedResponse, later_versions::ApiVersionsRequest};
-    let request = ExtendedRequest::from(ApiVersionsRequest {
+    let request = ApiVersionsRequest {
         client_software_name: "a".into(),
         client_software_version: "1".into(),
         cluster_id: Some("cd".into()),
         node_id: 3,
-    });
+    };
     let bytes = hex("0012 0005 00000009 ffff 00 02 61 02 31 03 6364 00000003 00");
-    assert_eq!(content(request.frame(9, None, 5).unwrap()), bytes);
+    assert_eq!(content(request_frame(9, None, 5, &request).unwrap()), bytes);
 
     let body = ApiVersionsResponse::advertise([ApiKey::Fetch]);
     let bytes = content(response_frame(9, 4, &body).unwrap());
-    let body = ExtendedResponse::from(body);
-    assert_eq!(content(body.frame(9, 5).unwrap()), bytes);
-    let decoded =
-        ExtendedResponse::decode_frame(ExtendedApi::ApiVersions, 5, &mut Reader::new(bytes, usize::MAX));
-    assert_eq!(decoded.unwrap().1, body);
+    assert_eq!(content(response_frame(9, 5, &body).unwrap()), bytes);
 }
 
 #[test]
@@ -81,15 +76,15 @@ fn advertised_versions_match_the_table() {
     assert!(rows.is_sorted_by_key(|row| row.api_key));
     assert_eq!(
         rows[0],
-        ApiVersion { api_key: 0, min_version: 0, max_version: 12 },
+        ApiVersion { api_key: 0, min_version: 0, max_version: 13 },
         "Produce is advertised from 0"
     );
-    assert_eq!(ApiKey::Produce.served(), 3..=12);
+    assert_eq!(ApiKey::Produce.served(), 3..=13);
     for (row, api) in rows.iter().zip(ApiKey::ALL) {
         assert_eq!((ApiKey::from_number(row.api_key), row.max_version), (Some(*api), *api.served().end()));
         assert!(*api == ApiKey::Produce || row.min_version == *api.served().start());
     }
-    for never in [4, 5, 6, 7, 17, 71, 72, -1, i16::MAX] {
+    for never in [4, 5, 6, 7, 71, 72, -1, i16::MAX] {
         assert_eq!(ApiKey::from_number(never), None);
     }
 }

@@ -1,8 +1,8 @@
 //! Differential tests with the `kafka-protocol` crate as the oracle. It must decode our output and re-encode it to the
-//! same bytes, and we must decode its output to the original value. Covers every served version of every API, with
-//! samples generated from the tables.
+//! same bytes, and we must decode its output to the original value. Covers every served version that the crate has,
+//! with samples generated from the tables.
 
-use super::{Random, content, every_version};
+use super::{Random, content, earlier::is_removed, every_version};
 use crate::kafka::{
     ApiKey, ErrorCode, Reader, RequestBody, RequestHeader, ResponseBody, ResponseHeader, form::Form,
     sink::Sink, table::message,
@@ -89,12 +89,56 @@ oracle! {
     ListPartitionReassignments ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
     DescribeQuorum DescribeQuorumRequest DescribeQuorumResponse;
     DescribeTopicPartitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse;
+    AlterReplicaLogDirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse;
+    UpdateFeatures UpdateFeaturesRequest UpdateFeaturesResponse;
+    ListConfigResources ListConfigResourcesRequest ListConfigResourcesResponse;
+    AddPartitionsToTxn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
+    AddOffsetsToTxn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;
+    EndTxn EndTxnRequest EndTxnResponse;
+    TxnOffsetCommit TxnOffsetCommitRequest TxnOffsetCommitResponse;
+    DescribeTransactions DescribeTransactionsRequest DescribeTransactionsResponse;
+    ListTransactions ListTransactionsRequest ListTransactionsResponse;
+    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
+    SaslHandshake SaslHandshakeRequest SaslHandshakeResponse;
+    DescribeAcls DescribeAclsRequest DescribeAclsResponse;
+    CreateAcls CreateAclsRequest CreateAclsResponse;
+    DeleteAcls DeleteAclsRequest DeleteAclsResponse;
+    SaslAuthenticate SaslAuthenticateRequest SaslAuthenticateResponse;
+    DescribeClientQuotas DescribeClientQuotasRequest DescribeClientQuotasResponse;
+    AlterClientQuotas AlterClientQuotasRequest AlterClientQuotasResponse;
+    DescribeUserScramCredentials DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
+    AlterUserScramCredentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
+    ShareGroupDescribe ShareGroupDescribeRequest ShareGroupDescribeResponse;
+    ShareFetch ShareFetchRequest ShareFetchResponse;
+    ShareAcknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
+    DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
+    AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
+    DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
+}
+
+/// Every served version that the oracle has. The `kafka_oracle` test sends the newer ones to Apache Kafka.
+fn versions_of_the_oracle() -> impl Iterator<Item = (ApiKey, i16)> {
+    let too_new = [
+        (ApiKey::ApiVersions, 5),
+        (ApiKey::DeleteGroups, 3),
+        (ApiKey::DescribeLogDirs, 5),
+        (ApiKey::DescribeShareGroupOffsets, 1),
+        (ApiKey::ListOffsets, 11),
+        (ApiKey::OffsetCommit, 10),
+        (ApiKey::OffsetFetch, 10),
+        (ApiKey::ShareAcknowledge, 2),
+        (ApiKey::ShareFetch, 2),
+        (ApiKey::TxnOffsetCommit, 6),
+    ];
+    every_version().filter(move |served| !too_new.contains(served) && !is_removed(served.0, served.1))
 }
 
 #[test]
 fn every_request_in_every_version() {
     let mut random = Random::new();
-    for (api, version) in every_version() {
+    for (api, version) in versions_of_the_oracle() {
         for _ in 0..SAMPLES_PER_VERSION {
             let body = RequestBody::sample(api, version, &random.entropy()).unwrap();
             let client_id = [None, Some(""), Some("kliënt")][random.below(3)];
@@ -116,7 +160,7 @@ fn every_request_in_every_version() {
 #[test]
 fn every_response_in_every_version() {
     let mut random = Random::new();
-    for (api, version) in every_version() {
+    for (api, version) in versions_of_the_oracle() {
         for _ in 0..SAMPLES_PER_VERSION {
             let body = ResponseBody::sample(api, version, &random.entropy()).unwrap();
             let ours = content(body.frame(-5, version).unwrap());
@@ -215,103 +259,4 @@ fn every_error_code() {
     assert_eq!(ErrorCode::from_number(3).to_string(), "UNKNOWN_TOPIC_OR_PARTITION (3)");
     assert_eq!(ErrorCode::from_number(999).to_string(), "unknown error 999");
     assert!(!ErrorCode::from_number(999).retriable());
-}
-
-macro_rules! extended_oracle {
-    ($($name:ident $request:ident $response:ident;)*) => {
-        fn extended_through_oracle(api: crate::kafka::ExtendedApi, version: i16, frames: &[Bytes; 2]) -> anyhow::Result<[Bytes; 2]> {
-            match api {
-                $(crate::kafka::ExtendedApi::$name => Ok([
-                    header_and_body::<messages::RequestHeader, messages::$request>(&frames[0], version)?,
-                    header_and_body::<messages::ResponseHeader, messages::$response>(&frames[1], version)?,
-                ]),)*
-                _ => anyhow::bail!("the oracle lacks {api} {version}"),
-            }
-        }
-    };
-}
-
-extended_oracle! {
-    Produce ProduceRequest ProduceResponse;
-    Metadata MetadataRequest MetadataResponse;
-    AlterReplicaLogDirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse;
-    AlterPartitionReassignments AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;
-    UpdateFeatures UpdateFeaturesRequest UpdateFeaturesResponse;
-    DescribeCluster DescribeClusterRequest DescribeClusterResponse;
-    ListConfigResources ListConfigResourcesRequest ListConfigResourcesResponse;
-    OffsetFetch OffsetFetchRequest OffsetFetchResponse;
-    DescribeGroups DescribeGroupsRequest DescribeGroupsResponse;
-    AddPartitionsToTxn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
-    AddOffsetsToTxn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;
-    EndTxn EndTxnRequest EndTxnResponse;
-    TxnOffsetCommit TxnOffsetCommitRequest TxnOffsetCommitResponse;
-    DescribeTransactions DescribeTransactionsRequest DescribeTransactionsResponse;
-    ListTransactions ListTransactionsRequest ListTransactionsResponse;
-    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
-    ConsumerGroupDescribe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
-    SaslHandshake SaslHandshakeRequest SaslHandshakeResponse;
-    DescribeAcls DescribeAclsRequest DescribeAclsResponse;
-    CreateAcls CreateAclsRequest CreateAclsResponse;
-    DeleteAcls DeleteAclsRequest DeleteAclsResponse;
-    SaslAuthenticate SaslAuthenticateRequest SaslAuthenticateResponse;
-    DescribeClientQuotas DescribeClientQuotasRequest DescribeClientQuotasResponse;
-    AlterClientQuotas AlterClientQuotasRequest AlterClientQuotasResponse;
-    DescribeUserScramCredentials DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
-    AlterUserScramCredentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
-    ShareGroupHeartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
-    ShareGroupDescribe ShareGroupDescribeRequest ShareGroupDescribeResponse;
-    ShareFetch ShareFetchRequest ShareFetchResponse;
-    ShareAcknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
-    DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
-    AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
-    DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
-}
-
-#[test]
-fn extended_apis_encode_like_the_oracle() -> anyhow::Result<()> {
-    use crate::kafka::{ExtendedApi, ExtendedRequest, ExtendedResponse, fuzz};
-    // The crate lacks these versions. The `kafka_oracle` test sends them to Apache Kafka.
-    let missing = [
-        ExtendedApi::ApiVersions,
-        ExtendedApi::DeleteGroups,
-        ExtendedApi::DescribeLogDirs,
-        ExtendedApi::ListOffsets,
-        ExtendedApi::OffsetCommit,
-        ExtendedApi::OffsetFetchById,
-        ExtendedApi::TxnOffsetCommitById,
-    ];
-    let apis = ExtendedApi::ALL.iter().filter(|api| !missing.contains(api));
-    let too_new = [
-        (ExtendedApi::ShareFetch, 2),
-        (ExtendedApi::ShareAcknowledge, 2),
-        (ExtendedApi::DescribeShareGroupOffsets, 1),
-    ];
-    let versions = apis.flat_map(|api| api.served().map(|version| (*api, version)));
-    for (api, version) in versions.filter(|served| !too_new.contains(served)) {
-        for seed in 1..=40_u8 {
-            let entropy: Vec<u8> =
-                (0..=u8::MAX).map(|index| index.wrapping_mul(seed).rotate_left(3) ^ seed).collect();
-            let request = ExtendedRequest::sample(api, version, &entropy).context("served")?;
-            let response = ExtendedResponse::sample(api, version, &entropy).context("served")?;
-            let frames =
-                [request.frame(7, Some("c"), version)?, response.frame(7, version)?].map(|mut frame| {
-                    frame.advance(4);
-                    frame.copy_to_bytes(frame.remaining())
-                });
-            ensure!(
-                extended_through_oracle(api, version, &frames)? == frames,
-                "{api} {version}: {request:?} {response:?}"
-            );
-            let decoded = ExtendedResponse::decode_frame(
-                api,
-                version,
-                &mut Reader::new(frames[1].clone(), usize::MAX),
-            )?;
-            ensure!(
-                decoded.1 == response && (fuzz::request(&frames[0]) || frames[0].len() > 1000),
-                "{api} {version}"
-            );
-        }
-    }
-    Ok(())
 }

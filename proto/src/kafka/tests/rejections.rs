@@ -142,9 +142,10 @@ fn value_that_a_version_cannot_represent_is_rejected() {
     assert_eq!((error.field, error.problem), ("MetadataRequest.topics", EncodeProblem::Null));
 
     let name = "n".repeat(0x8000);
-    let topic = OffsetCommitRequestTopic { name, partitions: Vec::new() };
+    let topic = OffsetCommitRequestTopic { name, partitions: Vec::new(), ..Default::default() };
     let body = OffsetCommitRequest { topics: vec![topic], ..OffsetCommitRequest::default() };
-    for version in OffsetCommitRequest::API.served() {
+    // Version 10 has no topic names.
+    for version in 0..10 {
         let error = request_frame(1, None, version, &body).unwrap_err();
         assert_eq!(error.field, "OffsetCommitRequestTopic.name");
         assert_eq!(error.problem, EncodeProblem::TooLong { length: 0x8000, length_max: 0x7fff });

@@ -3,7 +3,7 @@
 use super::Observer;
 use anyhow::{Context as _, Result, bail};
 use cairn_proto::{
-    kafka::{ErrorCode, ExtendedResponse, share_group::ShareGroupDescribeRequest},
+    kafka::{ErrorCode, ResponseBody, share_group::ShareGroupDescribeRequest},
     kafka_message,
 };
 use cairn_tests::{kafka::expect_code, kafka_share};
@@ -20,8 +20,8 @@ impl Observer {
     /// Returns how many of a share group's members have received their current assignment.
     pub(crate) fn assigned_share_members(&mut self, group: &str) -> Result<usize> {
         let request = kafka_message!(ShareGroupDescribeRequest { group_ids: vec![group.into()] });
-        let response = self.call_extended(1, request)?;
-        let ExtendedResponse::ShareGroupDescribe(response) = response else { bail!("{response:?}") };
+        let response = self.call_any(1, request)?;
+        let ResponseBody::ShareGroupDescribe(response) = response else { bail!("{response:?}") };
         // A group that does not exist yet has no members.
         let found = response.groups.first().context("a group")?;
         Ok(found.members.iter().filter(|member| member.member_epoch == found.group_epoch).count())
@@ -29,8 +29,8 @@ impl Observer {
 
     /// Returns the start offset and the lag of each partition that a share group has read.
     pub(crate) fn share_offsets(&mut self, group: &str) -> Result<Vec<(i64, i64)>> {
-        let response = self.call_extended(1, kafka_share::describe_offsets(group))?;
-        let ExtendedResponse::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
+        let response = self.call_any(1, kafka_share::describe_offsets(group))?;
+        let ResponseBody::DescribeShareGroupOffsets(response) = response else { bail!("{response:?}") };
         let found = response.groups.first().context("a group")?;
         expect_code(found.error_code, ErrorCode::NONE, group)?;
         let partitions = found.topics.iter().flat_map(|topic| &topic.partitions);

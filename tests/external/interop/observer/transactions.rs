@@ -4,7 +4,7 @@ use super::{Observer, decode_records};
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse, find_coordinator::FindCoordinatorRequest,
+        ErrorCode, ResponseBody, find_coordinator::FindCoordinatorRequest,
         init_producer_id::InitProducerIdRequest, transactions::EndTxnRequest,
     },
     record::{BatchBuilder, BatchOptions},
@@ -110,8 +110,8 @@ impl Observer {
             producer_epoch: producer.epoch,
             committed,
         };
-        let response = self.retry("EndTxn", |this| match this.call_extended(5, request.clone())? {
-            ExtendedResponse::EndTxn(response) => Ok((response.error_code, response)),
+        let response = self.retry("EndTxn", |this| match this.call_any(5, request.clone())? {
+            ResponseBody::EndTxn(response) => Ok((response.error_code, response)),
             other => bail!("unexpected response {other:?}"),
         })?;
         producer.id = response.producer_id;

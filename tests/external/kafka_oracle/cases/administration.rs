@@ -12,10 +12,11 @@ use cairn_proto::kafka::{
     describe_producers::{DescribeProducersRequest, TopicRequest},
     produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
 };
+use cairn_tests::kafka::common_versions;
 
 async fn produce(side: &mut Side, topic: &str, records: Bytes) -> Result<()> {
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(records) }];
-    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
     side.kafka.call(9, &request).await.map(|_| ())
 }
@@ -94,7 +95,7 @@ pub(crate) async fn directories_and_producers(side: &mut Side) -> Result<()> {
         topic: name.into(),
         partitions: partitions.to_vec(),
     };
-    for version in ApiKey::DescribeLogDirs.served() {
+    for version in common_versions(ApiKey::DescribeLogDirs) {
         for (case, topics) in [
             ("of one partition", vec![topic("measured", &[0])]),
             ("of an unknown partition", vec![topic("measured", &[9])]),

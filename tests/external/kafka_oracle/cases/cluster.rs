@@ -7,7 +7,7 @@ use cairn_proto::kafka::{
     describe_cluster::DescribeClusterRequest,
     metadata::{MetadataRequest, MetadataRequestTopic},
 };
-use cairn_tests::kafka::metadata_request;
+use cairn_tests::kafka::{common_versions, metadata_request};
 use uuid::Uuid;
 
 const BAD_NAMES: [(&str, &str); 6] = [
@@ -20,7 +20,7 @@ const BAD_NAMES: [(&str, &str); 6] = [
 ];
 
 pub(crate) async fn description_of_the_cluster(side: &mut Side) -> Result<()> {
-    for version in ApiKey::DescribeCluster.served() {
+    for version in common_versions(ApiKey::DescribeCluster) {
         for (case, include_cluster_authorized_operations) in [("plain", false), ("with operations", true)] {
             let request =
                 DescribeClusterRequest { include_cluster_authorized_operations, ..Default::default() };
@@ -42,7 +42,7 @@ fn named(names: &[&str]) -> Vec<MetadataRequestTopic> {
 pub(crate) async fn metadata(side: &mut Side) -> Result<()> {
     let id = side.create_topic("looked-up", 3, &[]).await?;
     side.create_topic("looked-up-too", 1, &[]).await?;
-    for version in ApiKey::Metadata.served() {
+    for version in common_versions(ApiKey::Metadata) {
         let all = MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() };
         side.call("all topics", version, &all).await?;
         let known = |topics| MetadataRequest { topics: Some(topics), ..Default::default() };
@@ -91,7 +91,7 @@ pub(crate) async fn metadata(side: &mut Side) -> Result<()> {
 }
 
 pub(crate) async fn making_topics_by_asking(side: &mut Side) -> Result<()> {
-    for version in ApiKey::Metadata.served() {
+    for version in common_versions(ApiKey::Metadata) {
         let name = format!("asked-for-in-{version}");
         side.call("a topic that is not there yet", version, &metadata_request(&name, true)).await?;
         side.forget_ids();

@@ -1,19 +1,20 @@
 //! Committing and fetching group offsets.
 
-use super::group_requests::{call_offset_fetch, commit, heartbeat, join_as_leader, offset_fetch};
+use super::group_requests::{commit, heartbeat, join_as_leader, offset_fetch};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi,
+    ApiKey,
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch::OffsetFetchRequest,
 };
+use cairn_tests::kafka::common_versions;
 
 const NO_MEMBER: (&str, i32) = ("", -1);
 
 pub(crate) async fn committing(side: &mut Side) -> Result<()> {
     side.create_topic("committed", 3, &[]).await?;
-    for version in ApiKey::OffsetCommit.served() {
+    for version in common_versions(ApiKey::OffsetCommit) {
         let standalone = format!("alone-{version}");
         let standalone = standalone.as_str();
         let at = |index| ("committed", index);
@@ -51,8 +52,13 @@ pub(crate) async fn committing(side: &mut Side) -> Result<()> {
             OffsetCommitRequestTopic {
                 name: "committed".into(),
                 partitions: vec![partition(0), partition(9)],
+                ..Default::default()
             },
-            OffsetCommitRequestTopic { name: "absent".into(), partitions: vec![partition(0)] },
+            OffsetCommitRequestTopic {
+                name: "absent".into(),
+                partitions: vec![partition(0)],
+                ..Default::default()
+            },
         ];
         let mixed = OffsetCommitRequest { group_id: standalone.into(), topics, ..Default::default() };
         side.call("good and bad together", version, &mixed).await?;
@@ -64,6 +70,7 @@ pub(crate) async fn committing(side: &mut Side) -> Result<()> {
                 partition(0),
                 OffsetCommitRequestPartition { committed_offset: 8, ..partition(0) },
             ],
+            ..Default::default()
         };
         side.call("a partition twice", version, &OffsetCommitRequest { topics: vec![twice], ..mixed })
             .await?;
@@ -102,59 +109,34 @@ pub(crate) async fn committed_offsets(side: &mut Side) -> Result<()> {
         request.topics[0].partitions[0].committed_leader_epoch = 4;
         side.kafka.call(8, &request).await?;
     }
-    for version in ApiKey::OffsetFetch.served().chain(ExtendedApi::OffsetFetch.served()) {
+    for version in common_versions(ApiKey::OffsetFetch).chain([9]) {
         let fetch =
             |groups: &[&str], topics: Option<&[(&str, &[i32])]>| offset_fetch(version, groups, topics);
         let some: &[(&str, &[i32])] = &[("kept", &[0, 1, 2])];
-        call_offset_fetch(side, "some", version, fetch(&["keeping"], Some(some))).await?;
-        call_offset_fetch(
-            side,
-            "an unknown partition",
-            version,
-            fetch(&["keeping"], Some(&[("kept", &[0, 9, -1])])),
-        )
-        .await?;
-        call_offset_fetch(side, "an unknown topic", version, fetch(&["keeping"], Some(&[("absent", &[0])])))
+        side.call("some", version, &fetch(&["keeping"], Some(some))).await?;
+        side.call("an unknown partition", version, &fetch(&["keeping"], Some(&[("kept", &[0, 9, -1])])))
             .await?;
-        call_offset_fetch(
-            side,
-            "a partition twice",
-            version,
-            fetch(&["keeping"], Some(&[("kept", &[0, 0])])),
-        )
-        .await?;
-        call_offset_fetch(
-            side,
-            "two topics",
-            version,
-            fetch(&["keeping"], Some(&[("kept", &[0]), ("kept-too", &[0])])),
-        )
-        .await?;
-        call_offset_fetch(side, "no topics", version, fetch(&["keeping"], Some(&[]))).await?;
-        call_offset_fetch(side, "no partitions", version, fetch(&["keeping"], Some(&[("kept", &[])])))
+        side.call("an unknown topic", version, &fetch(&["keeping"], Some(&[("absent", &[0])]))).await?;
+        side.call("a partition twice", version, &fetch(&["keeping"], Some(&[("kept", &[0, 0])]))).await?;
+        side.call("two topics", version, &fetch(&["keeping"], Some(&[("kept", &[0]), ("kept-too", &[0])])))
             .await?;
-        call_offset_fetch(side, "of an unknown group", version, fetch(&["unheard-of"], Some(some))).await?;
-        call_offset_fetch(side, "of an empty group", version, fetch(&[""], Some(some))).await?;
+        side.call("no topics", version, &fetch(&["keeping"], Some(&[]))).await?;
+        side.call("no partitions", version, &fetch(&["keeping"], Some(&[("kept", &[])]))).await?;
+        side.call("of an unknown group", version, &fetch(&["unheard-of"], Some(some))).await?;
+        side.call("of an empty group", version, &fetch(&[""], Some(some))).await?;
         if version >= 2 {
-            call_offset_fetch(side, "all", version, fetch(&["keeping"], None)).await?;
-            call_offset_fetch(side, "all of an unknown group", version, fetch(&["unheard-of"], None)).await?;
-            call_offset_fetch(side, "all of an empty group", version, fetch(&[""], None)).await?;
+            side.call("all", version, &fetch(&["keeping"], None)).await?;
+            side.call("all of an unknown group", version, &fetch(&["unheard-of"], None)).await?;
+            side.call("all of an empty group", version, &fetch(&[""], None)).await?;
         }
         if version >= 7 {
             let stable = OffsetFetchRequest { require_stable: true, ..fetch(&["keeping"], Some(some)) };
-            call_offset_fetch(side, "stable ones", version, stable).await?;
+            side.call("stable ones", version, &stable).await?;
         }
         if version >= 8 {
-            call_offset_fetch(
-                side,
-                "of many groups",
-                version,
-                fetch(&["keeping", "unheard-of", ""], Some(some)),
-            )
-            .await?;
-            call_offset_fetch(side, "of a group twice", version, fetch(&["keeping", "keeping"], Some(some)))
-                .await?;
-            call_offset_fetch(side, "of no group", version, fetch(&[], None)).await?;
+            side.call("of many groups", version, &fetch(&["keeping", "unheard-of", ""], Some(some))).await?;
+            side.call("of a group twice", version, &fetch(&["keeping", "keeping"], Some(some))).await?;
+            side.call("of no group", version, &fetch(&[], None)).await?;
         }
     }
     Ok(())

@@ -2,22 +2,20 @@
 
 use super::{
     consumer_requests::{Consumer, describe, reconcile},
-    group_requests::{
-        self, SUBSCRIBED, call_describe_groups, commit, create_subscribed_topic, join_without_sync,
-    },
+    group_requests::{self, SUBSCRIBED, commit, create_subscribed_topic, join_without_sync},
     transaction_requests::{Producer, Protocol},
 };
 use crate::kafka_oracle::side::Side;
 use anyhow::{Result, ensure};
 use bytes::{BufMut as _, Bytes};
 use cairn_proto::kafka::{
-    ExtendedApi,
+    ApiKey,
     consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest as Heartbeat},
     delete_groups::DeleteGroupsRequest,
     describe_groups::DescribeGroupsRequest,
-    later_versions::{OffsetFetchRequest, OffsetFetchRequestGroup},
     list_groups::{ListGroupsRequest, ListGroupsResponse},
     offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
+    offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup},
     sync_group::SyncGroupRequestAssignment,
     transactions::TxnOffsetCommitRequest,
 };
@@ -28,7 +26,7 @@ const LEAVE_STATIC: i32 = -2;
 
 /// Records the state of a member's group.
 async fn record_group(side: &mut Side, case: &str, member: &Consumer) -> Result<()> {
-    side.call_extended(&format!("{}, {case}", member.group), 1, describe(&[&member.group])).await?;
+    side.call_any(&format!("{}, {case}", member.group), 1, describe(&[&member.group])).await?;
     Ok(())
 }
 
@@ -56,11 +54,11 @@ async fn stable_member(
 
 pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
     create_assignable_topic(side, "validated", 2).await?;
-    for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
+    for version in ApiKey::ConsumerGroupHeartbeat.served() {
         let new = Consumer::new(version, "", "a");
         let join = || new.join(&["validated"]);
         let text = |text: &str| Some(text.to_owned());
-        side.call_extended("an empty group id", version, join()).await?;
+        side.call_any("an empty group id", version, join()).await?;
         let requests = [
             ("no member id", Heartbeat { member_id: String::new(), ..join() }),
             ("no rebalance timeout", Heartbeat { rebalance_timeout_ms: -1, ..join() }),
@@ -80,7 +78,7 @@ pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
         ];
         for (index, (case, request)) in requests.into_iter().enumerate() {
             let group_id = format!("validated-{version}-{index}");
-            side.call_extended(case, version, Heartbeat { group_id, ..request }).await?;
+            side.call_any(case, version, Heartbeat { group_id, ..request }).await?;
         }
         let member = stable_member(side, version, &format!("validated-{version}"), "validated", 2).await?;
         for (case, request) in [
@@ -99,7 +97,7 @@ pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
             ),
             ("a later epoch", member.heartbeat_in(member.epoch + 100)),
         ] {
-            side.call_extended(case, version, request).await?;
+            side.call_any(case, version, request).await?;
         }
     }
     Ok(())
@@ -108,7 +106,7 @@ pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
 pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()> {
     side.create_topic("reconciled", 4, &[]).await?;
     create_assignable_topic(side, "reconciled-too", 2).await?;
-    for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
+    for version in ApiKey::ConsumerGroupHeartbeat.served() {
         let group = &format!("reconciling-{version}");
         let mut a = Consumer::new(version, group, "a");
         let mut b = Consumer::new(version, group, "b");
@@ -136,9 +134,9 @@ pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()>
         b.send(side, "b leaves", b.heartbeat_in(LEAVE)).await?;
         a.send(side, "a takes over", a.heartbeat()).await?;
         reconcile(side, &mut [&mut a], 6).await?;
-        side.call_extended("a much older epoch", version, a.heartbeat_in(first_epoch)).await?;
+        side.call_any("a much older epoch", version, a.heartbeat_in(first_epoch)).await?;
         a.send(side, "a leaves", a.heartbeat_in(LEAVE)).await?;
-        side.call_extended("a leaves again", version, a.heartbeat_in(LEAVE)).await?;
+        side.call_any("a leaves again", version, a.heartbeat_in(LEAVE)).await?;
         record_group(side, "without members", &a).await?;
     }
     Ok(())
@@ -146,7 +144,7 @@ pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()>
 
 pub(crate) async fn consumer_group_static_members(side: &mut Side) -> Result<()> {
     create_assignable_topic(side, "held", 2).await?;
-    for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
+    for version in ApiKey::ConsumerGroupHeartbeat.served() {
         let group = &format!("holding-{version}");
         let mut a = Consumer::new(version, group, "a");
         let mut b = Consumer::new(version, group, "b");
@@ -155,19 +153,15 @@ pub(crate) async fn consumer_group_static_members(side: &mut Side) -> Result<()>
         a.send(side, "a joins", as_instance("one", a.join(&["held"]))).await?;
         reconcile(side, &mut [&mut a], 2).await?;
         b.send(side, "the instance id is in use", as_instance("one", b.join(&["held"]))).await?;
-        side.call_extended(
-            "another member's instance id",
-            version,
-            as_instance("one", b.heartbeat_in(a.epoch)),
-        )
-        .await?;
-        side.call_extended("an unknown instance id", version, as_instance("two", a.heartbeat())).await?;
+        side.call_any("another member's instance id", version, as_instance("one", b.heartbeat_in(a.epoch)))
+            .await?;
+        side.call_any("an unknown instance id", version, as_instance("two", a.heartbeat())).await?;
         let epoch = a.epoch;
         a.send(side, "a leaves to return", as_instance("one", a.heartbeat_in(LEAVE_STATIC))).await?;
         record_group(side, "while the instance is away", &a).await?;
         b.send(side, "b takes the instance id", as_instance("one", b.join(&["held"]))).await?;
         reconcile(side, &mut [&mut b], 2).await?;
-        side.call_extended("the replaced member", version, as_instance("one", a.heartbeat_in(epoch))).await?;
+        side.call_any("the replaced member", version, as_instance("one", a.heartbeat_in(epoch))).await?;
         record_group(side, "after the return", &b).await?;
         b.send(side, "b leaves permanently", as_instance("one", b.heartbeat_in(LEAVE))).await?;
         record_group(side, "without members", &b).await?;
@@ -224,7 +218,7 @@ pub(crate) async fn consumer_group_offsets(side: &mut Side) -> Result<()> {
             side.call(case, version, &commit(GROUP, (id, epoch), partition, 5, None)).await?;
         }
         let request = producer.commit_offset(GROUP, partition, 6);
-        side.call_extended(
+        side.call_any(
             case,
             5,
             TxnOffsetCommitRequest { member_id: id.into(), generation_id: epoch, ..request },
@@ -241,7 +235,8 @@ pub(crate) async fn consumer_group_offsets(side: &mut Side) -> Result<()> {
         let member_id = member_id.map(Into::into);
         let groups =
             vec![OffsetFetchRequestGroup { group_id: GROUP.into(), member_id, member_epoch, topics: None }];
-        side.call_extended(case, 9, OffsetFetchRequest { groups, require_stable: false }).await?;
+        side.call_any(case, 9, OffsetFetchRequest { groups, require_stable: false, ..Default::default() })
+            .await?;
     }
     Ok(())
 }
@@ -256,18 +251,18 @@ pub(crate) async fn consumer_group_administration(side: &mut Side) -> Result<()>
     group_requests::join_as_leader(side, "modern-not").await?;
     for group in ["modern-stable", "modern-left", "modern-not", "unheard-of", ""] {
         let case = &format!("group '{group}'");
-        for version in ExtendedApi::ConsumerGroupDescribe.served() {
+        for version in ApiKey::ConsumerGroupDescribe.served() {
             let request =
                 ConsumerGroupDescribeRequest { include_authorized_operations: true, ..describe(&[group]) };
-            side.call_extended(case, version, request).await?;
+            side.call_any(case, version, request).await?;
         }
         for version in [5, 6] {
             let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-            call_describe_groups(side, case, version, request).await?;
+            side.call(case, version, &request).await?;
         }
     }
-    side.call_extended("many", 1, describe(&["modern-left", "unheard-of", "modern-stable"])).await?;
-    side.call_extended("none", 1, describe(&[])).await?;
+    side.call_any("many", 1, describe(&["modern-left", "unheard-of", "modern-stable"])).await?;
+    side.call_any("none", 1, describe(&[])).await?;
     for (version, state, kind) in [
         (0, None, None),
         (4, None, None),
@@ -328,11 +323,11 @@ pub(crate) async fn consumer_group_migration(side: &mut Side) -> Result<()> {
         ("an assignment that does not decode", "migrating-noise", Bytes::from_static(b"noise")),
     ] {
         classic_member(side, group, assignment).await?;
-        side.call_extended(case, 1, Consumer::new(1, group, "a").join(&[SUBSCRIBED])).await?;
+        side.call_any(case, 1, Consumer::new(1, group, "a").join(&[SUBSCRIBED])).await?;
     }
     side.kafka.call(8, &commit("migrating-offsets", ("", -1), (SUBSCRIBED, 0), 1, None)).await?;
     let request = Consumer::new(1, "migrating-offsets", "a").join(&[SUBSCRIBED]);
-    side.call_extended("a group with offsets only", 1, request).await?;
+    side.call_any("a group with offsets only", 1, request).await?;
 
     const GROUP: &str = "migrating";
     let (id, generation) = classic_member(side, GROUP, classic_assignment(b"")?).await?;

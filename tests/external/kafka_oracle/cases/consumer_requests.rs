@@ -3,7 +3,7 @@
 use crate::kafka_oracle::side::{Side, poll_until};
 use anyhow::{Result, bail, ensure};
 use cairn_proto::kafka::{
-    ExtendedResponse,
+    ResponseBody,
     consumer_group::{
         ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
         TopicPartitions,
@@ -62,8 +62,8 @@ impl Consumer {
         case: &str,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Result<()> {
-        if let Some(ExtendedResponse::ConsumerGroupHeartbeat(response)) =
-            side.call_extended(case, self.version, request).await?
+        if let Some(ResponseBody::ConsumerGroupHeartbeat(response)) =
+            side.call_any(case, self.version, request).await?
         {
             self.follow(response);
         }
@@ -76,8 +76,8 @@ impl Consumer {
         side: &mut Side,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Result<()> {
-        let response = side.kafka.call_extended(self.version, request).await?;
-        let ExtendedResponse::ConsumerGroupHeartbeat(response) = response else { bail!("{response:?}") };
+        let response = side.kafka.call_any(self.version, request).await?;
+        let ResponseBody::ConsumerGroupHeartbeat(response) = response else { bail!("{response:?}") };
         ensure!(response.error_code.is_none(), "{response:?}");
         self.follow(response);
         Ok(())
@@ -109,8 +109,8 @@ pub(super) async fn reconcile(
             member.send_unrecorded(side, member.confirm()).await?;
             changed |= before != (member.epoch, member.owned.clone());
         }
-        let response = side.kafka.call_extended(1, describe(&[&members[0].group])).await?;
-        let ExtendedResponse::ConsumerGroupDescribe(described) = &response else { bail!("{response:?}") };
+        let response = side.kafka.call_any(1, describe(&[&members[0].group])).await?;
+        let ResponseBody::ConsumerGroupDescribe(described) = &response else { bail!("{response:?}") };
         let owned: usize = members.iter().map(|member| member.owned_count()).sum();
         Ok((!changed && owned == partitions && described.groups[0].group_state == "Stable").then_some(()))
     })

@@ -59,8 +59,11 @@ pub(crate) async fn finding_coordinators(side: &mut Side) -> Result<()> {
 async fn wait_until_ready(side: &mut Side) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let groups = (0..GROUPS)
-            .map(|number| OffsetFetchRequestGroup { group_id: format!("group-{number}"), topics: None });
+        let groups = (0..GROUPS).map(|number| OffsetFetchRequestGroup {
+            group_id: format!("group-{number}"),
+            topics: None,
+            ..Default::default()
+        });
         let find = request(6, 0, &["readers"]);
         let found = side.kafka.call(6, &find).await?;
         let found_writer = side.kafka.call(6, &request(6, 1, &["writer"])).await?;

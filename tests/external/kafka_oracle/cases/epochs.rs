@@ -7,6 +7,7 @@ use cairn_proto::kafka::{
     ApiKey,
     offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
+use cairn_tests::kafka::common_versions;
 
 const TOPIC: &str = "led";
 
@@ -28,7 +29,7 @@ pub(crate) async fn leader_epochs(side: &mut Side) -> Result<()> {
     let metadata = side.kafka.call(12, &cairn_tests::kafka::metadata_request(TOPIC, false)).await?;
     let known = metadata.topics.first().and_then(|topic| topic.partitions.first()).context("a partition")?;
     let epoch = known.leader_epoch;
-    for version in ApiKey::OffsetForLeaderEpoch.served() {
+    for version in common_versions(ApiKey::OffsetForLeaderEpoch) {
         for (case, row) in [
             ("the current epoch", (0, -1, epoch)),
             ("the current epoch, known", (0, epoch, epoch)),

@@ -6,10 +6,8 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use cairn_proto::kafka::{
     ApiKey, ErrorCode,
-    describe_groups::DescribeGroupsRequest,
     heartbeat::HeartbeatRequest,
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse},
-    later_versions,
     leave_group::{LeaveGroupRequest, MemberIdentity},
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch::{
@@ -135,7 +133,11 @@ pub(super) fn commit(
         group_id: group.into(),
         generation_id_or_member_epoch: generation,
         member_id: member_id.into(),
-        topics: vec![OffsetCommitRequestTopic { name: topic.into(), partitions: vec![partition] }],
+        topics: vec![OffsetCommitRequestTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        }],
         ..Default::default()
     }
 }
@@ -151,10 +153,12 @@ pub(super) fn offset_fetch(
             let topic = |(name, indexes): &(&str, &[i32])| OffsetFetchRequestTopics {
                 name: (*name).into(),
                 partition_indexes: indexes.to_vec(),
+                ..Default::default()
             };
             let entry = |group: &&str| OffsetFetchRequestGroup {
                 group_id: (*group).into(),
                 topics: topics.map(|topics| topics.iter().map(topic).collect()),
+                ..Default::default()
             };
             OffsetFetchRequest { groups: groups.iter().map(entry).collect(), ..Default::default() }
         }
@@ -169,40 +173,6 @@ pub(super) fn offset_fetch(
                 ..Default::default()
             }
         }
-    }
-}
-
-/// Sends an OffsetFetch request in any version and records the response. Version 9 has its own struct.
-pub(super) async fn call_offset_fetch(
-    side: &mut Side,
-    case: &str,
-    version: i16,
-    request: OffsetFetchRequest,
-) -> Result<()> {
-    if ApiKey::OffsetFetch.served().contains(&version) {
-        return side.call(case, version, &request).await.map(drop);
-    }
-    let group = |group: OffsetFetchRequestGroup| later_versions::OffsetFetchRequestGroup {
-        group_id: group.group_id,
-        topics: group.topics,
-        ..Default::default()
-    };
-    let groups = request.groups.into_iter().map(group).collect();
-    let request = later_versions::OffsetFetchRequest { groups, require_stable: request.require_stable };
-    side.call_extended(case, version, request).await.map(drop)
-}
-
-/// Sends a DescribeGroups request in any version and records the response. Version 6 has its own response struct.
-pub(super) async fn call_describe_groups(
-    side: &mut Side,
-    case: &str,
-    version: i16,
-    request: DescribeGroupsRequest,
-) -> Result<()> {
-    if ApiKey::DescribeGroups.served().contains(&version) {
-        side.call(case, version, &request).await.map(drop)
-    } else {
-        side.call_extended(case, version, request).await.map(drop)
     }
 }
 

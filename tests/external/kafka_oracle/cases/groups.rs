@@ -1,18 +1,18 @@
 //! Group administration requests.
 
 use super::group_requests::{
-    call_describe_groups, commit, create_subscribed_topic, join_as_leader, join_without_sync, leave,
-    offset_fetch,
+    commit, create_subscribed_topic, join_as_leader, join_without_sync, leave, offset_fetch,
 };
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi,
+    ApiKey,
     delete_groups::DeleteGroupsRequest,
     describe_groups::DescribeGroupsRequest,
     list_groups::{ListGroupsRequest, ListGroupsResponse},
     offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
 };
+use cairn_tests::kafka::common_versions;
 
 const NO_MEMBER: (&str, i32) = ("", -1);
 
@@ -29,24 +29,16 @@ pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
     let (id, _) = join_as_leader(side, "shown-left").await?;
     side.kafka.call(5, &leave(5, "shown-left", &[(&id, None)])).await?;
     side.kafka.call(8, &commit("shown-commits", NO_MEMBER, ("described", 0), 1, None)).await?;
-    for version in ApiKey::DescribeGroups.served().chain(ExtendedApi::DescribeGroups.served()) {
+    for version in ApiKey::DescribeGroups.served() {
         for group in ["shown-stable", "shown-completing", "shown-left", "shown-commits", "unheard-of", ""] {
-            call_describe_groups(side, &format!("group '{group}'"), version, describe(&[group], false))
-                .await?;
+            side.call(&format!("group '{group}'"), version, &describe(&[group], false)).await?;
         }
-        call_describe_groups(
-            side,
-            "many",
-            version,
-            describe(&["shown-stable", "unheard-of", "shown-left"], false),
-        )
-        .await?;
-        call_describe_groups(side, "a group twice", version, describe(&["shown-left", "shown-left"], false))
-            .await?;
-        call_describe_groups(side, "none", version, describe(&[], false)).await?;
+        side.call("many", version, &describe(&["shown-stable", "unheard-of", "shown-left"], false)).await?;
+        side.call("a group twice", version, &describe(&["shown-left", "shown-left"], false)).await?;
+        side.call("none", version, &describe(&[], false)).await?;
         if version >= 3 {
             let groups = ["shown-stable", "unheard-of"];
-            call_describe_groups(side, "with operations", version, describe(&groups, true)).await?;
+            side.call("with operations", version, &describe(&groups, true)).await?;
         }
     }
     for version in ApiKey::ListGroups.served() {
@@ -91,7 +83,7 @@ async fn list(side: &mut Side, case: &str, version: i16, states: &[&str], types:
 pub(crate) async fn deleting_groups(side: &mut Side) -> Result<()> {
     side.create_topic("forgotten", 1, &[]).await?;
     join_as_leader(side, "lively").await?;
-    for version in ApiKey::DeleteGroups.served() {
+    for version in common_versions(ApiKey::DeleteGroups) {
         let delete = |groups: &[&str]| DeleteGroupsRequest {
             groups_names: groups.iter().map(|group| (*group).into()).collect(),
         };

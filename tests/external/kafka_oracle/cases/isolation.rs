@@ -2,20 +2,20 @@
 
 use super::{
     batches::{batch, now_ms},
-    group_requests::{call_offset_fetch, commit, join_as_leader, offset_fetch},
+    group_requests::{commit, join_as_leader, offset_fetch},
     transaction_requests::{Producer, Protocol},
 };
 use crate::kafka_oracle::side::Side;
 use anyhow::{Result, ensure};
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi,
+    ApiKey,
     delete_groups::DeleteGroupsRequest,
     describe_producers::{DescribeProducersRequest, TopicRequest},
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
     offset_fetch::OffsetFetchRequest,
     transactions::TxnOffsetCommitRequest,
 };
-use cairn_tests::kafka::Fetch;
+use cairn_tests::kafka::{Fetch, common_versions};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -69,7 +69,7 @@ async fn read(side: &mut Side, state: &str, topic_id: Uuid, open_ms: i64) -> Res
                 }
             }
         }
-        for version in 2..=*ApiKey::ListOffsets.served().end() {
+        for version in 2..=*common_versions(ApiKey::ListOffsets).end() {
             for (target, timestamp) in [
                 ("latest", -1),
                 ("earliest", -2),
@@ -78,7 +78,8 @@ async fn read(side: &mut Side, state: &str, topic_id: Uuid, open_ms: i64) -> Res
             ] {
                 let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
                 let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
-                let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics };
+                let request =
+                    ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
                 side.call(&format!("{state}, {level}, {target}"), version, &request).await?;
             }
         }
@@ -98,43 +99,42 @@ async fn fetch_offsets(
     require_stable: bool,
 ) -> Result<()> {
     let request = offset_fetch(version, &[group], Some(&[(INPUT, &[0, 1])]));
-    call_offset_fetch(side, case, version, OffsetFetchRequest { require_stable, ..request }).await
+    side.call(case, version, &OffsetFetchRequest { require_stable, ..request }).await.map(drop)
 }
 
 pub(crate) async fn transactional_offsets(side: &mut Side) -> Result<()> {
     side.create_topic(INPUT, 2, &[]).await?;
-    for version in ExtendedApi::TxnOffsetCommit.served() {
+    for version in common_versions(ApiKey::TxnOffsetCommit) {
         let group = &format!("transactional-offsets-{version}");
         let mut producer = Producer::init_twice(side, group, Protocol::of(version, 5)).await?;
         let unregistered = producer.commit_offset(group, (INPUT, 0), 3);
-        side.call_extended("without registration", version, unregistered).await?;
+        side.call_any("without registration", version, unregistered).await?;
         producer.register_group(side, group).await?;
         for (case, partition) in [
             ("an offset", (INPUT, 0)),
             ("an unknown partition", (INPUT, 9)),
             ("an unknown topic", ("absent", 0)),
         ] {
-            side.call_extended(case, version, producer.commit_offset(group, partition, 5)).await?;
+            side.call_any(case, version, producer.commit_offset(group, partition, 5)).await?;
         }
         for length in [4096, 4097] {
             let mut request = producer.commit_offset(group, (INPUT, 1), 6);
             request.topics[0].partitions[0].committed_metadata = Some("m".repeat(length));
             request.topics[0].partitions[0].committed_leader_epoch = 4;
-            side.call_extended(&format!("metadata of {length} bytes"), version, request).await?;
+            side.call_any(&format!("metadata of {length} bytes"), version, request).await?;
         }
         let empty =
             TxnOffsetCommitRequest { topics: Vec::new(), ..producer.commit_offset(group, (INPUT, 0), 0) };
-        side.call_extended("no topics", version, empty).await?;
+        side.call_any("no topics", version, empty).await?;
         for (case, wrong) in producer.wrong_identities() {
-            side.call_extended(case, version, wrong.commit_offset(group, (INPUT, 0), 5)).await?;
+            side.call_any(case, version, wrong.commit_offset(group, (INPUT, 0), 5)).await?;
         }
         fetch_offsets(side, &format!("before the commit in version {version}"), 8, group, false).await?;
         producer.finish(side, true).await?;
         fetch_offsets(side, &format!("after the commit in version {version}"), 8, group, true).await?;
 
         producer.register_group(side, group).await?;
-        side.call_extended("an offset to abort", version, producer.commit_offset(group, (INPUT, 0), 9))
-            .await?;
+        side.call_any("an offset to abort", version, producer.commit_offset(group, (INPUT, 0), 9)).await?;
         producer.finish(side, false).await?;
         fetch_offsets(side, &format!("after the abort in version {version}"), 8, group, true).await?;
         if version >= 3 {
@@ -160,7 +160,7 @@ async fn commit_as_member(side: &mut Side, version: i16, producer: &Producer) ->
         producer.register_group(side, group).await?;
         let request = producer.commit_offset(group, (INPUT, 0), 5);
         let request = TxnOffsetCommitRequest { member_id: member_id.into(), generation_id, ..request };
-        side.call_extended(case, version, request).await?;
+        side.call_any(case, version, request).await?;
     }
     Ok(())
 }
@@ -171,7 +171,7 @@ async fn pending_offsets(side: &mut Side) -> Result<()> {
     for partition in [0, 1] {
         side.kafka.call(8, &commit(group, ("", -1), (INPUT, partition), 1, None)).await?;
     }
-    side.call_extended("a pending offset", 5, producer.commit_offset(group, (INPUT, 0), 5)).await?;
+    side.call_any("a pending offset", 5, producer.commit_offset(group, (INPUT, 0), 5)).await?;
     for version in 7..=9 {
         fetch_offsets(side, "pending, any", version, group, false).await?;
         fetch_offsets(side, "pending, require_stable", version, group, true).await?;
@@ -183,7 +183,7 @@ async fn pending_offsets(side: &mut Side) -> Result<()> {
     producer.finish(side, true).await?;
     fetch_offsets(side, "the later write wins", 8, group, true).await?;
 
-    side.call_extended("a pending offset before a deletion", 5, producer.commit_offset(group, (INPUT, 0), 7))
+    side.call_any("a pending offset before a deletion", 5, producer.commit_offset(group, (INPUT, 0), 7))
         .await?;
     side.call("a group with a pending offset", 2, &DeleteGroupsRequest { groups_names: vec![group.into()] })
         .await?;

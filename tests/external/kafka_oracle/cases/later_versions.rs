@@ -4,57 +4,53 @@ use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::{
     kafka::{
-        ExtendedApi, ExtendedResponse,
-        alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
+        ApiKey, ResponseBody,
+        alter_partition_reassignments::{
+            AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+        },
         alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
+        api_versions::ApiVersionsRequest,
         delete_groups::DeleteGroupsRequest,
         describe_cluster::DescribeClusterRequest,
         describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest},
-        later_versions as later,
         list_config_resources::ListConfigResourcesRequest,
-        list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
+        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         update_features::{FeatureUpdate, UpdateFeaturesRequest},
     },
     kafka_message as message,
 };
-use cairn_tests::kafka::metadata_request;
+use cairn_tests::kafka::{common_versions, metadata_request};
 
 pub(crate) async fn added_fields(side: &mut Side) -> Result<()> {
     let topic = "added-fields";
     side.create_topic(topic, 1, &[]).await?;
     for name in [topic, "absent"] {
-        side.call_extended(name, 13, metadata_request(name, false)).await?;
+        side.call_any(name, 13, metadata_request(name, false)).await?;
     }
-    for version in ExtendedApi::ListOffsets.served() {
+    for version in 10..=*ApiKey::ListOffsets.served().end() {
         for timestamp in [-1, -5, -6, -7] {
             let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
             let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
-            let request = message!(later::ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 1000 });
-            side.call_extended(&format!("timestamp {timestamp}"), version, request).await?;
+            let request = message!(ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 1000 });
+            side.call_any(&format!("timestamp {timestamp}"), version, request).await?;
         }
     }
     let topics = Some(vec![DescribableLogDirTopic { topic: topic.into(), partitions: vec![0] }]);
-    side.call_extended("one partition", 5, DescribeLogDirsRequest { topics }).await?;
-    side.call_extended(
-        "an unknown group",
-        3,
-        DeleteGroupsRequest { groups_names: vec!["never-used".into()] },
-    )
-    .await?;
-    side.call_extended(
+    side.call_any("one partition", 5, DescribeLogDirsRequest { topics }).await?;
+    side.call_any("an unknown group", 3, DeleteGroupsRequest { groups_names: vec!["never-used".into()] })
+        .await?;
+    side.call_any(
         "with fenced brokers",
         2,
-        message!(later::DescribeClusterRequest { include_fenced_brokers: true }),
+        message!(DescribeClusterRequest { include_fenced_brokers: true }),
     )
     .await?;
     for (case, replicas) in [("the same factor", vec![1]), ("another factor", vec![1, 2])] {
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas) }];
         let topics = vec![ReassignableTopic { name: topic.into(), partitions }];
-        let request = message!(later::AlterPartitionReassignmentsRequest {
-            allow_replication_factor_change: false,
-            topics
-        });
-        side.call_extended(case, 1, request).await?;
+        let request =
+            message!(AlterPartitionReassignmentsRequest { allow_replication_factor_change: false, topics });
+        side.call_any(case, 1, request).await?;
     }
     Ok(())
 }
@@ -63,18 +59,18 @@ pub(crate) async fn expected_broker(side: &mut Side) -> Result<()> {
     let own = side.kafka.call(0, &DescribeClusterRequest::default()).await?.cluster_id;
     for (case, cluster) in [("no", None), ("this", Some(own)), ("another", Some("other".into()))] {
         for node_id in [-1, 1, 2] {
-            let request = message!(later::ApiVersionsRequest {
+            let request = message!(ApiVersionsRequest {
                 client_software_name: "raw".into(),
                 client_software_version: "1.0".into(),
                 cluster_id: cluster.clone(),
                 node_id
             });
-            let only_the_error = |response: &mut ExtendedResponse| {
-                if let ExtendedResponse::ApiVersions(body) = response {
+            let only_the_error = |response: &mut ResponseBody| {
+                if let ResponseBody::ApiVersions(body) = response {
                     body.error_code = std::mem::take(body).error_code;
                 }
             };
-            side.call_extended_with(&format!("{case} cluster, broker {node_id}"), 5, request, only_the_error)
+            side.call_any_with(&format!("{case} cluster, broker {node_id}"), 5, request, only_the_error)
                 .await?;
         }
     }
@@ -83,17 +79,17 @@ pub(crate) async fn expected_broker(side: &mut Side) -> Result<()> {
 
 pub(crate) async fn config_resources(side: &mut Side) -> Result<()> {
     side.create_topic("resource", 1, &[]).await?;
-    let without_other_scenarios = |response: &mut ExtendedResponse| {
-        if let ExtendedResponse::ListConfigResources(body) = response {
+    let without_other_scenarios = |response: &mut ResponseBody| {
+        if let ResponseBody::ListConfigResources(body) = response {
             body.config_resources
                 .retain(|listed| listed.resource_type != 2 || listed.resource_name == "resource");
             body.config_resources.sort_by_key(|listed| listed.resource_type);
         }
     };
-    side.call_extended("client metrics", 0, ListConfigResourcesRequest::default()).await?;
+    side.call_any("client metrics", 0, ListConfigResourcesRequest::default()).await?;
     for resource_types in [vec![], vec![2], vec![4, 4], vec![8], vec![16], vec![2, 3]] {
         let case = format!("types {resource_types:?}");
-        side.call_extended_with(
+        side.call_any_with(
             &case,
             1,
             message!(ListConfigResourcesRequest { resource_types }),
@@ -109,25 +105,25 @@ pub(crate) async fn updating_features(side: &mut Side) -> Result<()> {
         let update = message!(FeatureUpdate { feature: name.into(), max_version_level, upgrade_type });
         message!(UpdateFeaturesRequest { feature_updates: vec![update] })
     };
-    for version in ExtendedApi::UpdateFeatures.served() {
-        side.call_extended("no features", version, UpdateFeaturesRequest::default()).await?;
+    for version in ApiKey::UpdateFeatures.served() {
+        side.call_any("no features", version, UpdateFeaturesRequest::default()).await?;
         for name in ["transaction.version", "group.version", "unknown"] {
             for level in -1..=3 {
-                side.call_extended(&format!("{name} {level}"), version, request(name, level, 1)).await?;
+                side.call_any(&format!("{name} {level}"), version, request(name, level, 1)).await?;
             }
         }
     }
-    side.call_extended("an unknown upgrade type", 2, request("group.version", 1, 9)).await?;
+    side.call_any("an unknown upgrade type", 2, request("group.version", 1, 9)).await?;
     let mut downgrade = request("transaction.version", 1, 2);
     downgrade.validate_only = true;
-    side.call_extended("a downgrade", 2, downgrade).await.map(drop)
+    side.call_any("a downgrade", 2, downgrade).await.map(drop)
 }
 
 pub(crate) async fn replica_directories(side: &mut Side) -> Result<()> {
     side.create_topic("placed", 1, &[]).await?;
     let own = side.kafka.call(4, &DescribeLogDirsRequest::default()).await?.results.remove(0).log_dir;
-    for version in ExtendedApi::AlterReplicaLogDirs.served() {
-        side.call_extended("no directories", version, AlterReplicaLogDirsRequest::default()).await?;
+    for version in common_versions(ApiKey::AlterReplicaLogDirs) {
+        side.call_any("no directories", version, AlterReplicaLogDirsRequest::default()).await?;
         for (case, path, name, index) in [
             ("its directory", own.as_str(), "placed", 0),
             ("an unknown directory", "/absent", "placed", 0),
@@ -137,7 +133,7 @@ pub(crate) async fn replica_directories(side: &mut Side) -> Result<()> {
         ] {
             let topics = vec![message!(LogDirTopic { name: name.into(), partitions: vec![index] })];
             let dirs = vec![message!(LogDir { path: path.into(), topics })];
-            side.call_extended(case, version, message!(AlterReplicaLogDirsRequest { dirs })).await?;
+            side.call_any(case, version, message!(AlterReplicaLogDirsRequest { dirs })).await?;
         }
     }
     Ok(())

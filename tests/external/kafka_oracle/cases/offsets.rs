@@ -10,6 +10,7 @@ use cairn_proto::{
     },
     record::BatchOptions,
 };
+use cairn_tests::kafka::common_versions;
 
 const TOPIC: &str = "listed";
 
@@ -34,7 +35,7 @@ pub(crate) async fn listing_offsets(side: &mut Side) -> Result<()> {
     let metadata = side.kafka.call(12, &cairn_tests::kafka::metadata_request(TOPIC, false)).await?;
     let known = metadata.topics.first().and_then(|topic| topic.partitions.first()).context("a partition")?;
     let epoch = known.leader_epoch;
-    for version in ApiKey::ListOffsets.served() {
+    for version in common_versions(ApiKey::ListOffsets) {
         for timestamp in [-1, -2, -3, -4, -5, -6, -7, -99, 0] {
             for (suffix, index) in [("", 0), (", empty", 1)] {
                 let query = request(TOPIC, &[at(index, timestamp)]);

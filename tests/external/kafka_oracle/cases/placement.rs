@@ -64,9 +64,15 @@ pub(crate) async fn moving_partitions(side: &mut Side) -> Result<()> {
     ] {
         let partitions = vec![ReassignablePartition { partition_index, replicas }];
         let topics = vec![ReassignableTopic { name: name.into(), partitions }];
-        side.call(case, 0, &AlterPartitionReassignmentsRequest { topics, timeout_ms: 30_000 }).await?;
+        side.call(
+            case,
+            0,
+            &AlterPartitionReassignmentsRequest { topics, timeout_ms: 30_000, ..Default::default() },
+        )
+        .await?;
     }
-    let nothing = AlterPartitionReassignmentsRequest { topics: Vec::new(), timeout_ms: 30_000 };
+    let nothing =
+        AlterPartitionReassignmentsRequest { topics: Vec::new(), timeout_ms: 30_000, ..Default::default() };
     side.call("nothing", 0, &nothing).await?;
     let select = |name: &str, indexes: &[i32]| {
         let partition_indexes = indexes.to_vec();

@@ -13,6 +13,7 @@ use cairn_proto::{
     },
     record::{BatchOptions, Compression},
 };
+use cairn_tests::kafka::common_versions;
 
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -25,7 +26,7 @@ const HOUR_MS: i64 = 3_600_000;
 fn request(topic: &str, acks: i16, rows: Vec<(i32, Option<Bytes>)>) -> ProduceRequest {
     let entry = |(index, records)| PartitionProduceData { index, records };
     let partition_data = rows.into_iter().map(entry).collect();
-    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     ProduceRequest { acks, timeout_ms: 30_000, topic_data, ..Default::default() }
 }
 
@@ -33,7 +34,7 @@ pub(crate) async fn producing(side: &mut Side) -> Result<()> {
     side.create_topic(TOPIC, 2, &[]).await?;
     side.create_topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")]).await?;
     side.create_topic("narrow", 1, &[("max.message.bytes", "2000")]).await?;
-    for version in ApiKey::Produce.served() {
+    for version in common_versions(ApiKey::Produce) {
         let good = batch(&[b"one", b"two"])?;
         let with_acks = |acks| request(TOPIC, acks, vec![(0, Some(good.clone()))]);
         side.call("acknowledged by all", version, &with_acks(-1)).await?;
@@ -210,7 +211,7 @@ pub(crate) async fn keys_of_compacted_topics(side: &mut Side) -> Result<()> {
         ("with an empty key", vec![(now, Some(&b""[..]), Some(&b"one"[..]))]),
         ("the second without a key", vec![(now, key, None), (now, None, None), (now, key, None)]),
     ];
-    for version in ApiKey::Produce.served() {
+    for version in common_versions(ApiKey::Produce) {
         for (case, records) in &batches {
             for topic in ["compacted", "compacted-and-deleted"] {
                 let records = batch_of(BatchOptions::default(), records)?;

@@ -9,6 +9,7 @@ use cairn_proto::kafka::{
     describe_configs::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse},
     incremental_alter_configs::{self, AlterableConfig, IncrementalAlterConfigsRequest},
 };
+use cairn_tests::kafka::common_versions;
 use std::time::{Duration, Instant};
 
 /// A topic whose settings show which changes the broker has applied.
@@ -43,7 +44,7 @@ pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
     side.create_topic("set", 1, &[("retention.ms", "86400000"), ("cleanup.policy", "compact")]).await?;
     let some = ["retention.ms", "cleanup.policy", "message.timestamp.type", "compression.type"];
     let broker_keys = ["num.partitions", "log.retention.ms", "auto.create.topics.enable"];
-    for version in ApiKey::DescribeConfigs.served() {
+    for version in common_versions(ApiKey::DescribeConfigs) {
         for (case, resource_type, name, keys) in [
             ("some of a topic", TOPIC, "set", Some(&some[..])),
             ("an unknown one", TOPIC, "set", Some(&["no.such"])),

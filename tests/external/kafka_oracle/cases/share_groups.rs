@@ -10,7 +10,7 @@ use crate::kafka_oracle::side::{Side, poll_until};
 use anyhow::{Result, bail, ensure};
 use cairn_proto::{
     kafka::{
-        ExtendedApi, ExtendedResponse,
+        ApiKey, ResponseBody,
         delete_groups::DeleteGroupsRequest,
         describe_groups::DescribeGroupsRequest,
         find_coordinator::FindCoordinatorRequest,
@@ -33,8 +33,8 @@ pub(super) async fn join_and_wait(side: &mut Side, member: &ShareMember, topic: 
     side.kafka.call(0, &FindCoordinatorRequest { key: topic.into(), ..Default::default() }).await?;
     let mut epoch = 0;
     poll_until("the member has partitions", async || {
-        let response = side.kafka.call_extended(1, member.heartbeat(epoch, &[topic])).await?;
-        let ExtendedResponse::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
+        let response = side.kafka.call_any(1, member.heartbeat(epoch, &[topic])).await?;
+        let ResponseBody::ShareGroupHeartbeat(response) = response else { bail!("{response:?}") };
         ensure!(response.error_code.is_none() || response.error_code.retriable(), "{response:?}");
         epoch = response.member_epoch;
         Ok(response.assignment.is_some_and(|assigned| !assigned.topic_partitions.is_empty()).then_some(epoch))
@@ -84,27 +84,27 @@ pub(crate) async fn share_group_membership(side: &mut Side) -> Result<()> {
         ("an unknown topic", member("waiting", "a").heartbeat(0, &["absent"])),
         ("joining again", a.heartbeat(0, &[topic])),
     ] {
-        side.call_extended(case, 1, request).await?;
+        side.call_any(case, 1, request).await?;
     }
-    side.call_extended("with a member", 1, describe(&[group, "absent", ""])).await?;
+    side.call_any("with a member", 1, describe(&[group, "absent", ""])).await?;
     other_group_types(side, group, topic).await?;
 
     let delete = DeleteGroupsRequest { groups_names: vec![group.into()] };
     side.call("with a member", 2, &delete).await?;
-    side.call_extended("leaving", 1, a.heartbeat(LEAVE, &[])).await?;
-    side.call_extended("without members", 1, describe(&[group])).await?;
+    side.call_any("leaving", 1, a.heartbeat(LEAVE, &[])).await?;
+    side.call_any("without members", 1, describe(&[group])).await?;
     side.call("without members", 2, &delete).await?;
-    side.call_extended("deleted", 1, describe(&[group])).await?;
+    side.call_any("deleted", 1, describe(&[group])).await?;
     Ok(())
 }
 
 /// Sends the requests of consumer groups to the share group `group`, and the reverse.
 async fn other_group_types(side: &mut Side, group: &str, topic: &str) -> Result<()> {
     let case = "a share group";
-    side.call_extended(case, 1, describe_consumers(&[group])).await?;
-    side.call_extended(case, 6, DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() })
+    side.call_any(case, 1, describe_consumers(&[group])).await?;
+    side.call_any(case, 6, DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() })
         .await?;
-    side.call_extended(case, 1, Consumer::new(1, group, "c").join(&[topic])).await?;
+    side.call_any(case, 1, Consumer::new(1, group, "c").join(&[topic])).await?;
     side.call(case, 5, &join(5, group, "")).await?;
     side.call(case, 8, &commit(group, ("", -1), (topic, 0), 0, None)).await?;
     side.call(case, 7, &offset_fetch(7, &[group], None)).await?;
@@ -119,11 +119,11 @@ async fn other_group_types(side: &mut Side, group: &str, topic: &str) -> Result<
     let other = "not-workers";
     let mut consumer = Consumer::new(1, other, "c");
     consumer.send_unrecorded(side, consumer.join(&[topic])).await?;
-    side.call_extended(case, 1, ShareMember::new(other, "a", Uuid::nil()).heartbeat(0, &[topic])).await?;
-    side.call_extended(case, 1, describe(&[other])).await?;
-    side.call_extended(case, 1, describe_offsets(other)).await?;
-    side.call_extended(case, 0, reset_offset(other, topic, 0, 0)).await?;
-    side.call_extended(case, 0, delete_offsets(other, topic)).await?;
+    side.call_any(case, 1, ShareMember::new(other, "a", Uuid::nil()).heartbeat(0, &[topic])).await?;
+    side.call_any(case, 1, describe(&[other])).await?;
+    side.call_any(case, 1, describe_offsets(other)).await?;
+    side.call_any(case, 0, reset_offset(other, topic, 0, 0)).await?;
+    side.call_any(case, 0, delete_offsets(other, topic)).await?;
     Ok(())
 }
 
@@ -134,35 +134,35 @@ pub(crate) async fn share_group_offsets(side: &mut Side) -> Result<()> {
     side.create_topic("never-read", 1, &[]).await?;
     // Apache Kafka creates its topic of share state on the first use.
     join_and_wait(side, &ShareMember::new("first-use", "a", id), topic).await?;
-    side.call_extended("an unknown group", 1, describe_offsets(group)).await?;
-    side.call_extended("an unknown group", 0, delete_offsets(group, topic)).await?;
+    side.call_any("an unknown group", 1, describe_offsets(group)).await?;
+    side.call_any("an unknown group", 0, delete_offsets(group, topic)).await?;
     for (case, request) in [
         ("a new group", reset_offset(group, topic, 0, 2)),
         ("an unknown topic", reset_offset(group, "absent", 0, 2)),
         ("an unknown partition", reset_offset(group, topic, 7, 2)),
         ("an empty group id", reset_offset("", topic, 0, 2)),
     ] {
-        side.call_extended(case, 0, request).await?;
+        side.call_any(case, 0, request).await?;
     }
     let mut by_name = describe_offsets(group);
     let requested =
         |name: &str| kafka_message!(RequestedTopic { topic_name: name.into(), partitions: vec![0] });
     by_name.groups[0].topics = Some([topic, "never-read", "absent"].map(requested).into());
-    for version in ExtendedApi::DescribeShareGroupOffsets.served() {
-        side.call_extended("all topics", version, describe_offsets(group)).await?;
-        side.call_extended("by name", version, by_name.clone()).await?;
+    for version in ApiKey::DescribeShareGroupOffsets.served() {
+        side.call_any("all topics", version, describe_offsets(group)).await?;
+        side.call_any("by name", version, by_name.clone()).await?;
     }
     let member = ShareMember::new(group, "a", id);
     join_and_wait(side, &member, topic).await?;
-    side.call_extended("with a member", 0, reset_offset(group, topic, 0, 0)).await?;
-    side.call_extended("with a member", 0, delete_offsets(group, topic)).await?;
-    side.kafka.call_extended(1, member.heartbeat(LEAVE, &[])).await?;
+    side.call_any("with a member", 0, reset_offset(group, topic, 0, 0)).await?;
+    side.call_any("with a member", 0, delete_offsets(group, topic)).await?;
+    side.kafka.call_any(1, member.heartbeat(LEAVE, &[])).await?;
     for (case, name) in
         [("an unknown topic", "absent"), ("an unread topic", "never-read"), ("a topic", topic)]
     {
-        side.call_extended(case, 0, delete_offsets(group, name)).await?;
+        side.call_any(case, 0, delete_offsets(group, name)).await?;
     }
-    side.call_extended("deleted offsets", 1, describe_offsets(group)).await?;
+    side.call_any("deleted offsets", 1, describe_offsets(group)).await?;
     Ok(())
 }
 

@@ -9,7 +9,12 @@ use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::{
     kafka::{
-        by_topic_id as wire, offset_commit::OffsetCommitRequestPartition, produce::PartitionProduceData,
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics},
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+        transactions::{
+            TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+        },
     },
     kafka_message as message,
 };
@@ -17,28 +22,32 @@ use uuid::Uuid;
 
 const GROUP: &str = "by-id";
 
-fn offsets(ids: &[Uuid], partition_index: i32, committed_offset: i64) -> Vec<wire::OffsetCommitRequestTopic> {
+fn offsets(ids: &[Uuid], partition_index: i32, committed_offset: i64) -> Vec<OffsetCommitRequestTopic> {
     let partitions =
         || vec![OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
     ids.iter()
-        .map(|id| message!(wire::OffsetCommitRequestTopic { topic_id: *id, partitions: partitions() }))
+        .map(|id| message!(OffsetCommitRequestTopic { topic_id: *id, partitions: partitions() }))
         .collect()
 }
 
-fn fetch(ids: Option<&[Uuid]>, index: i32) -> wire::OffsetFetchRequest {
-    let topic = |id: &Uuid| {
-        message!(wire::OffsetFetchRequestTopics { topic_id: *id, partition_indexes: vec![index] })
-    };
+fn fetch(ids: Option<&[Uuid]>, index: i32) -> OffsetFetchRequest {
+    let topic =
+        |id: &Uuid| message!(OffsetFetchRequestTopics { topic_id: *id, partition_indexes: vec![index] });
     let topics = ids.map(|ids| ids.iter().map(topic).collect());
-    let group = message!(wire::OffsetFetchRequestGroup { group_id: GROUP.into(), topics });
-    message!(wire::OffsetFetchRequest { groups: vec![group], require_stable: true })
+    let group = message!(OffsetFetchRequestGroup { group_id: GROUP.into(), topics });
+    message!(OffsetFetchRequest { groups: vec![group], require_stable: true })
 }
 
 fn commit_in(
     producer: &Producer,
-    topics: Vec<wire::OffsetCommitRequestTopic>,
-) -> wire::TxnOffsetCommitRequest {
-    message!(wire::TxnOffsetCommitRequest {
+    ids: &[Uuid],
+    partition_index: i32,
+    committed_offset: i64,
+) -> TxnOffsetCommitRequest {
+    let partitions = || vec![message!(TxnOffsetCommitRequestPartition { partition_index, committed_offset })];
+    let topic = |id: &Uuid| message!(TxnOffsetCommitRequestTopic { topic_id: *id, partitions: partitions() });
+    let topics = ids.iter().map(topic).collect();
+    message!(TxnOffsetCommitRequest {
         transactional_id: producer.name.clone(),
         group_id: GROUP.into(),
         producer_id: producer.id,
@@ -59,39 +68,36 @@ pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
     ];
     for (case, ids, index) in cases {
         let data = vec![PartitionProduceData { index, records: Some(batch(&[b"x"])?) }];
-        let topics = ids
-            .iter()
-            .map(|id| message!(wire::TopicProduceData { topic_id: *id, partition_data: data.clone() }));
-        let produce =
-            message!(wire::ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: topics.collect() });
-        side.call_extended(case, 13, produce).await?;
-        let commit =
-            message!(wire::OffsetCommitRequest { group_id: GROUP.into(), topics: offsets(ids, index, 1) });
-        side.call_extended(case, 10, commit).await?;
-        side.call_extended(case, 10, fetch(Some(ids), index)).await?;
+        let topics =
+            ids.iter().map(|id| message!(TopicProduceData { topic_id: *id, partition_data: data.clone() }));
+        let produce = message!(ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: topics.collect() });
+        side.call_any(case, 13, produce).await?;
+        let commit = message!(OffsetCommitRequest { group_id: GROUP.into(), topics: offsets(ids, index, 1) });
+        side.call_any(case, 10, commit).await?;
+        side.call_any(case, 10, fetch(Some(ids), index)).await?;
     }
     let mut producer = Producer::init(side, "by-id", Protocol::V2).await?;
     for (case, ids, index) in cases {
-        side.call_extended(case, 6, commit_in(&producer, offsets(ids, index, 2))).await?;
+        side.call_any(case, 6, commit_in(&producer, ids, index, 2)).await?;
     }
-    side.call_extended("all topics during a transaction", 10, fetch(None, 0)).await?;
+    side.call_any("all topics during a transaction", 10, fetch(None, 0)).await?;
     producer.finish(side, true).await?;
-    side.call_extended("all topics", 10, fetch(None, 0)).await?;
+    side.call_any("all topics", 10, fetch(None, 0)).await?;
 
     let mut member = Consumer::new(1, GROUP, "member");
     member.send_unrecorded(side, member.join(&["by-id"])).await?;
     for (case, epoch) in [("a member", member.epoch), ("a wrong member epoch", member.epoch + 5)] {
-        let commit = message!(wire::OffsetCommitRequest {
+        let commit = message!(OffsetCommitRequest {
             group_id: GROUP.into(),
             member_id: "member".into(),
             generation_id_or_member_epoch: epoch,
             topics: offsets(&[id], 0, 3)
         });
-        side.call_extended(case, 10, commit).await?;
-        let mut commit = commit_in(&producer, offsets(&[id], 0, 4));
+        side.call_any(case, 10, commit).await?;
+        let mut commit = commit_in(&producer, &[id], 0, 4);
         commit.member_id = "member".into();
         commit.generation_id = epoch;
-        side.call_extended(case, 6, commit).await?;
+        side.call_any(case, 6, commit).await?;
     }
     producer.finish(side, false).await
 }

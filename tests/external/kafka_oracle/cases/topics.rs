@@ -7,6 +7,7 @@ use cairn_proto::kafka::{
     create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
     delete_topics::{DeleteTopicState, DeleteTopicsRequest},
 };
+use cairn_tests::kafka::common_versions;
 use uuid::Uuid;
 
 fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
@@ -73,7 +74,7 @@ fn invalid_topics() -> Vec<(&'static str, CreatableTopic)> {
 
 pub(crate) async fn creating_topics(side: &mut Side) -> Result<()> {
     side.create_topic("stands.here", 1, &[]).await?;
-    for version in ApiKey::CreateTopics.served() {
+    for version in common_versions(ApiKey::CreateTopics) {
         side.forget_ids();
         for (case, topic) in invalid_topics() {
             for (validate_only, suffix) in [(false, ""), (true, ", only to check")] {
@@ -128,7 +129,7 @@ fn delete_named(version: i16, names: &[&str]) -> DeleteTopicsRequest {
 
 pub(crate) async fn deleting_topics(side: &mut Side) -> Result<()> {
     side.create_topic("stays", 1, &[]).await?;
-    for version in ApiKey::DeleteTopics.served() {
+    for version in common_versions(ApiKey::DeleteTopics) {
         let name = format!("deleted-in-{version}");
         side.create_topic(&name, 2, &[]).await?;
         side.call("a topic", version, &delete_named(version, &[&name])).await?;

@@ -5,7 +5,7 @@ use crate::kafka_oracle::side::{Side, poll_until};
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse,
+        ErrorCode, ResponseBody,
         describe_transactions::DescribeTransactionsRequest,
         init_producer_id::InitProducerIdRequest,
         produce::ProduceRequest,
@@ -90,8 +90,8 @@ impl Producer {
     pub(super) async fn register(&self, side: &mut Side, partition: Partition<'_>) -> Result<()> {
         let (topic, index) = partition;
         if self.protocol == Protocol::V1 {
-            let response = side.kafka.call_extended(3, self.add_partitions(&[(topic, &[index])])).await?;
-            let ExtendedResponse::AddPartitionsToTxn(added) = &response else { bail!("{response:?}") };
+            let response = side.kafka.call_any(3, self.add_partitions(&[(topic, &[index])])).await?;
+            let ResponseBody::AddPartitionsToTxn(added) = &response else { bail!("{response:?}") };
             ensure!(added.topics[0].partitions[0].error_code.is_none(), "{response:?}");
         }
         Ok(())
@@ -100,8 +100,8 @@ impl Producer {
     /// Adds a group to the transaction, if the protocol requires that.
     pub(super) async fn register_group(&self, side: &mut Side, group: &str) -> Result<()> {
         if self.protocol == Protocol::V1 {
-            let response = side.kafka.call_extended(4, self.add_offsets(group)).await?;
-            let ExtendedResponse::AddOffsetsToTxn(added) = &response else { bail!("{response:?}") };
+            let response = side.kafka.call_any(4, self.add_offsets(group)).await?;
+            let ResponseBody::AddOffsetsToTxn(added) = &response else { bail!("{response:?}") };
             ensure!(added.error_code.is_none(), "{response:?}");
         }
         Ok(())
@@ -118,8 +118,8 @@ impl Producer {
 
     /// Ends the transaction, waits for its markers, and takes over the new epoch of protocol 2.
     pub(super) async fn finish(&mut self, side: &mut Side, commit: bool) -> Result<()> {
-        let response = side.kafka.call_extended(self.protocol.version(), self.end(commit)).await?;
-        let ExtendedResponse::EndTxn(ended) = &response else { bail!("{response:?}") };
+        let response = side.kafka.call_any(self.protocol.version(), self.end(commit)).await?;
+        let ResponseBody::EndTxn(ended) = &response else { bail!("{response:?}") };
         ensure!(ended.error_code.is_none(), "{response:?}");
         if self.protocol == Protocol::V2 {
             self.id = ended.producer_id;
@@ -131,8 +131,8 @@ impl Producer {
     /// Waits until no transaction is open and all markers are written. Both brokers write them after they respond.
     pub(super) async fn wait_until_complete(&self, side: &mut Side) -> Result<()> {
         poll_until("the transaction is complete", async || {
-            let response = side.kafka.call_extended(0, self.describe()).await?;
-            let ExtendedResponse::DescribeTransactions(described) = &response else { bail!("{response:?}") };
+            let response = side.kafka.call_any(0, self.describe()).await?;
+            let ResponseBody::DescribeTransactions(described) = &response else { bail!("{response:?}") };
             let state = &described.transaction_states.first().context("a transaction")?.transaction_state;
             Ok((state == "Empty" || state.starts_with("Complete")).then_some(()))
         })
@@ -226,7 +226,11 @@ impl Producer {
             group_id: group.into(),
             producer_id: self.id,
             producer_epoch: self.epoch,
-            topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions: vec![partition] }],
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: topic.into(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
             ..Default::default()
         }
     }

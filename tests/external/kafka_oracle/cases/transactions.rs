@@ -4,23 +4,24 @@ use super::transaction_requests::{Partition, Producer, Protocol};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ExtendedApi, ExtendedResponse,
+    ApiKey, ResponseBody,
     describe_transactions::{DescribeTransactionsRequest, ListTransactionsRequest},
     produce::ProduceRequest,
 };
+use cairn_tests::kafka::common_versions;
 
 const OUTCOMES: [(&str, bool); 2] = [("commit", true), ("abort", false)];
 
 /// Records a transactional id's state.
 async fn describe(side: &mut Side, case: &str, producer: &Producer) -> Result<()> {
-    side.call_extended(case, 0, producer.describe()).await?;
+    side.call_any(case, 0, producer.describe()).await?;
     Ok(())
 }
 
 pub(crate) async fn transaction_registration(side: &mut Side) -> Result<()> {
     side.create_topic("added", 3, &[]).await?;
     side.create_topic("added-too", 1, &[]).await?;
-    for version in ExtendedApi::AddPartitionsToTxn.served() {
+    for version in ApiKey::AddPartitionsToTxn.served() {
         let producer =
             Producer::init_twice(side, &format!("adding-partitions-{version}"), Protocol::V1).await?;
         for (case, topics) in [
@@ -32,20 +33,20 @@ pub(crate) async fn transaction_registration(side: &mut Side) -> Result<()> {
             ("an invalid topic name", &[("a/b", &[0])]),
             ("no topics", &[]),
         ] {
-            side.call_extended(case, version, producer.add_partitions(topics)).await?;
+            side.call_any(case, version, producer.add_partitions(topics)).await?;
         }
         for (case, wrong) in producer.wrong_identities() {
-            side.call_extended(case, version, wrong.add_partitions(&[("added", &[2])])).await?;
+            side.call_any(case, version, wrong.add_partitions(&[("added", &[2])])).await?;
         }
         describe(side, &format!("after AddPartitionsToTxn {version}"), &producer).await?;
     }
-    for version in ExtendedApi::AddOffsetsToTxn.served() {
+    for version in ApiKey::AddOffsetsToTxn.served() {
         let producer = Producer::init_twice(side, &format!("adding-offsets-{version}"), Protocol::V1).await?;
         for (case, group) in [("a group", "added"), ("a group again", "added"), ("an empty group id", "")] {
-            side.call_extended(case, version, producer.add_offsets(group)).await?;
+            side.call_any(case, version, producer.add_offsets(group)).await?;
         }
         for (case, wrong) in producer.wrong_identities() {
-            side.call_extended(case, version, wrong.add_offsets("added")).await?;
+            side.call_any(case, version, wrong.add_offsets("added")).await?;
         }
     }
     Ok(())
@@ -53,30 +54,29 @@ pub(crate) async fn transaction_registration(side: &mut Side) -> Result<()> {
 
 pub(crate) async fn transaction_end(side: &mut Side) -> Result<()> {
     side.create_topic("ended", 1, &[]).await?;
-    for version in ExtendedApi::EndTxn.served() {
+    for version in ApiKey::EndTxn.served() {
         let protocol = Protocol::of(version, 5);
         for (outcome, commit) in OUTCOMES {
             let idle = Producer::init(side, &format!("idle-{outcome}-{version}"), protocol).await?;
-            side.call_extended(&format!("{outcome} without a transaction"), version, idle.end(commit))
-                .await?;
+            side.call_any(&format!("{outcome} without a transaction"), version, idle.end(commit)).await?;
 
             let producer =
                 Producer::init_twice(side, &format!("ending-{outcome}-{version}"), protocol).await?;
             producer.write(side, ("ended", 0), 0).await?;
             for (case, wrong) in producer.wrong_identities() {
-                side.call_extended(&format!("{outcome} with {case}"), version, wrong.end(commit)).await?;
+                side.call_any(&format!("{outcome} with {case}"), version, wrong.end(commit)).await?;
             }
-            side.call_extended(outcome, version, producer.end(commit)).await?;
+            side.call_any(outcome, version, producer.end(commit)).await?;
             producer.wait_until_complete(side).await?;
             describe(side, &format!("after the {outcome} in version {version}"), &producer).await?;
-            side.call_extended(&format!("{outcome} again"), version, producer.end(commit)).await?;
-            side.call_extended(&format!("the opposite after the {outcome}"), version, producer.end(!commit))
+            side.call_any(&format!("{outcome} again"), version, producer.end(commit)).await?;
+            side.call_any(&format!("the opposite after the {outcome}"), version, producer.end(!commit))
                 .await?;
             if protocol == Protocol::V2 {
                 let next = Producer { epoch: producer.epoch + 1, ..producer };
                 for (empty, commit) in OUTCOMES {
                     let case = format!("an empty {empty} after the {outcome}");
-                    side.call_extended(&case, version, next.end(commit)).await?;
+                    side.call_any(&case, version, next.end(commit)).await?;
                 }
             }
         }
@@ -158,19 +158,19 @@ async fn send_as_stale_producer(
     let case = &format!("{case} in protocol {protocol:?}");
     side.call(case, protocol.produce_version(), &stale.produce(partition, 1)?).await?;
     let versions =
-        |api: ExtendedApi| api.served().filter(move |version| Protocol::of(*version, 5) == protocol);
-    for version in versions(ExtendedApi::AddPartitionsToTxn) {
-        side.call_extended(case, version, stale.add_partitions(&[(partition.0, &[partition.1])])).await?;
+        |api: ApiKey| common_versions(api).filter(move |version| Protocol::of(*version, 5) == protocol);
+    for version in versions(ApiKey::AddPartitionsToTxn) {
+        side.call_any(case, version, stale.add_partitions(&[(partition.0, &[partition.1])])).await?;
     }
-    for version in versions(ExtendedApi::AddOffsetsToTxn) {
-        side.call_extended(case, version, stale.add_offsets("stale")).await?;
+    for version in versions(ApiKey::AddOffsetsToTxn) {
+        side.call_any(case, version, stale.add_offsets("stale")).await?;
     }
-    for version in versions(ExtendedApi::TxnOffsetCommit) {
-        side.call_extended(case, version, stale.commit_offset("stale", partition, 1)).await?;
+    for version in versions(ApiKey::TxnOffsetCommit) {
+        side.call_any(case, version, stale.commit_offset("stale", partition, 1)).await?;
     }
-    for version in versions(ExtendedApi::EndTxn) {
+    for version in versions(ApiKey::EndTxn) {
         for (outcome, commit) in OUTCOMES {
-            side.call_extended(&format!("{outcome} {case}"), version, stale.end(commit)).await?;
+            side.call_any(&format!("{outcome} {case}"), version, stale.end(commit)).await?;
         }
     }
     for version in 3..=5 {
@@ -227,8 +227,7 @@ pub(crate) async fn transaction_listing(side: &mut Side) -> Result<()> {
         ("an empty id", &[""]),
         ("no ids", &[]),
     ] {
-        side.call_extended(case, 0, DescribeTransactionsRequest { transactional_ids: strings(names) })
-            .await?;
+        side.call_any(case, 0, DescribeTransactionsRequest { transactional_ids: strings(names) }).await?;
     }
     let all = ListTransactionsRequest::default;
     let mut requests = vec![
@@ -267,14 +266,14 @@ pub(crate) async fn transaction_listing(side: &mut Side) -> Result<()> {
         let request = ListTransactionsRequest { transactional_id_pattern: Some(pattern.into()), ..all() };
         requests.push((format!("pattern '{pattern}'"), 2, request));
     }
-    let keep_own_ids = |response: &mut ExtendedResponse| {
-        if let ExtendedResponse::ListTransactions(listed) = response {
+    let keep_own_ids = |response: &mut ResponseBody| {
+        if let ResponseBody::ListTransactions(listed) = response {
             listed.transaction_states.retain(|state| state.transactional_id.starts_with("listed-"));
         }
     };
     for (case, first_version, request) in requests {
-        for version in first_version..=*ExtendedApi::ListTransactions.served().end() {
-            side.call_extended_with(&case, version, request.clone(), keep_own_ids).await?;
+        for version in first_version..=*ApiKey::ListTransactions.served().end() {
+            side.call_any_with(&case, version, request.clone(), keep_own_ids).await?;
         }
     }
     Ok(())

@@ -1,14 +1,15 @@
 //! The advertised API versions, and how the broker handles unsupported APIs and malformed requests.
 
-use crate::kafka_oracle::{comparison::compared_extended_apis, normalize::Placeholders, side::Side};
+use crate::kafka_oracle::{comparison::compared_apis, normalize::Placeholders, side::Side};
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ApiKey, ExtendedApi, Message as _, Reader, ResponseHeader,
+    ApiKey, Message as _, Reader, ResponseHeader,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
 };
+use cairn_tests::kafka::common_versions;
 
 pub(crate) async fn advertised_versions(side: &mut Side) -> Result<()> {
-    for version in ApiKey::ApiVersions.served() {
+    for version in common_versions(ApiKey::ApiVersions) {
         for (case, name, software_version) in [
             ("asked", "raw", "1.0"),
             ("no software name", "", "1.0"),
@@ -18,6 +19,7 @@ pub(crate) async fn advertised_versions(side: &mut Side) -> Result<()> {
             let request = ApiVersionsRequest {
                 client_software_name: name.into(),
                 client_software_version: software_version.into(),
+                ..Default::default()
             };
             side.call(case, version, &request).await?;
         }
@@ -37,22 +39,17 @@ pub(crate) async fn advertised_versions(side: &mut Side) -> Result<()> {
 }
 
 pub(crate) async fn connections(side: &mut Side) -> Result<()> {
-    for api in ApiKey::ALL {
-        if *api != ApiKey::ApiVersions {
+    for api in compared_apis() {
+        if api != ApiKey::ApiVersions {
             side.send_body("beyond all versions", api.number(), 99, b"").await?;
             side.send_body("a version below 0", api.number(), -1, b"").await?;
         }
-        if *api.served().start() > 0 {
-            side.send_body("before the first version", api.number(), *api.served().start() - 1, b"").await?;
+        let (first, last) = common_versions(api).into_inner();
+        if first > 0 {
+            side.send_body("before the first version", api.number(), first - 1, b"").await?;
         }
-        side.send_body("half a body", api.number(), *api.served().end(), b"\0\xff\xff").await?;
-    }
-    for api in compared_extended_apis() {
-        let last = *api.served().end();
-        side.send_body("half a body", api.number(), last, b"\0\xff\xff").await?;
-        if ApiKey::from_number(api.number()).is_none() && ExtendedApi::from_number(api.number()) == Some(api)
-        {
-            side.send_body("beyond all versions", api.number(), 99, b"").await?;
+        for version in last..=*api.served().end() {
+            side.send_body("half a body", api.number(), version, b"\0\xff\xff").await?;
         }
     }
     side.send_body("an unknown API", 999, 0, b"").await?;

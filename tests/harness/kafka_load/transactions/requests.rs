@@ -5,10 +5,10 @@ use crate::{kafka::KafkaConnection, wire};
 use anyhow::{Context as _, Result, bail};
 use cairn_proto::{
     kafka::{
-        ErrorCode, ExtendedResponse,
+        ErrorCode, ResponseBody,
         find_coordinator::FindCoordinatorRequest,
         init_producer_id::InitProducerIdRequest,
-        offset_commit::OffsetCommitResponseTopic,
+        offset_commit::OffsetCommitResponsePartition,
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
         produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
         transactions::{
@@ -53,11 +53,11 @@ pub(super) fn require_ok(api: &'static str, code: ErrorCode) -> Result<()> {
     if code.is_none() { Ok(()) } else { Err(Rejection { api, code }.into()) }
 }
 
-fn require_all_ok(api: &'static str, topics: &[OffsetCommitResponseTopic]) -> Result<()> {
-    topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .try_for_each(|partition| require_ok(api, partition.error_code))
+fn require_all_ok<'a>(
+    api: &'static str,
+    partitions: impl IntoIterator<Item = &'a OffsetCommitResponsePartition>,
+) -> Result<()> {
+    partitions.into_iter().try_for_each(|partition| require_ok(api, partition.error_code))
 }
 
 /// A producer identity and its connections.
@@ -143,10 +143,11 @@ impl Instance {
             let topics = vec![TransactionTopic { name: topic.to_string(), partitions: vec![index] }];
             let transactional_id = transactional_id.clone();
             let request = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
-            match self.coordinator.call_extended(3, request).await? {
-                ExtendedResponse::AddPartitionsToTxn(response) => {
-                    require_all_ok("AddPartitionsToTxn", &response.topics)?
-                }
+            match self.coordinator.call_any(3, request).await? {
+                ResponseBody::AddPartitionsToTxn(response) => require_all_ok(
+                    "AddPartitionsToTxn",
+                    response.topics.iter().flat_map(|topic| &topic.partitions),
+                )?,
                 other => bail!("{other:?}"),
             }
         }
@@ -163,7 +164,8 @@ impl Instance {
         let values: Vec<&[u8]> = values.iter().map(String::as_bytes).collect();
         let partition_data =
             vec![PartitionProduceData { index, records: Some(wire::batch(options, &values)?.into()) }];
-        let topic_data = vec![TopicProduceData { name: topic.to_string(), partition_data }];
+        let topic_data =
+            vec![TopicProduceData { name: topic.to_string(), partition_data, ..Default::default() }];
         let request = ProduceRequest {
             transactional_id: Some(transactional_id),
             acks: -1,
@@ -183,8 +185,8 @@ impl Instance {
             let transactional_id = self.transactional_id.clone();
             let group_id = self.input();
             let request = AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
-            match self.coordinator.call_extended(3, request).await? {
-                ExtendedResponse::AddOffsetsToTxn(response) => {
+            match self.coordinator.call_any(3, request).await? {
+                ResponseBody::AddOffsetsToTxn(response) => {
                     require_ok("AddOffsetsToTxn", response.error_code)?
                 }
                 other => bail!("{other:?}"),
@@ -200,12 +202,16 @@ impl Instance {
             group_id: self.input(),
             producer_id,
             producer_epoch,
-            topics: vec![TxnOffsetCommitRequestTopic { name: self.input(), partitions }],
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: self.input(),
+                partitions,
+                ..Default::default()
+            }],
             ..Default::default()
         };
-        match self.group_coordinator.call_extended(if self.is_v2 { 5 } else { 3 }, request).await? {
-            ExtendedResponse::TxnOffsetCommit(response) => {
-                require_all_ok("TxnOffsetCommit", &response.topics)
+        match self.group_coordinator.call_any(if self.is_v2 { 5 } else { 3 }, request).await? {
+            ResponseBody::TxnOffsetCommit(response) => {
+                require_all_ok("TxnOffsetCommit", response.topics.iter().flat_map(|topic| &topic.partitions))
             }
             other => bail!("{other:?}"),
         }
@@ -219,8 +225,8 @@ impl Instance {
             producer_epoch: self.producer_epoch,
             committed,
         };
-        let response = match self.coordinator.call_extended(if self.is_v2 { 5 } else { 3 }, request).await? {
-            ExtendedResponse::EndTxn(response) => response,
+        let response = match self.coordinator.call_any(if self.is_v2 { 5 } else { 3 }, request).await? {
+            ResponseBody::EndTxn(response) => response,
             other => bail!("{other:?}"),
         };
         require_ok("EndTxn", response.error_code)?;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{BufMut as _, Bytes};
 use cairn_proto::kafka::{
-    ErrorCode, ExtendedResponse,
+    ErrorCode, ResponseBody,
     consumer_group::{
         ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest as Heartbeat,
         ConsumerGroupHeartbeatResponse, DescribedConsumerGroup, TopicPartitions,
@@ -69,8 +69,8 @@ impl Consumer {
         version: i16,
         request: Heartbeat,
     ) -> Result<ConsumerGroupHeartbeatResponse> {
-        match self.kafka.call_extended(version, request).await? {
-            ExtendedResponse::ConsumerGroupHeartbeat(response) => Ok(response),
+        match self.kafka.call_any(version, request).await? {
+            ResponseBody::ConsumerGroupHeartbeat(response) => Ok(response),
             other => bail!("{other:?}"),
         }
     }
@@ -112,7 +112,7 @@ pub(super) async fn commit(
         group_id: GROUP.into(),
         member_id: id.into(),
         generation_id_or_member_epoch: epoch,
-        topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+        topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
     Ok(kafka.call(9, &request).await?.topics[0].partitions[0].error_code)
@@ -121,8 +121,8 @@ pub(super) async fn commit(
 pub(super) async fn describe(kafka: &mut KafkaConnection) -> Result<DescribedConsumerGroup> {
     let request =
         ConsumerGroupDescribeRequest { group_ids: vec![GROUP.into()], include_authorized_operations: false };
-    match kafka.call_extended(1, request).await? {
-        ExtendedResponse::ConsumerGroupDescribe(mut response) => response.groups.pop().context("a group"),
+    match kafka.call_any(1, request).await? {
+        ResponseBody::ConsumerGroupDescribe(mut response) => response.groups.pop().context("a group"),
         other => bail!("{other:?}"),
     }
 }

@@ -19,8 +19,8 @@ async fn heartbeat(
     topic: &str,
 ) -> Result<ShareGroupHeartbeatResponse> {
     let request = ShareMember::new(GROUP, "worker", uuid::Uuid::nil()).heartbeat(epoch, &[topic]);
-    match kafka.call_extended(1, request).await? {
-        ExtendedResponse::ShareGroupHeartbeat(response) => Ok(response),
+    match kafka.call_any(1, request).await? {
+        ResponseBody::ShareGroupHeartbeat(response) => Ok(response),
         other => bail!("{other:?}"),
     }
 }

@@ -24,7 +24,7 @@ fn partition_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBod
     Some(match api {
         ApiKey::Produce => {
             let data = produce::PartitionProduceData { index: 0, records: Some(Bytes::from_static(b"x")) };
-            let topic = produce::TopicProduceData { name, partition_data: vec![data] };
+            let topic = produce::TopicProduceData { name, partition_data: vec![data], ..Default::default() };
             produce::ProduceRequest { acks: -1, topic_data: vec![topic], ..Default::default() }.into()
         }
         ApiKey::Fetch if version < 13 => {
@@ -165,9 +165,12 @@ fn group_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let group_id = text.to_owned();
     let member_id = text.to_owned();
     Some(match api {
-        ApiKey::ApiVersions if version >= 3 => {
-            ApiVersionsRequest { client_software_name: group_id, client_software_version: member_id }.into()
+        ApiKey::ApiVersions if version >= 3 => ApiVersionsRequest {
+            client_software_name: group_id,
+            client_software_version: member_id,
+            ..Default::default()
         }
+        .into(),
         ApiKey::ApiVersions => ApiVersionsRequest::default().into(),
         ApiKey::DescribeCluster => DescribeClusterRequest::default().into(),
         ApiKey::InitProducerId => {
@@ -204,6 +207,7 @@ fn group_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
             let topic = offset_commit::OffsetCommitRequestTopic {
                 name: text.to_owned(),
                 partitions: vec![partition],
+                ..Default::default()
             };
             offset_commit::OffsetCommitRequest {
                 group_id,
@@ -220,7 +224,8 @@ fn group_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
                 .into()
         }
         ApiKey::OffsetFetch => {
-            let group = offset_fetch::OffsetFetchRequestGroup { group_id, topics: None };
+            let group =
+                offset_fetch::OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
             offset_fetch::OffsetFetchRequest { groups: vec![group], ..Default::default() }.into()
         }
         ApiKey::OffsetDelete => {

@@ -8,7 +8,7 @@ use cairn_proto::kafka::{
     create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
     describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
 };
-use cairn_tests::kafka::{KafkaConnection, expect_code, metadata_request};
+use cairn_tests::kafka::{KafkaConnection, common_versions, expect_code, metadata_request};
 
 /// The Kafka topic settings that this broker supports, and its own settings.
 const REQUIRED_CONFIGS: [&str; 11] = [
@@ -51,7 +51,7 @@ async fn trap_20_topic_max_message_bytes_is_enforced() -> Result<()> {
     let mut server = TestServer::start().await?;
     let limit = [("max.message.bytes", "1500")];
     expect_code(create(&mut server.kafka, 7, TOPIC, &limit).await?, ErrorCode::NONE, "CreateTopics")?;
-    for version in ApiKey::Produce.served() {
+    for version in common_versions(ApiKey::Produce) {
         let small = server.kafka.produce(version, TOPIC, batch(&[&[7; 1000]])?).await?;
         expect_code(small.error_code, ErrorCode::NONE, &format!("within, version {version}"))?;
         // The limit applies to the batch, not to each record.
@@ -66,7 +66,7 @@ async fn trap_20_every_config_is_listed_with_its_source_and_default() -> Result<
     let mut server = TestServer::start().await?;
     let set = [("retention.ms", "5000")];
     expect_code(create(&mut server.kafka, 7, TOPIC, &set).await?, ErrorCode::NONE, "CreateTopics")?;
-    for version in ApiKey::DescribeConfigs.served() {
+    for version in common_versions(ApiKey::DescribeConfigs) {
         let resource = DescribeConfigsResource {
             resource_type: 2,
             resource_name: TOPIC.into(),
@@ -116,7 +116,7 @@ async fn trap_20_bad_names_are_invalid_topics() -> Result<()> {
     let mut server = TestServer::start().await?;
     let long = "x".repeat(250);
     for name in ["", ".", "..", "a/b", "a b", "a\0b", "grün", long.as_str()] {
-        for version in ApiKey::CreateTopics.served() {
+        for version in common_versions(ApiKey::CreateTopics) {
             let code = create(&mut server.kafka, version, name, &[]).await?;
             expect_code(code, ErrorCode::INVALID_TOPIC_EXCEPTION, &format!("{name:?}, version {version}"))?;
         }

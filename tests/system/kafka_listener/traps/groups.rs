@@ -16,7 +16,7 @@ use cairn_proto::kafka::{
     },
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
-use cairn_tests::kafka::{KafkaConnection, expect_code};
+use cairn_tests::kafka::{KafkaConnection, common_versions, expect_code};
 use std::time::{Duration, Instant};
 
 const GROUP: &str = "trapped-readers";
@@ -193,7 +193,7 @@ async fn commit(
         group_id: group.into(),
         generation_id_or_member_epoch: generation,
         member_id: member.into(),
-        topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+        topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
     let response = kafka.call(version, &request).await?;
@@ -213,8 +213,8 @@ async fn fetch_offsets(
     let name = TOPIC.to_owned();
     let partition_indexes = indexes.to_vec();
     if version >= 8 {
-        let topics = Some(vec![OffsetFetchRequestTopics { name, partition_indexes }]);
-        let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics }];
+        let topics = Some(vec![OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }]);
+        let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics, ..Default::default() }];
         let response = kafka.call(version, &OffsetFetchRequest { groups, ..Default::default() }).await?;
         let topics = response.groups.into_iter().next().context("a group")?.topics;
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
@@ -239,11 +239,11 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
     wait_for_coordinator(kafka).await?;
     // Commit metadata is returned unchanged, even when empty.
     let commits = [(0, 7, ""), (1, 8, "état: 水, \"quoted\"\n\0"), (2, 9, " ")];
-    for version in ApiKey::OffsetCommit.served() {
+    for version in common_versions(ApiKey::OffsetCommit) {
         let group = format!("{GROUP}-{version}");
         let codes = commit(kafka, version, &group, -1, "", &commits).await?;
         ensure!(codes == [ErrorCode::NONE; 3], "version {version}: {codes:?}");
-        for fetch in ApiKey::OffsetFetch.served() {
+        for fetch in common_versions(ApiKey::OffsetFetch) {
             let found = fetch_offsets(kafka, fetch, &group, &[0, 1, 2, 3, 99]).await?;
             let known = commits.iter().map(|(index, offset, metadata)| {
                 (*index, *offset, Some((*metadata).to_owned()), ErrorCode::NONE)
@@ -254,7 +254,7 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
             ensure!(found == expected, "versions {version} and {fetch}: {found:?}");
         }
     }
-    for fetch in ApiKey::OffsetFetch.served() {
+    for fetch in common_versions(ApiKey::OffsetFetch) {
         for group in ["nobody", ""] {
             let found = fetch_offsets(kafka, fetch, group, &[0, 1]).await?;
             let expected = [0, 1].map(|index| (index, -1, Some(String::new()), ErrorCode::NONE));

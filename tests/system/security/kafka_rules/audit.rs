@@ -13,11 +13,11 @@ const DATA_TRAFFIC: &str =
 type Step = (Call, &'static str);
 
 fn step(version: i16, request: impl Into<RequestBody>, expected: &'static str) -> Step {
-    (Call::Original(request.into(), version), expected)
+    (Call(request.into(), version), expected)
 }
 
-fn extended_step(request: impl Into<ExtendedRequest>, expected: &'static str) -> Step {
-    (Call::Extended(request.into()), expected)
+fn latest_step(request: impl Into<RequestBody>, expected: &'static str) -> Step {
+    (Call::latest(request), expected)
 }
 
 fn topic_steps() -> Result<Vec<Step>> {
@@ -136,15 +136,16 @@ fn group_steps() -> Vec<Step> {
             m!(delete_groups::DeleteGroupsRequest { groups_names: [GROUP.to_owned()] }),
             "delete_group group:readers succeeded",
         ),
-        extended_step(
+        latest_step(
             m!(share_offsets::AlterShareGroupOffsetsRequest { group_id: "q", topics: [start] }),
             "set_group_offsets group:q succeeded present/0 to 0",
         ),
-        extended_step(
+        latest_step(
             m!(share_offsets::DeleteShareGroupOffsetsRequest { group_id: "q", topics: [unread] }),
             "delete_group_offsets group:q succeeded present",
         ),
-        extended_step(
+        step(
+            5,
             m!(transactions::TxnOffsetCommitRequest {
                 transactional_id: "x",
                 group_id: "t",
@@ -171,19 +172,19 @@ fn security_steps() -> Vec<Step> {
     let quota = m!(client_quotas::AlteredEntry { entity: [entity], ops: [removal] });
     let deletion = m!(scram_credentials::ScramCredentialDeletion { name: "old", mechanism: 1_i8 });
     vec![
-        extended_step(
+        latest_step(
             m!(acls::CreateAclsRequest { creations: [acl] }),
             "create_acls cluster succeeded *present",
         ),
-        extended_step(
+        latest_step(
             m!(acls::DeleteAclsRequest { filters: [filter] }),
             "delete_acls cluster succeeded *present",
         ),
-        extended_step(
+        latest_step(
             m!(client_quotas::AlterClientQuotasRequest { entries: [quota] }),
             "alter_quotas cluster succeeded *old*producer_byte_rate=none",
         ),
-        extended_step(
+        latest_step(
             m!(scram_credentials::AlterUserScramCredentialsRequest { deletions: [deletion] }),
             "delete_credentials cluster succeeded user \"old\"",
         ),
@@ -191,10 +192,7 @@ fn security_steps() -> Vec<Step> {
 }
 
 fn api_name(number: i16) -> String {
-    let name = ApiKey::from_number(number)
-        .map(ApiKey::name)
-        .or(ExtendedApi::from_number(number).map(ExtendedApi::name));
-    name.map_or_else(|| number.to_string(), String::from)
+    ApiKey::from_number(number).map_or_else(|| number.to_string(), |api| api.name().into())
 }
 
 fn is_changing(name: &str) -> bool {
@@ -211,7 +209,7 @@ pub(in crate::security) async fn problems() -> Result<Vec<String>> {
     let mut connection = audited.secured.user_kafka().await?;
     for (call, expected) in [topic_steps()?, group_steps(), security_steps()].into_iter().flatten() {
         let error = call.send(&mut connection).await?.first_error();
-        audited.check(&api_name(call.api().0), error, expected).await?;
+        audited.check(call.api().name(), error, expected).await?;
     }
     let advertised = connection.call(0, &k::api_versions::ApiVersionsRequest::default()).await?.api_keys;
     Ok(audited.finish(advertised.iter().map(|api| api_name(api.api_key)).filter(|name| is_changing(name))))

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) fn rules(name: &str) -> Vec<Rule> {
     let cluster = &Pattern::cluster();
-    let extended = |request: ExtendedRequest, operation| extended(request, [(operation, cluster)]);
+    let latest = |request: RequestBody, operation| latest(request, [(operation, cluster)]);
     let filter = m!(acls::DescribeAclsRequest {
         resource_type: 1_i8,
         operation: 1_i8,
@@ -15,11 +15,11 @@ pub(super) fn rules(name: &str) -> Vec<Rule> {
     let replica = m!(alter_replica_log_dirs::LogDirTopic { name: name, partitions: [0] });
     let directory = m!(alter_replica_log_dirs::LogDir { topics: [replica] });
     vec![
-        extended(m!(alter_replica_log_dirs::AlterReplicaLogDirsRequest { dirs: [directory] }).into(), Alter),
-        extended(m!(list_config_resources::ListConfigResourcesRequest {}).into(), DescribeConfigs),
-        extended(m!(update_features::UpdateFeaturesRequest {}).into(), Alter),
-        extended(m!(describe_log_dirs::DescribeLogDirsRequest {}).into(), Describe),
-        extended(m!(later_versions::AlterPartitionReassignmentsRequest {}).into(), Alter),
+        latest(m!(alter_replica_log_dirs::AlterReplicaLogDirsRequest { dirs: [directory] }).into(), Alter),
+        latest(m!(list_config_resources::ListConfigResourcesRequest {}).into(), DescribeConfigs),
+        latest(m!(update_features::UpdateFeaturesRequest {}).into(), Alter),
+        latest(m!(describe_log_dirs::DescribeLogDirsRequest {}).into(), Describe),
+        latest(m!(alter_partition_reassignments::AlterPartitionReassignmentsRequest {}).into(), Alter),
         rule(0, m!(api_versions::ApiVersionsRequest {}), []),
         rule(1, m!(describe_cluster::DescribeClusterRequest {}), []),
         rule(4, m!(describe_log_dirs::DescribeLogDirsRequest {}), [(Describe, cluster)]),
@@ -31,16 +31,16 @@ pub(super) fn rules(name: &str) -> Vec<Rule> {
         ),
         rule(0, m!(alter_partition_reassignments::AlterPartitionReassignmentsRequest {}), [(Alter, cluster)]),
         rule(2, m!(elect_leaders::ElectLeadersRequest {}), [(Alter, cluster)]),
-        extended(filter.clone().into(), Describe),
-        extended(m!(acls::CreateAclsRequest { creations: [Default::default()] }).into(), Alter),
-        extended(m!(acls::DeleteAclsRequest { filters: [filter] }).into(), Alter),
-        extended(m!(client_quotas::DescribeClientQuotasRequest {}).into(), DescribeConfigs),
-        extended(
+        latest(filter.clone().into(), Describe),
+        latest(m!(acls::CreateAclsRequest { creations: [Default::default()] }).into(), Alter),
+        latest(m!(acls::DeleteAclsRequest { filters: [filter] }).into(), Alter),
+        latest(m!(client_quotas::DescribeClientQuotasRequest {}).into(), DescribeConfigs),
+        latest(
             m!(client_quotas::AlterClientQuotasRequest { entries: [Default::default()] }).into(),
             AlterConfigs,
         ),
-        extended(m!(scram_credentials::DescribeUserScramCredentialsRequest {}).into(), Describe),
-        extended(
+        latest(m!(scram_credentials::DescribeUserScramCredentialsRequest {}).into(), Describe),
+        latest(
             m!(scram_credentials::AlterUserScramCredentialsRequest { deletions: [deletion] }).into(),
             Alter,
         ),
@@ -55,7 +55,7 @@ async fn config_resources_include_only_topics_that_the_user_may_describe() -> Re
     let needs: Needs = [(DescribeConfigs, Pattern::cluster()), (Describe, Pattern::topic(TOPIC))].into();
     let is_hidden = async || {
         let response =
-            connection.call_extended(1, m!(list_config_resources::ListConfigResourcesRequest {})).await?;
+            connection.call_any(1, m!(list_config_resources::ListConfigResourcesRequest {})).await?;
         Ok(!format!("{response:?}").contains(TOPIC))
     };
     secured.check_rule("ListConfigResources", &needs, is_hidden).await

@@ -34,25 +34,22 @@ pub(super) fn rules(name: &str) -> Vec<Rule> {
             m!(incremental_alter_configs::IncrementalAlterConfigsRequest { resources: [settings] }),
             [(AlterConfigs, &Pattern::group(OTHER_QUEUE)), (Write, topic)],
         ),
-        extended(
+        latest(
             m!(share_offsets::AlterShareGroupOffsetsRequest { group_id: QUEUE, topics: [reset] }),
             [(Read, group), (Read, topic)],
         ),
-        extended(
+        latest(
             m!(share_offsets::DescribeShareGroupOffsetsRequest { groups: [described] }),
             [(Describe, group), (Describe, topic)],
         ),
-        extended(
+        latest(
             m!(share_offsets::DeleteShareGroupOffsetsRequest { group_id: QUEUE, topics: [deleted] }),
             [(Delete, group), (Read, topic)],
         ),
-        extended(m!(share_group::ShareGroupDescribeRequest { group_ids: [id()] }), [(Describe, group)]),
-        extended(heartbeat, [(Read, group), (Describe, topic)]),
-        extended(m!(share_fetch::ShareFetchRequest { group_id: id(), member_id: id() }), [(Read, group)]),
-        extended(
-            m!(share_fetch::ShareAcknowledgeRequest { group_id: id(), member_id: id() }),
-            [(Read, group)],
-        ),
+        latest(m!(share_group::ShareGroupDescribeRequest { group_ids: [id()] }), [(Describe, group)]),
+        latest(heartbeat, [(Read, group), (Describe, topic)]),
+        latest(m!(share_fetch::ShareFetchRequest { group_id: id(), member_id: id() }), [(Read, group)]),
+        latest(m!(share_fetch::ShareAcknowledgeRequest { group_id: id(), member_id: id() }), [(Read, group)]),
     ]
 }
 
@@ -60,7 +57,7 @@ pub(super) fn fetch_rule(topic_id: uuid::Uuid) -> Rule {
     let topic = m!(share_fetch::ShareTopic { topic_id: topic_id, partitions: [Default::default()] });
     let group_id = QUEUE.to_owned();
     let member_id = "m".to_owned();
-    extended(
+    latest(
         m!(share_fetch::ShareFetchRequest { group_id: group_id, member_id: member_id, topics: [topic] }),
         [(Read, &Pattern::group(QUEUE)), (Read, &Pattern::topic(TOPIC))],
     )

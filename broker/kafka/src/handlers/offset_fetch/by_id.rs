@@ -1,64 +1,25 @@
 //! `OffsetFetch` from version 10 on, which identifies topics by id.
 
-use super::{Call, READY_TIMEOUT_MS, look_up, partition, partition_error, topics_of};
+use super::{Call, look_up, member, partition, partition_error, topics_of};
 use crate::names::TopicKey;
 use cairn_access::Operation;
-use cairn_coordinator::{StableOffsets, groups::MemberRef};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        by_topic_id::{
-            OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse, OffsetFetchResponseGroup,
-            OffsetFetchResponseTopics,
-        },
-    },
-    kafka_message,
+use cairn_coordinator::StableOffsets;
+use cairn_proto::kafka::{
+    ErrorCode,
+    offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponseTopics},
 };
 use cairn_service::{AdmissionError, Context};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-pub(crate) async fn handle(
-    call: &Call,
-    request: OffsetFetchRequest,
-) -> Result<OffsetFetchResponse, AdmissionError> {
-    let weight = |group: &OffsetFetchRequestGroup| {
-        group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum::<usize>().max(1)
-    };
-    let is_too_large = call
-        .shared
-        .broker
-        .admission()
-        .check_subscription_count(request.groups.iter().map(weight).sum())
-        .is_err();
-    let context = call.context_with_timeout(READY_TIMEOUT_MS);
-    let mut seen = BTreeSet::new();
-    let mut groups = Vec::new();
-    for group in request.groups {
-        if is_too_large {
-            groups.push(kafka_message!(OffsetFetchResponseGroup {
-                group_id: group.group_id,
-                error_code: ErrorCode::INVALID_REQUEST
-            }));
-        } else if seen.insert(group.group_id.clone()) {
-            groups.push(fetch_group(call, &context, group, request.require_stable).await?);
-        }
-    }
-    Ok(kafka_message!(OffsetFetchResponse { groups }))
-}
-
-async fn fetch_group(
+pub(super) async fn fetch_group(
     call: &Call,
     context: &Context,
     request: OffsetFetchRequestGroup,
     is_stable: bool,
 ) -> Result<OffsetFetchResponseGroup, AdmissionError> {
-    let OffsetFetchRequestGroup { group_id, member_id, member_epoch: generation, topics, .. } = request;
-    let member = (generation > 0).then(|| MemberRef {
-        member_id: member_id.unwrap_or_default(),
-        instance_id: None,
-        generation,
-    });
+    let member = member(&request);
+    let OffsetFetchRequestGroup { group_id, topics, .. } = request;
     let view = call.view()?;
     let mut requested: BTreeMap<Uuid, (Result<String, ErrorCode>, BTreeSet<i32>)> = BTreeMap::new();
     for topic in topics.iter().flatten() {
@@ -90,7 +51,7 @@ async fn fetch_group(
             other => (&nothing, String::new(), other.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_ID)),
         };
         let partitions = indexes.into_iter().map(|index| partition(offsets, (name.clone(), index), code));
-        kafka_message!(OffsetFetchResponseTopics { topic_id, partitions: partitions.collect() })
+        OffsetFetchResponseTopics { topic_id, partitions: partitions.collect(), ..Default::default() }
     });
-    Ok(kafka_message!(OffsetFetchResponseGroup { group_id, topics: topics.collect(), error_code }))
+    Ok(OffsetFetchResponseGroup { group_id, topics: topics.collect(), error_code })
 }
