@@ -10,7 +10,7 @@ use crate::{
 };
 use cairn_proto::v1::{self, ErrorCode, appends_client::AppendsClient};
 use std::{sync::Arc, time::Duration};
-use tonic::{Code, Request, Status};
+use tonic::Request;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 
@@ -214,7 +214,7 @@ impl Append {
         let timeout = time_left.min(core.options.request_timeout);
         let mut request = Request::new(request.clone());
         request.set_timeout(timeout);
-        let response = async { AppendsClient::new(channel).append(request).await.map_err(explain_status) };
+        let response = async { AppendsClient::new(channel).append(request).await };
         let is_replaced = |table: &Arc<RoutingTable>| {
             leader.is_some() && leader_in(table).is_some_and(|new| Some(new) != leader)
         };
@@ -268,15 +268,6 @@ fn classify(response: Result<v1::AppendResponse, CallError>) -> Result<Vec<v1::S
         (code, None) if is_retryable(code) => Setback::Transient(response.message),
         (code, None) => Setback::Failed(rejection(code, response.message)),
     })
-}
-
-fn explain_status(status: Status) -> Status {
-    if status.code() == Code::Unimplemented {
-        return Status::unimplemented(
-            "this broker's release has no conditional appends: upgrade the cluster",
-        );
-    }
-    status
 }
 
 fn rejection(code: ErrorCode, reason: String) -> ProduceError {

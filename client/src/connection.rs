@@ -327,7 +327,12 @@ pub(crate) fn describe(address: &str, status: &Status) -> String {
         source = error.source();
     }
     if root_cause.is_empty() {
-        root_cause = status.code().description().to_owned();
+        root_cause = match status.code() {
+            // gRPC gives no message for an unknown method.
+            Code::Unimplemented => "the broker's version does not support this request: upgrade the cluster",
+            code => code.description(),
+        }
+        .to_owned();
     }
     format!("{address}: {root_cause}")
 }

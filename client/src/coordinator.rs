@@ -22,7 +22,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 /// How long a request waits before the client first checks whether the coordinator has moved. The interval then doubles.
 const MOVE_CHECK_DELAY: Duration = Duration::from_millis(500);
@@ -261,12 +261,7 @@ async fn find_for_transactional_id(
     channel: BrokerChannel,
     transactional_id: String,
 ) -> Result<Response<FindCoordinatorResponse>, Status> {
-    match transactions_client(channel).find_coordinator(TransactionalIdRequest { transactional_id }).await {
-        Err(status) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
-            "this broker's version does not support transactions: upgrade the cluster",
-        )),
-        result => result,
-    }
+    transactions_client(channel).find_coordinator(TransactionalIdRequest { transactional_id }).await
 }
 
 /// Whether the outcome of a request is unknown.

@@ -235,7 +235,7 @@ impl<'a> TopicReport<'a> {
     }
 }
 
-/// For a broker that predates the `BackupHealth` service.
+/// Starts a report that has only the state of tiered storage.
 impl From<v1::TierReport> for v1::BackupReport {
     fn from(tiering: v1::TierReport) -> Self {
         Self { tiering: Some(tiering), ..Self::default() }

@@ -55,8 +55,6 @@ pub(crate) enum Absence {
     Silent,
     /// The broker runs, and reported an error. The cause is often another broker.
     Failed,
-    /// The broker seems to lack the method.
-    Older,
 }
 
 /// The responses of several brokers.
@@ -157,7 +155,7 @@ impl Caller {
         let mut gathered =
             self.gather(method, brokers.map(|(id, _)| (id, request.clone())).collect()).await?;
         // The work of a fenced broker normally moves to the others. If one of those fails too, it may not have moved.
-        if gathered.missing.iter().any(|missing| missing.cause != Absence::Older) {
+        if !gathered.missing.is_empty() {
             self.add_fenced(&mut gathered.missing)?;
         }
         Ok(gathered)
@@ -193,7 +191,7 @@ impl Caller {
                 // gRPC gives no message for an unknown method.
                 Err(problem) if problem.detail.is_empty() => {
                     let reason = "it gave no reason, and may run an older version".into();
-                    gathered.missing.push(MissingBroker { broker, reason, cause: Absence::Older });
+                    gathered.missing.push(MissingBroker { broker, reason, cause: Absence::Failed });
                 }
                 Err(problem) => {
                     // The hosting broker runs, even if it waits too long for the others.

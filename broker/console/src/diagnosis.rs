@@ -2,10 +2,10 @@
 
 use crate::{
     api::functions::UnexaminedPool,
-    caller::{Absence, Caller, GATHER_TIMEOUT, MissingBroker, off_thread},
+    caller::{Caller, GATHER_TIMEOUT, off_thread},
     methods::{
         GET_BACKUP_CONDITION, GET_DISK_ACTIVITY, GET_HEALTH, GET_PROBES, GET_REPORT, LIST_ACLS,
-        LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS,
+        LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, STATUS,
     },
     problem::{Problem, Result},
 };
@@ -169,29 +169,14 @@ impl Caller {
     async fn broker_report(&self, broker: u32) -> Result<Option<v1::BrokerReport>> {
         let mut gathered =
             self.gather(GET_REPORT, vec![(broker, v1::BrokerReportRequest::default())]).await?;
-        match gathered.responses.pop() {
-            Some((_, report)) => Ok(Some(report)),
-            None => self.older_report(gathered.missing.pop()).await,
-        }
+        Ok(gathered.responses.pop().map(|(_, report)| report))
     }
 
     async fn probe(&self, call: ProbeCall) -> Option<(u32, Vec<v1::PeerProbe>)> {
         tokio::time::sleep(call.delay).await;
         let request = v1::ProbesRequest { broker_ids: call.peers };
         let mut gathered = self.gather(GET_PROBES, vec![(call.broker, request)]).await.ok()?;
-        let probes = match gathered.responses.pop() {
-            Some((_, response)) => response.probes,
-            None => self.older_report(gathered.missing.pop()).await.ok()??.probes,
-        };
-        Some((call.broker, probes))
-    }
-
-    /// If the broker lacks the `PeerProbes` service, returns its report, which probes all other brokers.
-    async fn older_report(&self, missing: Option<MissingBroker>) -> Result<Option<v1::BrokerReport>> {
-        let Some(older) = missing.filter(|missing| missing.cause == Absence::Older) else { return Ok(None) };
-        let mut gathered =
-            self.gather(REPORT, vec![(older.broker, v1::BrokerReportRequest::default())]).await?;
-        Ok(gathered.responses.pop().map(|(_, report)| report))
+        gathered.responses.pop().map(|(_, response)| (call.broker, response.probes))
     }
 
     /// Adds the functions and tables. A failure affects only its pool.

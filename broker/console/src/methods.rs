@@ -89,13 +89,11 @@ methods!({
     LIST_EVENTS "v1.Telemetry/ListEvents" v1::ListEventsRequest => v1::ListEventsResponse;
     GET_LOG_LEVEL "v1.Telemetry/GetLogLevel" v1::GetLogLevelRequest => v1::LogLevelResponse;
     SET_LOG_LEVEL "v1.Telemetry/SetLogLevel" v1::SetLogLevelRequest => v1::LogLevelResponse;
-    REPORT "v1.Diagnostics/Report" v1::BrokerReportRequest => v1::BrokerReport;
     GET_REPORT "v1.PeerProbes/GetReport" v1::BrokerReportRequest => v1::BrokerReport;
     GET_PROBES "v1.PeerProbes/GetProbes" v1::ProbesRequest => v1::ProbesResponse;
     GET_AVAILABILITY "v1.ObservedHealth/GetAvailability" v1::AvailabilityRequest => v1::Availability;
     GET_HEALTH "v1.ObservedHealth/GetHealth" v1::HealthReportRequest => v1::HealthReport;
     GET_DISK_ACTIVITY "v1.Disks/GetDiskActivity" v1::DiskActivityRequest => v1::DiskActivity;
-    GET_TIER_REPORT "v1.Tiering/GetTierReport" v1::TierReportRequest => v1::TierReport;
     GET_BACKUP_CONDITION "v1.BackupHealth/GetBackupCondition" v1::BackupHealthRequest => v1::BackupCondition;
     GET_BACKUP_REPORT "v1.BackupHealth/GetBackupReport" v1::BackupHealthRequest => v1::BackupReport;
     REGISTER_SCHEMA "v2.Schemas/RegisterSchema" v2::RegisterSchemaRequest => v2::RegisterSchemaResponse;

@@ -99,8 +99,7 @@ pub enum AuditError {
 /// Updates the client's routes. Returns the error that must replace a difference, if they may still be outdated.
 async fn sync_routes(client: &Client, topic: &str) -> Option<AuditError> {
     let reason = match Box::pin(client.admin().sync_routes(topic)).await {
-        // With brokers of an earlier release, a user who may not describe the cluster has to trust them.
-        Ok(true) | Err(AdminError::Refused { retryable: false, .. }) => return None,
+        Ok(true) => return None,
         Ok(false) => "no reachable broker has a quorum".to_owned(),
         Err(error) => error.to_string(),
     };

@@ -52,8 +52,8 @@ impl Admin {
         Ok((convert::cluster(status), level))
     }
 
-    /// Returns the cluster's feature level, as one broker knows it. It needs no permission, but a broker of release 0.3.0 or
-    /// earlier reports level 1 to a caller that may not describe the cluster.
+    /// Returns the cluster's feature level, as one broker knows it. It needs no permission, but a broker of release 0.3.0
+    /// reports level 1 to a caller that may not describe the cluster.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -87,10 +87,8 @@ impl Admin {
     pub(super) async fn current_metadata_index(&self) -> Result<Option<u64>, AdminError> {
         let status = self.merged_status().await?;
         let has_leader = match denial(&status) {
-            // A broker of an earlier release hides its index and a quorum loss from this caller.
-            Some(denial) if status.metadata_index == 0 => return Err(denial),
-            // This caller sees a missing leader as a quorum loss.
-            Some(_) => true,
+            // This caller sees a missing leader as a quorum loss. Without an index, the response confirms nothing.
+            Some(_) => status.metadata_index > 0,
             None => status.quorum.as_ref().is_none_or(|quorum| quorum.leader >= 0),
         };
         Ok((has_leader && status.quorum_loss.is_none()).then_some(status.metadata_index))

@@ -2,13 +2,15 @@
 
 use super::{
     AccessChange, Admin, NewTopic, TopicAlteration, alteration_request, call_error, check_code,
-    creation_request, group_settings, security::quota_request,
+    creation_request, security::quota_request,
 };
 use crate::AdminError;
 use cairn_access::{Acl, AclFilter, QuotaEntity, QuotaKey};
-use cairn_proto::v1::{self, configuration_client::ConfigurationClient, proposed_change::Kind};
+use cairn_proto::v1::{
+    self, configuration_client::ConfigurationClient, group_settings_client::GroupSettingsClient,
+    proposed_change::Kind,
+};
 use std::collections::{BTreeMap, BTreeSet};
-use tonic::{Code, Status};
 
 /// A change of a topic, a user, ACLs, quotas or the settings of a group. It has no `Debug` output, because it may hold a password.
 #[derive(Clone, PartialEq)]
@@ -63,7 +65,7 @@ impl Admin {
     /// broker that reaches the quorum responds, and later requests try that broker first.
     ///
     /// # Errors
-    /// A topic appears twice, the changes exceed 1 MiB, the broker predates this call, or see [`AdminError`].
+    /// A topic appears twice, the changes exceed 1 MiB, or see [`AdminError`].
     ///
     /// # Examples
     /// ```no_run
@@ -88,16 +90,8 @@ impl Admin {
     pub async fn validate_changes(&self, changes: &[Change]) -> Result<Validation, AdminError> {
         let changes: Vec<_> = changes.iter().cloned().map(proposed).collect::<Result<_, _>>()?;
         let call = self.request_with_quorum(true, |channel| {
-            let changes = changes.clone();
-            async move {
-                // Older brokers have only the second call.
-                if changes.iter().any(|change| change.group.is_some()) {
-                    return group_settings::validate(channel, changes).await;
-                }
-                let changes = changes.into_iter().filter_map(|change| change.other).collect();
-                let request = v1::ValidateChangesRequest { changes };
-                ConfigurationClient::new(channel).validate_changes(request).await.map_err(explain)
-            }
+            let request = v1::ValidateWithGroupSettingsRequest { changes: changes.clone() };
+            async move { GroupSettingsClient::new(channel).validate_with_group_settings(request).await }
         });
         let reply = call.await?;
         check_code("", reply.error, reply.message)?;
@@ -142,14 +136,11 @@ impl Admin {
     /// Returns the rates of each broker's replication throttles.
     ///
     /// # Errors
-    /// The broker predates this call, or see [`AdminError`].
+    /// See [`AdminError`].
     pub async fn throttle_rates(&self) -> Result<Vec<ThrottleRates>, AdminError> {
         let core = &self.handle.core;
         let call = core.request_any(true, |channel| async move {
-            ConfigurationClient::new(channel)
-                .describe_throttles(v1::DescribeThrottlesRequest {})
-                .await
-                .map_err(explain)
+            ConfigurationClient::new(channel).describe_throttles(v1::DescribeThrottlesRequest {}).await
         });
         let reply = core.stop.run_until_cancelled(Box::pin(call)).await.ok_or(AdminError::Closed)?;
         let reply = reply.map_err(|error| call_error(&error))?;
@@ -160,15 +151,6 @@ impl Admin {
             follower_bytes_per_second: rates.follower_bytes_per_second,
         };
         Ok(reply.brokers.into_iter().map(convert).collect())
-    }
-}
-
-fn explain(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::unimplemented(
-            "this broker's version lacks the Configuration service: upgrade the cluster",
-        ),
-        _ => status,
     }
 }
 

@@ -1,10 +1,9 @@
 //! Lists the settings of all queues and consumer groups.
 
 use super::{Admin, call_error, check_code};
-use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX};
+use crate::{AdminError, config::DECODED_MESSAGE_BYTES_MAX};
 use cairn_proto::v1::{self, group_settings_client::GroupSettingsClient};
 use std::collections::BTreeMap;
-use tonic::{Code, Response, Status};
 
 /// The result of [`Admin::list_group_settings`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +19,7 @@ impl Admin {
     /// Returns the own settings of every queue and consumer group that has any. Such a group need not exist.
     ///
     /// # Errors
-    /// The broker predates this call, or see [`AdminError`].
+    /// See [`AdminError`].
     ///
     /// # Examples
     /// ```no_run
@@ -38,29 +37,12 @@ impl Admin {
         let call = core.request_any(true, |channel| async move {
             let mut client =
                 GroupSettingsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-            client.list_group_settings(v1::ListGroupSettingsRequest {}).await.map_err(explain)
+            client.list_group_settings(v1::ListGroupSettingsRequest {}).await
         });
         let reply = core.stop.run_until_cancelled(Box::pin(call)).await.ok_or(AdminError::Closed)?;
         let reply = reply.map_err(|error| call_error(&error))?;
         check_code("", reply.error, reply.message)?;
         let groups = reply.groups.into_iter().map(|own| (own.group, own.values.into_iter().collect()));
         Ok(GroupSettingsList { groups: groups.collect(), has_hidden_groups: reply.has_hidden_groups })
-    }
-}
-
-pub(super) async fn validate(
-    channel: BrokerChannel,
-    changes: Vec<v1::GroupOrOtherChange>,
-) -> Result<Response<v1::ValidateChangesResponse>, Status> {
-    let request = v1::ValidateWithGroupSettingsRequest { changes };
-    GroupSettingsClient::new(channel).validate_with_group_settings(request).await.map_err(explain)
-}
-
-fn explain(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::unimplemented(
-            "this broker's version lacks the GroupSettings service: upgrade the cluster",
-        ),
-        _ => status,
     }
 }

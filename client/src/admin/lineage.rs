@@ -4,7 +4,6 @@ use super::{Admin, check_code};
 use crate::{AdminError, response::Answer, retry::code_of};
 use cairn_proto::v1::{ErrorCode, LineageRequest, LineageResponse, lineage_client::LineageClient};
 use std::collections::BTreeMap;
-use tonic::{Code, Response};
 
 /// The origin of a restored cluster, and of one of its topics. A restored topic keeps its id, and new records reuse the offsets
 /// that the restore lost. A program that stores offsets outside the cluster must therefore compare them with [`Self::shared_end`].
@@ -65,7 +64,7 @@ impl Admin {
     }
 
     /// Returns the cluster's origin, with the restored ends of `topic` if one is given. Returns `None` if the cluster was not
-    /// restored, or if the broker's version cannot report it.
+    /// restored.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -91,12 +90,7 @@ impl Admin {
     pub async fn lineage(&self, topic: Option<&str>) -> Result<Option<Lineage>, AdminError> {
         let topic = topic.unwrap_or_default();
         let request = |channel| async move {
-            match LineageClient::new(channel).get_lineage(LineageRequest { topic: topic.to_owned() }).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(Response::new(LineageResponse::default()))
-                }
-                result => result,
-            }
+            LineageClient::new(channel).get_lineage(LineageRequest { topic: topic.to_owned() }).await
         };
         let reply = self.request_with_quorum(true, request).await?;
         check_code(topic, reply.error, reply.message)?;

@@ -7,7 +7,6 @@ use cairn_proto::v1::{
     private_texts_client::PrivateTextsClient,
 };
 use std::collections::HashMap;
-use tonic::{Code, Response};
 
 impl Answer for EncryptTextsResponse {
     fn error(&self) -> (ErrorCode, &str) {
@@ -36,15 +35,7 @@ impl Admin {
         let request = texts_request(texts);
         let call = self.request_with_quorum(true, |channel| {
             let request = request.clone();
-            async move {
-                match PrivateTextsClient::new(channel).encrypt_texts(request).await {
-                    // A broker without the service keeps its cluster below level 4.
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Ok(Response::new(EncryptTextsResponse { is_off: true, ..Default::default() }))
-                    }
-                    result => result,
-                }
-            }
+            async move { PrivateTextsClient::new(channel).encrypt_texts(request).await }
         });
         let reply: EncryptTextsResponse = call.await?;
         check_code("", reply.error, reply.message)?;

@@ -7,7 +7,6 @@ use super::{
 use crate::{AdminError, GroupError, connection::queues_client};
 use cairn_proto::v1::{self, queue_starts_client::QueueStartsClient};
 use std::collections::BTreeMap;
-use tonic::{Code, Response};
 
 /// One queue, as returned by [`Admin::list_queues`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,11 +90,7 @@ impl Admin {
     /// See [`GroupError`].
     pub async fn list_queues(&self) -> Result<Vec<QueueSummary>, GroupError> {
         let lists = self.list_at_coordinators(|channel| async move {
-            match queues_client(channel).list_queues(v1::ListQueuesRequest {}).await {
-                // An older broker has no queues.
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Default::default())),
-                response => response,
-            }
+            queues_client(channel).list_queues(v1::ListQueuesRequest {}).await
         });
         let queues = Box::pin(lists).await?.into_iter().flat_map(|list| list.queues);
         let by_name: BTreeMap<_, _> = queues.map(|queue| (queue.group.clone(), summary(queue))).collect();

@@ -199,11 +199,9 @@ impl Admin {
         let reply =
             self.request(true, |mut client| async move { client.drain_broker(request).await }).await?;
         check_code("", reply.error, reply.message)?;
-        // Older brokers list the stuck partitions but do not send a count.
-        let listed = u64::try_from(reply.refused.len()).unwrap_or(u64::MAX);
         Ok(DrainProgress {
             held: reply.moving,
-            stuck: reply.stuck.max(listed),
+            stuck: reply.stuck,
             refused: reply.refused.into_iter().map(outcome).collect(),
         })
     }

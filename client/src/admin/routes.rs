@@ -39,7 +39,7 @@ impl Admin {
     /// requests do not go to a leader that was deposed before this call. Returns false if no reachable broker has a quorum.
     ///
     /// # Errors
-    /// See [`AdminError`]. Brokers of earlier releases reject a caller that may not describe the cluster.
+    /// See [`AdminError`].
     ///
     /// # Examples
     /// ```no_run

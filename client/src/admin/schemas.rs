@@ -11,13 +11,11 @@ pub use types::{
 
 use super::Admin;
 use cairn_proto::{
-    record::subject::context_of,
-    schemas::{LATEST, code, convert},
+    schemas::{LATEST, code},
     v1,
     v2::{self, list_schema_versions_request::Filter},
 };
-use tonic::Code;
-use transport::{Method, either, first_client, may_fall_back, only, second_client};
+use transport::{Method, first_client, method, second_client};
 
 /// The versions in one response of [`SchemaRegistry::all_versions`], unless they are too large together.
 const PAGE_VERSIONS: u32 = 512;
@@ -92,13 +90,7 @@ impl SchemaRegistry {
         &self,
         request: v2::RegisterSchemaRequest,
     ) -> Result<Registration, SchemaError> {
-        let method = either!(
-            register_schema,
-            v2::RegisterSchemaRequest,
-            v1::RegisterSchemaRequest,
-            v2::RegisterSchemaResponse,
-            false
-        );
+        let method: Method<_, v2::RegisterSchemaResponse> = method!(second_client.register_schema);
         let reply = self.call(false, request, method).await?;
         let v2::SchemaVersion { id, version, .. } = reply.version.unwrap_or_default();
         Ok(Registration { id, version, created: reply.created })
@@ -109,13 +101,7 @@ impl SchemaRegistry {
         let subject = subject.into();
         let schema = Some(schema.to_wire());
         let request = v2::FindSchemaRequest { subject, schema, ..Default::default() };
-        let method = either!(
-            find_schema,
-            v2::FindSchemaRequest,
-            v1::FindSchemaRequest,
-            v2::SchemaVersionResponse,
-            false
-        );
+        let method: Method<_, v2::SchemaVersionResponse> = method!(second_client.find_schema);
         match self.call(true, request, method).await {
             Err(error) if error.is_not_found() => Ok(None),
             reply => Ok(reply?.version.map(types::version)),
@@ -146,13 +132,7 @@ impl SchemaRegistry {
         let subject = subject.into();
         let schema = Some(schema.to_wire());
         let request = v2::CheckSchemaRequest { subject, schema, version, ..Default::default() };
-        let method = either!(
-            check_schema,
-            v2::CheckSchemaRequest,
-            v1::CheckSchemaRequest,
-            v1::CheckSchemaResponse,
-            false
-        );
+        let method: Method<_, v1::CheckSchemaResponse> = method!(second_client.check_schema);
         Ok(self.call(true, request, method).await?.conflicts)
     }
 
@@ -170,13 +150,8 @@ impl SchemaRegistry {
             with_dependencies: true,
             ..Default::default()
         };
-        let method: Method<v2::GetSchemaRequest, v2::GetSchemaResponse> = match context_of(subject) {
-            "" => {
-                either!(get_schema, v2::GetSchemaRequest, v1::GetSchemaRequest, v2::GetSchemaResponse, true)
-            }
-            _ => only!(second_client.get_schema),
-        };
-        let reply = self.call(true, request, method).await?;
+        let reply: v2::GetSchemaResponse =
+            self.call(true, request, method!(second_client.get_schema)).await?;
         Ok(types::resolved(v2::GetSchemaResponse { id, ..reply }))
     }
 
@@ -189,7 +164,8 @@ impl SchemaRegistry {
             with_dependencies: true,
             ..Default::default()
         };
-        let reply: v2::GetSchemaResponse = self.call(true, request, only!(second_client.get_schema)).await?;
+        let reply: v2::GetSchemaResponse =
+            self.call(true, request, method!(second_client.get_schema)).await?;
         Ok(types::resolved(reply))
     }
 
@@ -217,13 +193,7 @@ impl SchemaRegistry {
             search_contexts: resolves,
             ..Default::default()
         };
-        let method = either!(
-            get_schema_version,
-            v2::GetSchemaVersionRequest,
-            v1::GetSchemaVersionRequest,
-            v2::SchemaVersionResponse,
-            true
-        );
+        let method: Method<_, v2::SchemaVersionResponse> = method!(second_client.get_schema_version);
         self.call(true, request, method).await
     }
 
@@ -274,13 +244,7 @@ impl SchemaRegistry {
         &self,
         request: v2::ListSchemaVersionsRequest,
     ) -> Result<Vec<SchemaVersion>, SchemaError> {
-        let method = either!(
-            list_schema_versions,
-            v2::ListSchemaVersionsRequest,
-            v1::ListSchemaVersionsRequest,
-            v2::ListSchemaVersionsResponse,
-            false
-        );
+        let method: Method<_, v2::ListSchemaVersionsResponse> = method!(second_client.list_schema_versions);
         Ok(self.call(true, request, method).await?.versions.into_iter().map(types::version).collect())
     }
 
@@ -288,7 +252,7 @@ impl SchemaRegistry {
     pub async fn subjects(&self, include_deleted: bool) -> Result<Vec<SubjectSummary>, SchemaError> {
         let request = v1::ListSubjectsRequest { include_deleted, ..Default::default() };
         let reply: v1::ListSubjectsResponse =
-            self.call(true, request, only!(first_client.list_subjects)).await?;
+            self.call(true, request, method!(first_client.list_subjects)).await?;
         Ok(reply.subjects.into_iter().map(types::summary).collect())
     }
 
@@ -302,20 +266,14 @@ impl SchemaRegistry {
     ) -> Result<Vec<i32>, SchemaError> {
         let request = v1::DeleteSchemaVersionsRequest { subject: subject.into(), version, permanent };
         let reply: v1::DeleteSchemaVersionsResponse =
-            self.call(false, request, only!(first_client.delete_schema_versions)).await?;
+            self.call(false, request, method!(first_client.delete_schema_versions)).await?;
         Ok(reply.versions)
     }
 
     /// Returns the settings of a subject or of a context such as `:.billing:`, or the global ones for `None`.
     pub async fn settings(&self, subject: Option<&str>) -> Result<SchemaSettings, SchemaError> {
         let request = v1::GetSchemaSettingsRequest { subject: subject.map(str::to_owned) };
-        let method = either!(
-            get_schema_settings,
-            v1::GetSchemaSettingsRequest,
-            v1::GetSchemaSettingsRequest,
-            v2::SchemaSettingsResponse,
-            false
-        );
+        let method: Method<_, v2::SchemaSettingsResponse> = method!(second_client.get_schema_settings);
         Ok(types::settings(self.call(true, request, method).await?))
     }
 
@@ -323,7 +281,7 @@ impl SchemaRegistry {
     pub async fn all_settings(&self) -> Result<(Vec<StoredSchemaSettings>, bool), SchemaError> {
         let request = v2::ListSchemaSettingsRequest {};
         let reply: v2::ListSchemaSettingsResponse =
-            self.call(true, request, only!(second_client.list_schema_settings)).await?;
+            self.call(true, request, method!(second_client.list_schema_settings)).await?;
         Ok((reply.scopes.into_iter().map(types::stored_settings).collect(), reply.has_hidden_subjects))
     }
 
@@ -334,13 +292,7 @@ impl SchemaRegistry {
         setting: SchemaSetting,
     ) -> Result<SchemaSettings, SchemaError> {
         let request = setting.into_request(subject);
-        let method = either!(
-            alter_schema_settings,
-            v2::AlterSchemaSettingsRequest,
-            v1::AlterSchemaSettingsRequest,
-            v2::SchemaSettingsResponse,
-            false
-        );
+        let method: Method<_, v2::SchemaSettingsResponse> = method!(second_client.alter_schema_settings);
         Ok(types::settings(self.call(false, request, method).await?))
     }
 }

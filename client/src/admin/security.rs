@@ -3,7 +3,6 @@
 use super::{Admin, check_code, invalid};
 use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
 use cairn_access::{Acl, AclFilter, AclMode, QuotaEntity, QuotaKey, UnknownName};
-use cairn_proto::phrases::UNKNOWN_QUOTA;
 use cairn_proto::{
     access,
     v1::{self, security_client::SecurityClient},
@@ -271,20 +270,11 @@ impl Admin {
         set: &[(QuotaKey, f64)],
         remove: &[QuotaKey],
     ) -> Result<(), AdminError> {
-        let mut request = quota_request(entity, set, remove);
-        let send = |request: v1::AlterQuotasRequest| {
-            self.security_request(false, request, |mut client, request| async move {
-                client.alter_quotas(request).await
-            })
-        };
-        let newest = QuotaKey::ControllerMutationRate;
-        match send(request.clone()).await {
-            // Removing `QuotaKey::ALL` must also work on a broker that predates this quota.
-            Err(error) if remove.contains(&newest) && error.to_string().contains(UNKNOWN_QUOTA) => {}
-            result => return result.map(drop),
-        }
-        request.remove.retain(|name| name != newest.name());
-        send(request).await.map(drop)
+        let request = quota_request(entity, set, remove);
+        let call = self.security_request(false, request, |mut client, request| async move {
+            client.alter_quotas(request).await
+        });
+        call.await.map(drop)
     }
 }
 

@@ -1,10 +1,8 @@
 //! Changes of topic settings and their defaults that report the records which they delete.
 
-use super::{Admin, TopicAlteration, alteration_request, check_code, invalid};
+use super::{Admin, TopicAlteration, alteration_request, check_code};
 use crate::AdminError;
 use cairn_proto::v1::{self, change_settings_request::Change, settings_client::SettingsClient};
-use std::sync::atomic::{AtomicBool, Ordering};
-use tonic::{Code, Response};
 
 /// A change for [`Admin::change_settings`].
 ///
@@ -79,11 +77,10 @@ pub struct RecordDeletion {
 }
 
 impl Admin {
-    /// Changes a topic or the defaults atomically, and returns the topics that lose records. A broker that predates this
-    /// call makes the change without counting or asking for consent, and the result is then empty.
+    /// Changes a topic or the defaults atomically, and returns the topics that lose records.
     ///
     /// # Errors
-    /// The change would delete records without consent, the broker predates dry runs, or see [`AdminError`].
+    /// The change would delete records without consent, or see [`AdminError`].
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<RecordDeletion>, AdminError> {
         let SettingsChange { target, dry_run, allow_data_loss } = change;
         let (topic, change) = match &target {
@@ -91,44 +88,16 @@ impl Admin {
             Target::Defaults(defaults) => ("", Change::Defaults(defaults.clone())),
         };
         let request = v1::ChangeSettingsRequest { change: Some(change), dry_run, allow_data_loss };
-        let is_unsupported = &AtomicBool::new(false);
         let call = self.request_with_quorum(dry_run, |channel| {
             let request = request.clone();
-            async move {
-                match SettingsClient::new(channel).change_settings(request).await {
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        is_unsupported.store(true, Ordering::Relaxed);
-                        Ok(Response::new(v1::ChangeSettingsResponse::default()))
-                    }
-                    result => result,
-                }
-            }
+            async move { SettingsClient::new(channel).change_settings(request).await }
         });
         let reply = call.await?;
-        if is_unsupported.load(Ordering::Relaxed) {
-            if dry_run {
-                return Err(invalid(
-                    "this broker's version has no dry run for settings: upgrade the cluster".into(),
-                ));
-            }
-            return Box::pin(self.change_uncounted(target)).await.map(|()| Vec::new());
-        }
         check_code(topic, reply.error, reply.message)?;
         if !dry_run && !topic.is_empty() {
             self.refresh_route(topic, reply.metadata_index).await;
         }
         Ok(reply.deletions.into_iter().map(convert).collect())
-    }
-
-    async fn change_uncounted(&self, target: Target) -> Result<(), AdminError> {
-        match target {
-            Target::Topic(alteration) => self.alter_topic(alteration).await,
-            Target::Defaults(v1::AlterTopicDefaultsRequest { set, reset }) => {
-                let set: Vec<_> = set.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-                let reset: Vec<_> = reset.iter().map(String::as_str).collect();
-                self.alter_topic_defaults(&set, &reset).await
-            }
-        }
     }
 }
 

@@ -4,13 +4,10 @@ use super::{Admin, call_error};
 use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX};
 use cairn_proto::{
     tiering::TierStatus,
-    v1::{
-        BackupHealthRequest, BackupReport, TierReportRequest, backup_health_client::BackupHealthClient,
-        tiering_client::TieringClient,
-    },
+    v1::{BackupHealthRequest, BackupReport, backup_health_client::BackupHealthClient},
 };
 use futures_util::future::join_all;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 impl Admin {
     /// Returns the condition of the object store, and the offsets that a restore would lose now. The status lists the brokers
@@ -49,13 +46,6 @@ impl Admin {
 }
 
 async fn backup_report(channel: BrokerChannel) -> Result<Response<BackupReport>, Status> {
-    let mut client =
-        BackupHealthClient::new(channel.clone()).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-    match client.get_backup_report(BackupHealthRequest {}).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let mut client = TieringClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-            Ok(client.get_tier_report(TierReportRequest {}).await?.map(BackupReport::from))
-        }
-        result => result,
-    }
+    let mut client = BackupHealthClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
+    client.get_backup_report(BackupHealthRequest {}).await
 }

@@ -14,7 +14,7 @@ use cairn_proto::v1::{
 };
 use futures_util::future::try_join_all;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 /// The state of a transactional id, as its coordinator reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,20 +167,14 @@ impl Admin {
         coordinator.call(deadline, |channel| request(transactions_client(channel))).await
     }
 
-    /// Sends a request to all running brokers concurrently. A broker without the service has no transactions to report.
-    async fn call_brokers<T: Answer + Default, F>(
+    /// Sends a request to all running brokers concurrently.
+    async fn call_brokers<T: Answer, F>(
         &self,
         request: fn(TransactionsClient<BrokerChannel>) -> F,
     ) -> Result<Vec<T>, AdminError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let or_empty = move |client| async move {
-            match request(client).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(T::default())),
-                result => result,
-            }
-        };
         let brokers = self.merged_status().await?.brokers;
         let mut calls = Vec::new();
         for broker in brokers.iter().filter(|broker| !broker.fenced) {
@@ -188,7 +182,7 @@ impl Admin {
                 let subject = format!("broker {} may have transactions", broker.broker_id);
                 return Err(AdminError::Unreachable(no_grpc_message(&subject)));
             }
-            calls.push(self.call(Subject::Broker(broker.broker_id), &broker.grpc_address, or_empty));
+            calls.push(self.call(Subject::Broker(broker.broker_id), &broker.grpc_address, request));
         }
         try_join_all(calls).await.map_err(admin_error)
     }

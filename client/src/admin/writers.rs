@@ -5,7 +5,6 @@ use crate::{AdminError, response::Answer, retry::code_of};
 use cairn_proto::v1::{
     CompareWritersRequest, CompareWritersResponse, ErrorCode, writers_client::WritersClient,
 };
-use tonic::{Code, Response};
 
 impl Answer for CompareWritersResponse {
     fn error(&self) -> (ErrorCode, &str) {
@@ -15,7 +14,6 @@ impl Answer for CompareWritersResponse {
 
 impl Admin {
     /// Returns those of the topics `reads` and `writes` on which the caller has that permission, and a writer of `topic` may lack it.
-    /// A broker that predates the call reports none.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -30,14 +28,7 @@ impl Admin {
             CompareWritersRequest { topic: topic.to_owned(), reads: reads.to_vec(), writes: writes.to_vec() };
         let call = self.request_with_quorum(true, |channel| {
             let request = request.clone();
-            async move {
-                match WritersClient::new(channel).compare_writers(request).await {
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Ok(Response::new(CompareWritersResponse::default()))
-                    }
-                    result => result,
-                }
-            }
+            async move { WritersClient::new(channel).compare_writers(request).await }
         });
         let reply: CompareWritersResponse = call.await?;
         check_code("", reply.error, reply.message)?;

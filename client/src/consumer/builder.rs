@@ -7,10 +7,9 @@ use super::{
     state::AssignedPartition,
 };
 use crate::{
-    AdminError, ConsumeError, Isolation, OutOfRange, StartAt,
+    ConsumeError, Isolation, OutOfRange, StartAt,
     admin::Admin,
     client_core::{Core, Handle},
-    clock,
     config::FETCH_BUFFER_BYTES_DEFAULT,
 };
 use std::{
@@ -184,14 +183,9 @@ impl ConsumerBuilder {
         let admin = Admin::new(Arc::clone(&self.client));
         let timeout = self.client.core.options.request_timeout;
         let interval = QUORUM_CHECK_INTERVAL.min(timeout / 4);
-        let presumed_at = clock::after(timeout / 2);
         loop {
             tokio::time::sleep(interval).await;
-            let has_quorum = match admin.sync_routes(topic).await {
-                // An earlier release hides the quorum from some users, who can only wait for longer than a failover takes.
-                Err(AdminError::Refused { .. }) => clock::now() < presumed_at,
-                result => result.unwrap_or(true),
-            };
+            let has_quorum = admin.sync_routes(topic).await.unwrap_or(true);
             if !has_quorum && let Some(starts) = unproved_start(&admin, topic, partitions, offset).await {
                 return starts;
             }

@@ -10,7 +10,6 @@ use cairn_proto::v1::{
     self, ChangeLinkRequest, CreateLinkedTopicRequest, ListLinkedTopicsRequest, links_client::LinksClient,
 };
 use std::{sync::Arc, time::Duration};
-use tonic::{Code, Response, Status};
 
 /// How long a promotion waits for the leaders to apply it.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +46,7 @@ impl Link {
         let request = CreateLinkedTopicRequest { link: self.name.clone(), topic: Some(topic) };
         let send = |channel| {
             let request = request.clone();
-            async move { LinksClient::new(channel).create_linked_topic(request).await.map_err(explain_status) }
+            async move { LinksClient::new(channel).create_linked_topic(request).await }
         };
         let reply = admin.request_with_quorum(false, send).await?;
         check_code(&name, reply.error, reply.message)?;
@@ -105,12 +104,7 @@ impl Link {
             let request = request.clone();
             async move {
                 let mut client = LinksClient::new(channel);
-                let response = if promotes {
-                    client.promote_topic(request).await
-                } else {
-                    client.link_topic(request).await
-                };
-                response.map_err(explain_status)
+                if promotes { client.promote_topic(request).await } else { client.link_topic(request).await }
             }
         };
         // A hedged copy of the request could arrive after a later change, and undo it.
@@ -127,7 +121,7 @@ impl Link {
 
 impl Admin {
     /// Lists the linked and the promoted topics of all links, sorted by name. The list comes from any broker, and may lack a
-    /// change of the last moments. It is empty if the broker's release has no links.
+    /// change of the last moments.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -137,14 +131,7 @@ impl Admin {
             let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
             let send = |channel| {
                 let request = ListLinkedTopicsRequest { after: after.clone() };
-                async move {
-                    match LinksClient::new(channel).list_linked_topics(request).await {
-                        Err(status) if status.code() == Code::Unimplemented => {
-                            Ok(Response::new(v1::ListLinkedTopicsResponse::default()))
-                        }
-                        result => result,
-                    }
-                }
+                async move { LinksClient::new(channel).list_linked_topics(request).await }
             };
             let page = self.request_with_quorum(true, send).await?;
             check_code("", page.error, page.message)?;
@@ -167,11 +154,4 @@ fn linked_topic(topic: v1::LinkedTopic) -> LinkedTopic {
         is_promoted: topic.is_promoted,
         leader_epoch: topic.leader_epoch,
     }
-}
-
-fn explain_status(status: Status) -> Status {
-    if status.code() == Code::Unimplemented {
-        return Status::unimplemented("this broker's release has no links: upgrade the cluster");
-    }
-    status
 }

@@ -2,7 +2,9 @@
 //! rejection.
 
 use crate::fake::{FakeBroker, unique_address};
-use cairn_client::{AdminError, Client, ConnectError, NewTopic, OffsetAt, Record, TopicAlteration};
+use cairn_client::{
+    AdminError, Client, ConnectError, NewTopic, OffsetAt, Record, SettingsChange, TopicAlteration,
+};
 use cairn_proto::v1::{BrokerStatus, StatusResponse};
 use std::time::Duration;
 
@@ -169,4 +171,19 @@ async fn change_without_response_has_unknown_outcome() {
     );
     client.close().await;
     assert_eq!(client.admin().list_topics().await.unwrap_err(), AdminError::Closed);
+}
+
+/// The fake broker lacks these services, like a broker of an older release.
+#[tokio::test]
+async fn call_that_the_broker_lacks_asks_for_an_upgrade() {
+    let broker = FakeBroker::start(&[("t", 1)]);
+    let admin = Client::connect(broker.address()).await.unwrap().admin();
+    for error in [
+        admin.compare_writers("t", &[], &[]).await.unwrap_err(),
+        admin.encrypt_texts(vec![("t".into(), "text".into())]).await.unwrap_err(),
+        admin.change_settings(SettingsChange::defaults(&[("retention.ms", "1")], &[])).await.unwrap_err(),
+        admin.lineage(None).await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("upgrade the cluster") && !error.retryable(), "{error}");
+    }
 }

@@ -253,13 +253,10 @@ async fn coordinator_without_address_is_looked_up_again() {
     next(&mut member).await;
 }
 
-/// The fake broker has no `Transactions` service, like a broker from before transactions.
 #[tokio::test]
-async fn broker_without_transactions_serves_offsets_and_rejects_a_transactional_producer() {
+async fn rewind_without_a_commit_returns_to_the_start() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
-    let error = client.producer().transactional("id").build().await.unwrap_err();
-    assert!(error.to_string().contains("does not support transactions") && !error.retryable(), "{error}");
     broker.assign(&[("t", &[0])]);
     send(&client, "t", 0).await;
     let mut member = client.consumer().group("g").topics(["t"]).manual_commit().build().await.unwrap();

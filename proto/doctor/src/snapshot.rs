@@ -113,13 +113,13 @@ pub struct Observation {
     /// The state of the restore that it waits for, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_restore: Option<String>,
-    /// `None` from a broker that is waiting or predates the `Diagnostics` service.
+    /// `None` from a broker that is waiting, or if the request failed.
     pub report: Option<BrokerReport>,
-    /// `None` from a broker that is waiting or predates the `ObservedHealth` service.
+    /// `None` from a broker that is waiting, or if the request failed.
     pub health: Option<HealthReport>,
-    /// `None` from a broker that is waiting or predates the `BackupHealth` service.
+    /// `None` from a broker that is waiting, or if the request failed.
     pub backup: Option<BackupCondition>,
-    /// `None` from a broker that is waiting or predates the `Disks` service.
+    /// `None` from a broker that is waiting, or if the request failed.
     pub disk_activity: Option<DiskActivity>,
     /// `None` if the clock could not be read.
     pub clock: Option<ClockOffset>,

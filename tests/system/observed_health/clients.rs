@@ -5,8 +5,8 @@ use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_client::{Channel, Client, NewTopic, OffsetReset, Record, Security, Tls};
 use cairn_proto::v1::{
-    AvailabilityRequest, HealthReportRequest, TierReportRequest,
-    observed_health_client::ObservedHealthClient, tiering_client::TieringClient,
+    AvailabilityRequest, BackupHealthRequest, HealthReportRequest, backup_health_client::BackupHealthClient,
+    observed_health_client::ObservedHealthClient,
 };
 use cairn_tests::{
     doctor::{Doctor, SteadyLoad},
@@ -150,8 +150,9 @@ async fn check_permissions(channel_of: impl Fn(&str) -> Result<Channel>) -> Resu
         seen.contains("keyed") && !seen.contains("producer_byte_rate") && !seen.contains(MISPLACED_PASSWORD),
         "{seen}"
     );
+    let mut backups = BackupHealthClient::new(channel_of("audit")?);
     let report =
-        TieringClient::new(channel_of("audit")?).get_tier_report(TierReportRequest {}).await?.into_inner();
+        backups.get_backup_report(BackupHealthRequest {}).await?.into_inner().tiering.unwrap_or_default();
     ensure!(report.topics.is_empty() && report.hidden_topics == 2, "{report:?}");
     Ok(())
 }

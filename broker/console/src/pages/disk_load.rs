@@ -13,7 +13,7 @@ use cairn_proto::v1::{ClientActivity, DirectoryActivity, DiskActivity, DiskActiv
 use cairn_values::format::bytes;
 use maud::{Html, html};
 
-/// Returns `None` if the broker does not respond, or runs an older version.
+/// Returns `None` if the broker does not respond.
 pub(super) async fn fetch(caller: &Caller, broker: u32) -> Result<Option<DiskActivity>> {
     let mut gathered = caller.gather(GET_DISK_ACTIVITY, vec![(broker, DiskActivityRequest {})]).await?;
     Ok(gathered.responses.pop().map(|(_, activity)| activity))

@@ -91,7 +91,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
             &format!("The coordinator of {name} is not available, so its lag and members are unknown"),
         )
     })?;
-    // A coordinator of an earlier release keeps no history.
+    // The page is useful without the history.
     let mut history = get_group_history(caller.clone(), Path(name.clone())).await.unwrap_or_default();
     let reset = match caller.may(Need::group(Operation::Read, name)) {
         true => reset_section(&caller, &query, &offsets).await,

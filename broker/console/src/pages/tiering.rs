@@ -11,19 +11,19 @@ use super::{
     },
 };
 use crate::{
-    caller::{Absence, Caller, Gathered, off_thread},
-    methods::{GET_BACKUP_REPORT, GET_TIER_REPORT},
+    caller::{Caller, Gathered, off_thread},
+    methods::GET_BACKUP_REPORT,
     problem::Result,
 };
 use cairn_proto::{
     tiering::{TierBroker, TierStatus, TierTopic},
-    v1::{BackupHealthRequest, BackupReport, PendingAdoption, StoreCondition, TierReportRequest},
+    v1::{BackupHealthRequest, PendingAdoption, StoreCondition},
 };
 use cairn_values::format::{bytes, duration};
 use maud::{Html, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let Gathered { responses, missing } = reports(&caller).await?;
+    let Gathered { responses, missing } = caller.call_all(GET_BACKUP_REPORT, BackupHealthRequest {}).await?;
     let status = off_thread(move || TierStatus::merge(responses, Default::default())).await?;
     let summary = summary(&status);
     let page = listing.query.page(status.topics, |topic| topic.name.clone())?.missing(missing);
@@ -37,17 +37,6 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
         (listing.card("topics", "There is no topic that you may see.", &page, &columns, topic_row))
     };
     Ok(View::new("Tiered storage", body))
-}
-
-/// Releases up to level 3 have only the smaller report.
-async fn reports(caller: &Caller) -> Result<Gathered<BackupReport>> {
-    let mut gathered = caller.call_all(GET_BACKUP_REPORT, BackupHealthRequest {}).await?;
-    let older = gathered.missing.extract_if(.., |missing| missing.cause == Absence::Older);
-    let requests = older.map(|missing| (missing.broker, TierReportRequest {})).collect();
-    let Gathered { responses, missing } = caller.gather(GET_TIER_REPORT, requests).await?;
-    gathered.responses.extend(responses.into_iter().map(|(broker, report)| (broker, report.into())));
-    gathered.missing.extend(missing);
-    Ok(gathered)
 }
 
 fn summary(status: &TierStatus) -> Html {

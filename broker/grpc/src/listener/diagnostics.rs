@@ -33,7 +33,7 @@ const NEIGHBORS: usize = 2;
 /// The number of corrupt ranges that a report describes.
 const CORRUPT_EXAMPLES_MAX: usize = 3;
 
-/// The state of each service.
+/// The state of the `PeerProbes` service.
 pub(super) struct DiagnosticsService {
     services: Services,
     monitor: Monitor,
@@ -41,10 +41,8 @@ pub(super) struct DiagnosticsService {
 }
 
 /// Creates the `Diagnostics` service.
-pub(super) fn server(services: &Services, monitor: Monitor) -> DiagnosticsServer<DiagnosticsService> {
-    let reports = Semaphore::new(CONCURRENT_REPORTS_MAX);
-    DiagnosticsServer::new(DiagnosticsService { services: services.clone(), monitor, reports })
-        .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
+pub(super) fn server(services: &Services) -> DiagnosticsServer<Services> {
+    DiagnosticsServer::new(services.clone()).max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
 }
 
 /// Creates the `PeerProbes` service.
@@ -62,27 +60,21 @@ grpc_service! {
 }
 
 grpc_service! {
-    impl Diagnostics for DiagnosticsService {
-        fn report(v1::BrokerReportRequest) -> v1::BrokerReport;
+    impl Diagnostics for Services {
         fn read_clock(v1::ReadClockRequest) -> v1::ReadClockResponse;
     }
 }
 
+impl Services {
+    async fn read_clock(
+        &self,
+        _request: Request<v1::ReadClockRequest>,
+    ) -> Result<Response<v1::ReadClockResponse>, Status> {
+        Ok(Response::new(v1::ReadClockResponse { wall_ms: self.broker.clock().machine_ms() }))
+    }
+}
+
 impl DiagnosticsService {
-    async fn report(
-        &self,
-        request: Request<v1::BrokerReportRequest>,
-    ) -> Result<Response<v1::BrokerReport>, Status> {
-        self.build_report(request, usize::MAX).await
-    }
-
-    async fn get_report(
-        &self,
-        request: Request<v1::BrokerReportRequest>,
-    ) -> Result<Response<v1::BrokerReport>, Status> {
-        self.build_report(request, NEIGHBORS).await
-    }
-
     async fn get_probes(
         &self,
         request: Request<v1::ProbesRequest>,
@@ -95,18 +87,17 @@ impl DiagnosticsService {
         Ok(Response::new(v1::ProbesResponse { probes: self.probe(peers).await }))
     }
 
-    /// Builds a report that probes the brokers within `distance`.
-    async fn build_report(
+    /// Builds a report that probes this broker's neighbors.
+    async fn get_report(
         &self,
         request: Request<v1::BrokerReportRequest>,
-        distance: usize,
     ) -> Result<Response<v1::BrokerReport>, Status> {
         let broker = &self.services.broker;
         let context = self.services.call_context(&request);
         let image = self.monitor.image(&context).map_err(|rejection| rejection_status(&rejection))?;
         // The semaphore is never closed.
         let _permit = self.reports.acquire().await;
-        let peers = self.peers(&image, distance);
+        let peers = self.peers(&image, NEIGHBORS);
         let (probes, report) = tokio::join!(self.probe(peers), self.monitor.report(image.clone()));
         let metrics = match request.get_ref().include_metrics && report.disk.is_some() {
             true => broker.reports().scrape().await.unwrap_or_default(),
@@ -129,15 +120,6 @@ impl DiagnosticsService {
         Ok(Response::new(v1::BrokerReport { probes, metrics, open_listeners, certificates, ..converted }))
     }
 
-    async fn read_clock(
-        &self,
-        _request: Request<v1::ReadClockRequest>,
-    ) -> Result<Response<v1::ReadClockResponse>, Status> {
-        Ok(Response::new(v1::ReadClockResponse { wall_ms: self.services.broker.clock().machine_ms() }))
-    }
-}
-
-impl DiagnosticsService {
     fn peers(&self, image: &ClusterState, distance: usize) -> Vec<PeerAddress> {
         let ids = neighbors(image.brokers.keys().copied().collect(), self.services.broker.id(), distance);
         ids.into_iter().filter_map(|id| PeerAddress::of(image, id)).collect()

@@ -119,7 +119,6 @@ impl ClientServices {
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
         let records = RecordsService::new(services.clone(), batches_max);
         let queues = queues::QueuesService::new(services.clone());
-        let (tiering, backup_health) = tiering::servers(&services);
         let routes = Routes::new(LogService::new(services.clone(), batches_max))
             .add_service(records.appends())
             .add_service(records)
@@ -158,8 +157,7 @@ impl ClientServices {
             .add_service(schemas::server(&services))
             .add_service(schemas::second_server(&services))
             .add_service(group_settings::server(&services))
-            .add_service(tiering)
-            .add_service(backup_health)
+            .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
             .add_service(lineage::server(&services))
             .add_service(links::server(&services))
@@ -169,7 +167,7 @@ impl ClientServices {
             .add_service(disks::server(&services, monitor.clone()))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::probes_server(&services, monitor.clone()))
-            .add_service(diagnostics::server(&services, monitor.clone()));
+            .add_service(diagnostics::server(&services));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
     }
 }
@@ -244,7 +242,6 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
         cairn_proto::v1::disks_server::SERVICE_NAME,
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
-        cairn_proto::v1::tiering_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
         cairn_proto::v1::backup_health_server::SERVICE_NAME,
         cairn_proto::v1::lineage_server::SERVICE_NAME,

@@ -1,12 +1,10 @@
-//! The `Tiering` and `BackupHealth` services: report this broker's use of the remote store.
+//! The `BackupHealth` service: reports this broker's use of the remote store.
 
 use super::{SMALL_REQUEST_BYTES_MAX, Services, call::rejection_status, service_macro::grpc_service};
 use cairn_proto::v1::{
     self,
     backup_health_server::{BackupHealth, BackupHealthServer},
-    tiering_server::{Tiering, TieringServer},
 };
-use cairn_service::Context;
 use std::sync::Arc;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 use tonic::{Request, Response, Status};
@@ -14,29 +12,17 @@ use tonic::{Request, Response, Status};
 /// A report visits every partition on a blocking thread, so further requests wait.
 const CONCURRENT_REPORTS_MAX: usize = 2;
 
-/// The state of both services.
-#[derive(Clone)]
+/// The state of the service.
 pub(super) struct TieringService {
     services: Services,
     reports: Arc<Semaphore>,
 }
 
-/// Creates the services.
-pub(super) fn servers(
-    services: &Services,
-) -> (TieringServer<TieringService>, BackupHealthServer<TieringService>) {
+/// Creates the service.
+pub(super) fn server(services: &Services) -> BackupHealthServer<TieringService> {
     let reports = Arc::new(Semaphore::new(CONCURRENT_REPORTS_MAX));
-    let service = TieringService { services: services.clone(), reports };
-    (
-        TieringServer::new(service.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-        BackupHealthServer::new(service).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-    )
-}
-
-grpc_service! {
-    impl Tiering for TieringService {
-        fn get_tier_report(v1::TierReportRequest) -> v1::TierReport;
-    }
+    BackupHealthServer::new(TieringService { services: services.clone(), reports })
+        .max_decoding_message_size(SMALL_REQUEST_BYTES_MAX)
 }
 
 grpc_service! {
@@ -47,21 +33,6 @@ grpc_service! {
 }
 
 impl TieringService {
-    async fn get_tier_report(
-        &self,
-        request: Request<v1::TierReportRequest>,
-    ) -> Result<Response<v1::TierReport>, Status> {
-        let report = self.report(self.services.call_context(&request)).await?;
-        Ok(Response::new(report.tiering.unwrap_or_default()))
-    }
-
-    async fn get_backup_report(
-        &self,
-        request: Request<v1::BackupHealthRequest>,
-    ) -> Result<Response<v1::BackupReport>, Status> {
-        self.report(self.services.call_context(&request)).await.map(Response::new)
-    }
-
     async fn get_backup_condition(
         &self,
         request: Request<v1::BackupHealthRequest>,
@@ -71,12 +42,16 @@ impl TieringService {
         condition.map(Response::new).map_err(|rejection| rejection_status(&rejection))
     }
 
-    async fn report(&self, context: Context) -> Result<v1::BackupReport, Status> {
+    async fn get_backup_report(
+        &self,
+        request: Request<v1::BackupHealthRequest>,
+    ) -> Result<Response<v1::BackupReport>, Status> {
+        let context = self.services.call_context(&request);
         let broker = self.services.broker.clone();
         let permit = Arc::clone(&self.reports).acquire_owned().await;
         // The thread keeps the permit, because it continues if the caller cancels.
         let report = spawn_blocking(move || (broker.reports().backup_report(&context), permit)).await;
         let (report, _permit) = report.map_err(|error| Status::internal(error.to_string()))?;
-        report.map_err(|rejection| rejection_status(&rejection))
+        report.map(Response::new).map_err(|rejection| rejection_status(&rejection))
     }
 }

@@ -110,14 +110,7 @@ impl Handover<'_> {
         if moving.is_empty() && !self.scope.is_all {
             return Ok(());
         }
-        let wanted = match Box::pin(old.client.admin().list_group_settings()).await.on(old.side) {
-            // The source may predate the call.
-            Err(error) if !error.is_transient() => {
-                plan.leave(SETTINGS_LABEL, error.to_string());
-                return Ok(());
-            }
-            listed => listed?,
-        };
+        let wanted = Box::pin(old.client.admin().list_group_settings()).await.on(old.side)?;
         if wanted.has_hidden_groups && (self.scope.is_all || hides_settings(old, &moving).await?) {
             let reason =
                 format!("allow describe-configs for the moving groups and queues on the {}", old.side);

@@ -230,14 +230,10 @@ impl Source for CairnSource {
     fn check_acl_change<'a>(&'a self, acl: &'a Acl) -> Reply<'a, ()> {
         Box::pin(async move {
             let changes = [Change::CreateAcls(vec![acl.clone()])];
-            match Box::pin(self.client.admin().validate_changes(&changes)).await.on(self.side) {
-                Ok(validation) => match validation.rejected.into_values().next() {
-                    Some(reason) => Err(LinkError::rejected(self.side, reason)),
-                    None => Ok(()),
-                },
-                // The source may predate the call.
-                Err(error) if !error.is_transient() => Ok(()),
-                Err(error) => Err(error),
+            let validation = Box::pin(self.client.admin().validate_changes(&changes)).await.on(self.side)?;
+            match validation.rejected.into_values().next() {
+                Some(reason) => Err(LinkError::rejected(self.side, reason)),
+                None => Ok(()),
             }
         })
     }

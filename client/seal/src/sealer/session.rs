@@ -119,10 +119,9 @@ impl Sealer {
 }
 
 /// Fails if the brokers may be out of date. A deposed leader looks like a truncation, and an old topic id like a recreated topic.
-/// With brokers of an earlier release, a user who may not describe the cluster has to trust them.
 pub(super) async fn require_current_routes(client: &Client, topic: &str) -> Result<(), Interruption> {
     match Box::pin(client.admin().sync_routes(topic)).await {
-        Ok(true) | Err(AdminError::Refused { retryable: false, .. }) => Ok(()),
+        Ok(true) => Ok(()),
         Ok(false) => Err(Interruption::retry("the brokers have no quorum: run `cairn cluster status`")),
         Err(error) => Err(error.into()),
     }

@@ -2,17 +2,16 @@
 
 use super::{
     SchemaError, SchemaRegistry,
-    transport::{Method, either, first_client, may_fall_back, only, second_client},
+    transport::{Method, first_client, method, second_client},
 };
-use cairn_proto::{schemas::convert, v1, v2};
-use tonic::Code;
+use cairn_proto::{v1, v2};
 
 impl SchemaRegistry {
     /// Lists what `_schemas` has and the registry cannot serve, one sentence each. It works before and after an adoption.
     pub async fn losses(&self) -> Result<Vec<String>, SchemaError> {
         let request = v2::InspectSchemasRequest {};
         let reply: v2::InspectSchemasResponse =
-            self.call(true, request, only!(second_client.inspect_schemas)).await?;
+            self.call(true, request, method!(second_client.inspect_schemas)).await?;
         Ok(reply.losses)
     }
 
@@ -29,13 +28,7 @@ impl SchemaRegistry {
     }
 
     async fn send_adoption(&self, accept_data_loss: bool) -> Result<bool, SchemaError> {
-        let method = either!(
-            adopt_schemas,
-            v2::AdoptSchemasRequest,
-            v1::AdoptSchemasRequest,
-            v1::AdoptSchemasResponse,
-            true
-        );
+        let method: Method<_, v1::AdoptSchemasResponse> = method!(second_client.adopt_schemas);
         Ok(self.call(false, v2::AdoptSchemasRequest { accept_data_loss }, method).await?.adopted)
     }
 
@@ -44,7 +37,7 @@ impl SchemaRegistry {
     pub async fn repair(&self, accept_data_loss: bool) -> Result<Option<u64>, SchemaError> {
         let request = v1::RepairSchemasRequest { accept_data_loss };
         let reply: v1::RepairSchemasResponse =
-            self.call(false, request, only!(first_client.repair_schemas)).await?;
+            self.call(false, request, method!(first_client.repair_schemas)).await?;
         Ok(reply.lost_offsets)
     }
 }

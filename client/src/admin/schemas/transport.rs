@@ -1,15 +1,14 @@
-//! Sends the registry's calls. Most have two versions, and brokers of release 0.1.1 serve only the first.
+//! Sends the registry's calls. Those that `cairn.v2.Schemas` lacks go to `cairn.v1.Schemas`.
 
 use super::{SchemaRegistry, types::SchemaError};
 use crate::{AdminError, BrokerChannel, admin::call_error, response::Answer};
 use cairn_proto::{
-    schemas::{SchemaResponse, code},
+    schemas::SchemaResponse,
     v1::{self, ErrorCode},
     v2,
 };
 use std::{pin::Pin, sync::OnceLock};
-use tonic::{Code, Response, Status};
-use tonic_prost::prost::Message;
+use tonic::{Response, Status};
 
 /// A response can hold every version of a subject.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -17,34 +16,14 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 type Call<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 pub(super) type Method<R, T> = fn(BrokerChannel, R) -> Call<T>;
 
-/// A method that only one version of the service has.
-macro_rules! only {
+/// Builds a [`Method`] from a function that creates the client, and the name of its call.
+macro_rules! method {
     ($client:ident.$method:ident) => {
         |channel, request| Box::pin(async move { $client(channel).$method(request).await })
     };
 }
 
-/// A method of both versions, with its request, the first version's request, and its response.
-macro_rules! either {
-    ($method:ident, $request:ty, $old:ty, $response:ty, $may_lose:literal) => {{
-        let method: Method<$request, $response> = |channel, request| {
-            Box::pin(async move {
-                let old: $old = convert(&request);
-                let has_fallback = may_fall_back(&request, &old, $may_lose);
-                match second_client(channel.clone()).$method(request).await {
-                    Err(status) if has_fallback && status.code() == Code::Unimplemented => {
-                        let result = first_client(channel).$method(old).await;
-                        result.map(|response| response.map(|reply| convert::<$response>(&reply)))
-                    }
-                    result => result,
-                }
-            })
-        };
-        method
-    }};
-}
-
-pub(super) use {either, only};
+pub(super) use method;
 
 pub(super) fn first_client(channel: BrokerChannel) -> v1::schemas_client::SchemasClient<BrokerChannel> {
     v1::schemas_client::SchemasClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
@@ -52,11 +31,6 @@ pub(super) fn first_client(channel: BrokerChannel) -> v1::schemas_client::Schema
 
 pub(super) fn second_client(channel: BrokerChannel) -> v2::schemas_client::SchemasClient<BrokerChannel> {
     v2::schemas_client::SchemasClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-}
-
-/// Whether a broker that lacks the second version may get `old` instead. `may_lose` says that the further fields are only hints.
-pub(super) fn may_fall_back(request: &impl Message, old: &impl Message, may_lose: bool) -> bool {
-    may_lose || old.encoded_len() == request.encoded_len()
 }
 
 struct Reply<T> {
@@ -83,20 +57,9 @@ impl SchemaRegistry {
         let call = core.request_any(is_read, |channel| {
             let response = method(channel, request.clone());
             async move {
-                let reply = match response.await {
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        let message = "the broker's version has no schema registry, or lacks this feature of it: upgrade it";
-                        Reply {
-                            result: Err(v1::SchemaError::new(code::NOT_PERMITTED, message)),
-                            tries_next: true,
-                        }
-                    }
-                    response => {
-                        let result = response?.into_inner().into_result();
-                        let tries_next = is_read && result.as_ref().is_err_and(v1::SchemaError::is_retriable);
-                        Reply { result, tries_next }
-                    }
-                };
+                let result = response.await?.into_inner().into_result();
+                let tries_next = is_read && result.as_ref().is_err_and(v1::SchemaError::is_retriable);
+                let reply = Reply { result, tries_next };
                 if let Reply { result: Err(error), tries_next: true } = &reply {
                     skipped.get_or_init(|| error.clone());
                 }

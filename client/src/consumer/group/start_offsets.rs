@@ -6,10 +6,10 @@ use super::{
     membership::{AssignmentId, PartitionKey},
 };
 use crate::{
-    BrokerChannel, ConsumeError, GroupError, OffsetAt, OffsetReset,
+    ConsumeError, GroupError, OffsetAt, OffsetReset,
     admin::{Lookup, query_offsets},
     clock,
-    connection::{groups_client, transactions_client},
+    connection::transactions_client,
     consumer::{
         position::{LogEnd, Position},
         start::route_error,
@@ -17,10 +17,9 @@ use crate::{
     },
     retry::Backoff,
 };
-use cairn_proto::v1::{FetchOffsetsRequest, FetchOffsetsResponse, FetchedOffset, TopicPartitions};
+use cairn_proto::v1::{FetchOffsetsRequest, FetchedOffset, TopicPartitions};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc};
-use tonic::{Code, Response, Status};
 
 pub(super) type Added = Vec<(PartitionKey, AssignmentId)>;
 
@@ -119,23 +118,13 @@ pub(super) async fn fetch_committed(
         topics: vec![TopicPartitions { topic: topic.to_string(), partitions }],
     };
     let deadline = clock::after(shared.core().options.request_timeout);
-    let response = shared.coordinator.call(deadline, |channel| fetch_stable(channel, request.clone())).await;
-    let response = response.map_err(|error| shared.coordinator.group_error(error))?;
+    let call = shared.coordinator.call(deadline, |channel| {
+        let request = request.clone();
+        async move { transactions_client(channel).fetch_stable_offsets(request).await }
+    });
+    let response = call.await.map_err(|error| shared.coordinator.group_error(error))?;
     let is_added = |topic_id: &bytes::Bytes| added.iter().any(|(key, _)| key.topic_id == *topic_id);
     let offsets = response.offsets.into_iter().filter(|entry| is_added(&entry.topic_id));
     let position = |entry: &FetchedOffset| Position { offset: entry.offset, last_epoch: entry.leader_epoch };
     Ok(offsets.map(|entry| (entry.partition, position(&entry))).collect())
-}
-
-/// A broker without the `Transactions` service has no pending offsets, so its committed offsets are stable.
-async fn fetch_stable(
-    channel: BrokerChannel,
-    request: FetchOffsetsRequest,
-) -> Result<Response<FetchOffsetsResponse>, Status> {
-    match transactions_client(channel.clone()).fetch_stable_offsets(request.clone()).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            groups_client(channel).fetch_offsets(request).await
-        }
-        result => result,
-    }
 }

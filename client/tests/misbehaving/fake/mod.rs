@@ -12,6 +12,7 @@ mod clock;
 mod groups;
 mod log;
 mod services;
+mod transactions;
 
 use cairn_proto::v1::{self, ErrorCode};
 use parking_lot::Mutex;
@@ -225,6 +226,7 @@ impl FakeBroker {
                 .add_service(log)
                 .add_service(v1::cluster_server::ClusterServer::new(services.clone()))
                 .add_service(v1::groups_server::GroupsServer::new(services.clone()))
+                .add_service(v1::transactions_server::TransactionsServer::new(services.clone()))
                 .add_service(v1::admin_server::AdminServer::new(services))
                 .serve_with_incoming(incoming)
                 .await;

@@ -18,7 +18,7 @@ use cairn_values::text::operand_with;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The settings whose defaults may keep fewer records than a topic's own values do. Pruning one needs a confirmation even
-/// if the broker finds no record to delete today, or is too old to count.
+/// if the broker finds no record to delete today.
 const RETENTION_SETTINGS: [&str; 9] = [
     "cleanup.policy",
     "delete.retention.ms",

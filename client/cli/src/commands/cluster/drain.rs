@@ -69,8 +69,8 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     })
 }
 
-/// Returns the reason if a drain that was just requested cannot finish, and ensures that it is not in effect. A current
-/// broker has not started such a drain, but an older one has.
+/// Returns the reason if a drain that was just requested cannot finish, and ensures that it is not in effect. The broker
+/// rejects such a drain, but one that it has accepted can be stuck by the time it responds.
 pub(super) async fn cancel_if_stuck(
     broker: u32,
     progress: &DrainProgress,

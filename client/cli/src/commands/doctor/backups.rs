@@ -5,7 +5,7 @@ use cairn_client::Security;
 use cairn_doctor::Snapshot;
 use cairn_durable::TopicRole;
 use cairn_proto::v1::{
-    StoreCondition, TierMode, TierReport, TierReportRequest, tiering_client::TieringClient,
+    BackupHealthRequest, StoreCondition, TierMode, TierReport, backup_health_client::BackupHealthClient,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -16,9 +16,9 @@ pub(super) async fn collect(snapshot: &mut Snapshot, security: &Security, limit:
     else {
         return;
     };
-    let mut client = TieringClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    if let Ok(Ok(report)) = timeout(limit, client.get_tier_report(TierReportRequest {})).await {
-        snapshot.topics_without_backup = Some(topics_without_backup(report.get_ref()));
+    let mut client = BackupHealthClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    if let Ok(Ok(report)) = timeout(limit, client.get_backup_report(BackupHealthRequest {})).await {
+        snapshot.topics_without_backup = report.get_ref().tiering.as_ref().map(topics_without_backup);
     }
 }
 

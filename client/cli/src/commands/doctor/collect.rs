@@ -58,7 +58,7 @@ enum Response {
 /// The open transactions that one broker coordinates, and those in the partitions that it leads.
 type Transactions = (Vec<CoordinatedTransaction>, Vec<PartitionTransaction>);
 
-/// The responses that do not name their broker. Older brokers may lack any of them.
+/// The responses that do not name their broker. Each is `None` if its request failed.
 struct Health {
     report: Option<HealthReport>,
     backup: Option<BackupCondition>,
@@ -359,7 +359,7 @@ async fn report(
     Some((Box::new(report), clock))
 }
 
-/// A request that fails, as it does on a broker without transactions, gives an empty list.
+/// A request that fails gives an empty list.
 async fn transactions(channel: Channel, limit: Duration) -> Transactions {
     let mut client = TransactionsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let mut second = client.clone();

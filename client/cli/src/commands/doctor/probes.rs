@@ -3,28 +3,19 @@
 use cairn_client::Channel;
 use cairn_doctor::{Coverage, ProbeCall, ProbePlan, Snapshot};
 use cairn_proto::v1::{
-    BrokerReport, BrokerReportRequest, PeerProbe, ProbesRequest, diagnostics_client::DiagnosticsClient,
-    peer_probes_client::PeerProbesClient,
+    BrokerReport, BrokerReportRequest, PeerProbe, ProbesRequest, peer_probes_client::PeerProbesClient,
 };
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Response};
+use tonic::Response;
 
 pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Returns a report with probes of the broker's neighbors. An older broker probes all others.
+/// Returns a report with probes of the broker's neighbors.
 pub(super) async fn report(channel: &Channel, request: BrokerReportRequest) -> Option<BrokerReport> {
     let mut client = PeerProbesClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    match client.get_report(request).await {
-        Err(status) if status.code() == Code::Unimplemented => Box::pin(full_report(channel, request)).await,
-        result => result.ok().map(Response::into_inner),
-    }
-}
-
-async fn full_report(channel: &Channel, request: BrokerReportRequest) -> Option<BrokerReport> {
-    let mut client = DiagnosticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    client.report(request).await.ok().map(Response::into_inner)
+    client.get_report(request).await.ok().map(Response::into_inner)
 }
 
 /// Completes and confirms the snapshot's probes. `channels` has the connection on which each broker reported.
@@ -45,10 +36,6 @@ pub(super) async fn complete(
 }
 
 async fn probe(channel: &Channel, broker_ids: Vec<u32>) -> Option<Vec<PeerProbe>> {
-    match PeerProbesClient::new(channel.clone()).get_probes(ProbesRequest { broker_ids }).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            Some(Box::pin(full_report(channel, BrokerReportRequest::default())).await?.probes)
-        }
-        result => Some(result.ok()?.into_inner().probes),
-    }
+    let response = PeerProbesClient::new(channel.clone()).get_probes(ProbesRequest { broker_ids }).await;
+    Some(response.ok()?.into_inner().probes)
 }

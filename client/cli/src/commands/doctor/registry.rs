@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 const TOPIC: &str = "_schemas";
 
-/// Returns an empty list after any failure, as for an older broker or a caller without `alter` on the cluster.
+/// Returns an empty list after any failure, as for a caller without `alter` on the cluster.
 pub(super) async fn losses(snapshot: &Snapshot, security: &Security, limit: Duration) -> Vec<String> {
     let has_topic = |id: &u32| {
         let report = snapshot.brokers.get(id).and_then(|broker| broker.report.as_ref());

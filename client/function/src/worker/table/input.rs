@@ -60,8 +60,7 @@ fn cannot_read(error: AdminError) -> Failure {
 /// Fails if the brokers may be out of date. A deposed leader looks like a truncation, and an old topic id like a recreated topic.
 async fn require_current_routes(task: &Task<'_>) -> Result<(), Failure> {
     match Box::pin(task.shared.client.admin().sync_routes(task.input())).await {
-        // With brokers of an earlier release, a user who may not describe the cluster has to trust them.
-        Ok(true) | Err(AdminError::Refused { retryable: false, .. }) => Ok(()),
+        Ok(true) => Ok(()),
         Ok(false) => Err(Failure::cannot(READ, &"the brokers have no quorum; run `cairn cluster status`")),
         Err(error) => Err(cannot_read(error)),
     }
