@@ -40,10 +40,11 @@ fn print_piped_config(fixture: &Fixture, file: &[u8]) -> Result<String> {
 #[test]
 fn piped_configuration_is_read_or_rejected_with_a_reason() -> Result<()> {
     let fixture = fixture()?;
+    let utf16: Vec<u8> = "\u{feff}broker-id = 42\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (file, expected) in [
         (b"broker-id = 42\n".as_slice(), "\nbroker-id = 42\n"),
-        (b"\xff\xfer\0a\0", "the file is UTF-16"),
-        (b"r\0a\0", "the file is UTF-16"),
+        (&utf16, "\nbroker-id = 42\n"),
+        (b"\n# \xe9", "line 2 is not valid UTF-8"),
         (&vec![b'#'; (1 << 20) + 1], "larger than 1 MiB"),
     ] {
         let output = print_piped_config(&fixture, file)?;

@@ -112,9 +112,9 @@ impl KeySet {
         struct Document {
             keys: Vec<Value>,
         }
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let json = cairn_values::file::text(json).map_err(|error| error.to_string())?;
         let Document { keys } =
-            serde_json::from_slice(json).or(Err("it is not a JSON object with a list of keys"))?;
+            serde_json::from_str(&json).or(Err("it is not a JSON object with a list of keys"))?;
         let keys: Vec<Key> = keys.iter().filter_map(Key::parse).take(KEYS_MAX).collect();
         if keys.is_empty() {
             Err("it has no public key for RSA, ECDSA or Ed25519 signatures".into())

@@ -36,17 +36,6 @@ pub(super) fn read_config(path: &str) -> Result<String, ConfigError> {
     if length as u64 > CONFIG_FILE_BYTES_MAX {
         return Err(unreadable("it is larger than 1 MiB".into()));
     }
-    decode(bytes).map_err(|detail| ConfigError::Syntax { path: path.into(), detail })
-}
-
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    // A byte order mark, or two ASCII characters, in either byte order.
-    if matches!(
-        bytes.as_slice(),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..]
-    ) {
-        return Err("the file is UTF-16; save it as UTF-8".into());
-    }
-    String::from_utf8(bytes)
-        .map_err(|error| format!("byte {} is not UTF-8", error.utf8_error().valid_up_to()))
+    cairn_values::file::text(&bytes)
+        .map_err(|error| ConfigError::Syntax { path: path.into(), detail: error.to_string() })
 }

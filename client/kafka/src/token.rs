@@ -91,7 +91,7 @@ async fn run(command: &str) -> Result<String, String> {
     if !status.success() {
         return Err(format!("failed with {status}"));
     }
-    parse(&output).ok_or_else(|| "must print one token and nothing else".to_owned())
+    parse(&output).ok().flatten().ok_or_else(|| "must print one token and nothing else".to_owned())
 }
 
 #[expect(clippy::disallowed_methods, reason = "a configured file is not broker data")]
@@ -100,19 +100,18 @@ fn read(path: &str) -> Result<String, String> {
     File::open(path)
         .and_then(|file| file.take(TOKEN_BYTES_MAX as u64 + 1).read_to_end(&mut contents))
         .map_err(|error| error.to_string())?;
-    parse(&contents).ok_or_else(|| "it must contain one token and nothing else".to_owned())
+    parse(&contents)?.ok_or_else(|| "it must contain one token and nothing else".to_owned())
 }
 
-fn parse(text: &[u8]) -> Option<String> {
-    let token = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii();
-    if text.len() > TOKEN_BYTES_MAX
-        || token.is_empty()
-        || token.starts_with(b"{")
-        || !token.iter().all(u8::is_ascii_graphic)
-    {
-        return None;
-    }
-    Some(String::from_utf8_lossy(token).into_owned())
+/// Returns `None` for text that is not one token.
+fn parse(bytes: &[u8]) -> Result<Option<String>, String> {
+    let text = cairn_values::file::text(bytes).map_err(|error| error.to_string())?;
+    let token = text.trim_ascii();
+    let is_token = bytes.len() <= TOKEN_BYTES_MAX
+        && !token.is_empty()
+        && !token.starts_with('{')
+        && token.bytes().all(|byte| byte.is_ascii_graphic());
+    Ok(is_token.then(|| token.to_owned()))
 }
 
 #[cfg(test)]

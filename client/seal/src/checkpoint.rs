@@ -62,8 +62,7 @@ impl SignedCheckpoint {
     /// # Errors
     /// Fails if `bytes` is malformed or too large.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormatError> {
-        let text =
-            str::from_utf8(bytes).ok().ok_or_else(|| FormatError::new("a checkpoint must be UTF-8"))?;
+        let text = cairn_values::file::text(bytes).map_err(|error| FormatError::new(error.to_string()))?;
         let note: Note = text.parse()?;
         Ok(Self { checkpoint: Checkpoint::parse(note.unverified_text())?, note })
     }

@@ -47,7 +47,7 @@ impl<'a> KeyText<'a> {
 
 /// Parses a public key whose signature type is one of `kinds`. The errors never quote the text, which may be a secret.
 pub(crate) fn parse_public(text: &str, kinds: &[u8]) -> Result<PublicKey, FormatError> {
-    let text = trimmed(text);
+    let text = text.trim();
     if text.starts_with(SECRET_PREFIX) {
         return Err(FormatError::new("this is a secret key: pass its public key instead"));
     }
@@ -60,10 +60,6 @@ pub(crate) fn parse_public(text: &str, kinds: &[u8]) -> Result<PublicKey, Format
         return Err(FormatError::new("the key's id does not match its name and bytes: copy it again"));
     }
     Ok(PublicKey { name: name.to_owned(), bytes })
-}
-
-fn trimmed(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim()
 }
 
 pub(crate) fn key_id(name: &str, kind: u8, public: &[u8; 32]) -> KeyId {
@@ -191,7 +187,7 @@ impl FromStr for SigningKey {
     type Err = FormatError;
 
     fn from_str(text: &str) -> Result<Self, FormatError> {
-        let fields = trimmed(text).strip_prefix(SECRET_PREFIX).and_then(KeyText::split);
+        let fields = text.trim().strip_prefix(SECRET_PREFIX).and_then(KeyText::split);
         let key = fields.filter(|fields| fields.kind == TYPE_ED25519).and_then(|fields| {
             Self::from_seed(fields.name, fields.bytes)
                 .filter(|key| key.public.id_for(fields.name) == fields.id)
@@ -214,7 +210,7 @@ mod tests {
     #[test]
     fn keys_survive_their_text_forms() {
         let key = SigningKey::generate("example.com").unwrap();
-        let read: SigningKey = format!("\u{feff}{}\r\n", key.to_secret_text()).parse().unwrap();
+        let read: SigningKey = format!("{}\r\n", key.to_secret_text()).parse().unwrap();
         assert_eq!(read.public_key(), key.public_key());
         assert_eq!(key.public_key().to_string().parse().as_ref(), Ok(key.public_key()));
         let renamed: PublicKey = key.public_key().text_as("example.com/t").parse().unwrap();

@@ -131,9 +131,8 @@ impl fmt::Display for Note {
     }
 }
 
-/// Removes the byte order mark and carriage returns that an editor or a mail program may have added.
+/// Removes the carriage returns that an editor or a mail program may have added.
 pub(crate) fn normalized(text: &str) -> Cow<'_, str> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.contains('\r') { text.replace("\r\n", "\n").into() } else { text.into() }
 }
 
@@ -148,7 +147,7 @@ mod tests {
         let key = SigningKey::generate("a").unwrap();
         let other = SigningKey::generate("a").unwrap();
         let text = key.sign("a/t", "one\n\ntwo\n").to_string();
-        for text in [text.clone(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+        for text in [text.clone(), text.replace('\n', "\r\n")] {
             let note: Note = text.parse().unwrap();
             assert_eq!(note.open(key.public_key(), "a/t"), Ok("one\n\ntwo\n"));
             assert!(note.open(key.public_key(), "a/u").is_err());

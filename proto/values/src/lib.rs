@@ -2,9 +2,10 @@
 //!
 //! Every parser ignores surrounding spaces and does no I/O. A parser rejects an ambiguous form and says why.
 //! [`reset`] turns a parsed position into a group's new offsets, for both the command line and the HTTP API.
-//! [`text`] makes values safe to print.
+//! [`mod@file`] decodes users' files, and [`text`] makes values safe to print.
 
 mod address;
+pub mod file;
 pub mod format;
 mod position;
 pub mod quorum;

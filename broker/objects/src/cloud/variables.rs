@@ -26,11 +26,7 @@ pub(super) fn from_environment(environment: &[(String, String)]) -> Variables {
 
 /// Parses `NAME=value` lines, which may be in `[profile]` sections, or the JSON key of a Google service account.
 pub(super) fn from_file(bytes: &[u8]) -> Result<Variables, String> {
-    if bytes.contains(&0) {
-        return Err("the file is UTF-16 or binary; save it as UTF-8".into());
-    }
-    let text = String::from_utf8_lossy(bytes);
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = cairn_values::file::text(bytes).map_err(|error| error.to_string())?.replace("\r\n", "\n");
     if text.trim_start().starts_with('{') {
         return Ok([("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), text)].into());
     }
@@ -118,7 +114,6 @@ mod tests {
             ("A=\"hunter2", "line 1"),
             ("A=b\nA=hunter2", "second value"),
             ("[a]\nA=b\n[b]\nA=hunter2", "[default]"),
-            ("A\0=\0", "UTF-8"),
         ] {
             let problem = from_file(text.as_bytes()).unwrap_err();
             assert!(problem.contains(advice) && !problem.contains("hunter2"), "{problem}");

@@ -95,7 +95,8 @@ impl SingleSignOn {
 
 #[expect(clippy::disallowed_methods, reason = "a configured file is not broker data")]
 fn read_secret(path: &Path) -> Result<String, String> {
-    match std::fs::read_to_string(path) {
+    match std::fs::read(path).and_then(|file| cairn_values::file::text(&file).map_err(std::io::Error::other))
+    {
         Ok(text) if text.trim().is_empty() => Err("oauth-client-secret-file names an empty file".into()),
         Ok(text) => Ok(text.trim().to_owned()),
         Err(error) => Err(format!("cannot read oauth-client-secret-file: {error}")),

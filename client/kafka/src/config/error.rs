@@ -1,6 +1,6 @@
 //! The errors of a properties file. None repeats a value other than a path, because values may be secrets.
 
-use cairn_values::text::printable;
+use cairn_values::{ValueError, text::printable};
 use std::{fmt::Display, path::Path};
 
 /// Why a properties file cannot be used.
@@ -15,6 +15,9 @@ pub enum ConfigError {
         /// The operating system's error.
         reason: String,
     },
+    /// The file is not in the encoding that its byte order mark names.
+    #[error("{0}")]
+    Encoding(ValueError),
     /// A setting is missing, invalid or unsupported.
     #[error("{key} {problem}")]
     Invalid {

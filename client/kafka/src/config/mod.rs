@@ -67,9 +67,9 @@ impl Config {
     /// # Errors
     /// See [`Config::load`].
     pub fn load_without_addresses(path: &Path, overrides: &Overrides) -> Result<Option<Self>, ConfigError> {
-        let file = error::read_file(path)
-            .ok()
-            .filter(|file| matches!(Properties::parse(file).first(&ADDRESS_KEYS), Ok(None)));
+        let file = error::read_file(path).ok().filter(|file| {
+            Properties::parse(file).is_ok_and(|properties| properties.first(&ADDRESS_KEYS) == Ok(None))
+        });
         file.map(|file| Self::parse(&file, overrides)).transpose()
     }
 
@@ -78,7 +78,7 @@ impl Config {
     /// # Errors
     /// See [`Config::load`].
     pub fn parse(file: &[u8], overrides: &Overrides) -> Result<Self, ConfigError> {
-        let properties = Properties::parse(file);
+        let properties = Properties::parse(file)?;
         let protocol = properties.get("security.protocol")?.unwrap_or_default().to_ascii_uppercase();
         let (has_tls, has_sasl) = match protocol.as_str() {
             "" | "PLAINTEXT" => (false, false),
@@ -176,7 +176,7 @@ fn request_timeout(properties: &Properties) -> Result<Duration, ConfigError> {
 
 /// Reads `file` as every kind of setting that needs no other file.
 pub(crate) fn fuzz(file: &[u8]) {
-    let properties = Properties::parse(file);
+    let Ok(properties) = Properties::parse(file) else { return };
     drop(bootstrap(&properties, &Overrides::default()));
     drop(authentication::read(&properties, None));
     drop(authentication::read(&properties, Some("true")));

@@ -10,7 +10,6 @@ use std::collections::HashMap;
 const JAVA_KEYS: [&str; 3] = ["sasl.jaas.config", "ssl.truststore.location", "ssl.truststore.certificates"];
 const LIBRDKAFKA_KEYS: [&str; 5] =
     ["sasl.username", "ssl.ca.location", "ssl.ca.pem", "ssl.key.location", "ssl.key.pem"];
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The settings of a file. It holds secrets, so it does not implement `Debug`.
 pub(super) struct Properties {
@@ -20,10 +19,11 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    /// Any bytes are a valid file. The last value of a key counts.
-    pub(super) fn parse(file: &[u8]) -> Self {
+    /// The last value of a key counts. Only a file with a byte order mark can be malformed.
+    pub(super) fn parse(file: &[u8]) -> Result<Self, ConfigError> {
+        let file = cairn_values::file::bytes(file).map_err(ConfigError::Encoding)?;
         let mut values = HashMap::new();
-        for line in logical_lines(file.strip_prefix(BYTE_ORDER_MARK).unwrap_or(file)) {
+        for line in logical_lines(&file) {
             let (key, value) = split(&line);
             if let Some(key) = unescape(key) {
                 values.insert(key, value.to_vec());
@@ -31,7 +31,7 @@ impl Properties {
         }
         let has_any = |keys: &[&str]| keys.iter().any(|key| values.contains_key(*key));
         let is_librdkafka = has_any(&LIBRDKAFKA_KEYS) && !has_any(&JAVA_KEYS);
-        Self { values, is_librdkafka }
+        Ok(Self { values, is_librdkafka })
     }
 
     /// Returns a value without surrounding white space, or `None` if it is missing or empty.
@@ -39,7 +39,8 @@ impl Properties {
         let Some(raw) = self.values.get(key) else { return Ok(None) };
         // PEM has no backslashes of its own, and needs `\n` to fit on one line.
         let value = if self.is_librdkafka && !key.ends_with(".pem") {
-            String::from_utf8_lossy(raw).into_owned()
+            String::from_utf8(raw.clone())
+                .or(Err(ConfigError::invalid(key, "is not valid UTF-8: save the file as UTF-8")))?
         } else {
             let problem = "has \\u without four hexadecimal digits: write a backslash as \\\\";
             unescape(raw).ok_or_else(|| ConfigError::invalid(key, problem))?
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     fn value(file: &str) -> Option<String> {
-        Properties::parse(file.as_bytes()).get("key").unwrap()
+        Properties::parse(file.as_bytes()).unwrap().get("key").unwrap()
     }
 
     #[test]
@@ -159,6 +160,23 @@ mod tests {
     }
 
     #[test]
+    fn utf16_gives_the_same_values_as_utf8() {
+        for file in ["key=a\r\n", "key=é", "sasl.username=a\nkey=é"] {
+            let utf16: Vec<u8> =
+                format!("\u{feff}{file}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(Properties::parse(&utf16).unwrap().get("key").unwrap(), value(file), "{file}");
+        }
+        assert!(matches!(Properties::parse(b"\xff\xfek"), Err(ConfigError::Encoding(_))));
+    }
+
+    #[test]
+    fn iso_8859_1_is_read_as_in_java_and_rejected_for_librdkafka() {
+        let get = |file: &[u8]| Properties::parse(file).unwrap().get("key");
+        assert_eq!(get(b"key=\xe9").unwrap().as_deref(), Some("é"));
+        assert!(get(b"sasl.username=a\nkey=\xe9").is_err());
+    }
+
+    #[test]
     fn values_for_librdkafka_are_literal() {
         assert_eq!(value("sasl.username=a\nkey=é\\u\\t").as_deref(), Some("é\\u\\t"));
     }
@@ -166,7 +184,7 @@ mod tests {
     #[test]
     fn errors_name_the_key_and_not_the_value() {
         for file in ["key=hunter2\\u12", "config.providers=env\nkey=${env:hunter2}"] {
-            let message = Properties::parse(file.as_bytes()).get("key").unwrap_err().to_string();
+            let message = Properties::parse(file.as_bytes()).unwrap().get("key").unwrap_err().to_string();
             assert!(message.starts_with("key ") && !message.contains("hunter2"), "{message}");
         }
     }

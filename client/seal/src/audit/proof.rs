@@ -49,7 +49,8 @@ impl Proof {
         if bytes.len() > Self::MAX_BYTES {
             return Err(expected(&format!("at most {} MiB", Self::MAX_BYTES >> 20)));
         }
-        let text = normalized(str::from_utf8(bytes).ok().ok_or_else(|| expected("text in UTF-8"))?);
+        let text = cairn_values::file::text(bytes).map_err(|error| FormatError::new(error.to_string()))?;
+        let text = normalized(&text);
         let text = text.strip_prefix(HEADER).and_then(|text| text.strip_prefix('\n'));
         let text = text.ok_or_else(|| expected(&format!("the first line {HEADER}")))?;
         let (head, checkpoint) =

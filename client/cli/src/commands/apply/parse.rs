@@ -50,8 +50,7 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     if bytes.len() as u64 >= FILE_BYTES_MAX {
         return Err(format!("it must be smaller than {FILE_BYTES_MAX} bytes"));
     }
-    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("it is not UTF-8 text; save it as UTF-8")?.trim_start_matches('\u{feff}');
+    let text = &cairn_values::file::text(bytes).map_err(|error| error.to_string())?;
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text)
             .and_then(|UniqueKeys| serde_json::from_str(text))

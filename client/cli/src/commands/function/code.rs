@@ -191,10 +191,9 @@ impl Lexer {
 }
 
 fn read_expression(path: &Path) -> Result<String, Failure> {
-    let text = String::from_utf8(read(path)?).ok().filter(|text| !text.contains('\0'));
-    let problem = "it has another encoding, such as UTF-16; save it as UTF-8 text";
-    let text = text.ok_or_else(|| Failure::usage(format!("{}: {problem}", path.display())))?;
-    Ok(text.trim_start_matches('\u{feff}').trim_end().to_owned())
+    let text = cairn_values::file::text(&read(path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+    Ok(text.trim_end().to_owned())
 }
 
 #[expect(clippy::disallowed_methods, reason = "the user's file is not broker data")]

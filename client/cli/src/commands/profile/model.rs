@@ -71,8 +71,7 @@ pub(super) struct Timeout(Duration);
 impl Profiles {
     /// Parses the file. The error names the line but does not quote it, because a line may hold a secret.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or("it is not UTF-8 text; save it as UTF-8")?.trim_start_matches('\u{feff}');
+        let text = &cairn_values::file::text(bytes).map_err(|error| error.to_string())?;
         toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let advice = cairn_values::text::pasted_character_advice(text, before.len());
@@ -239,7 +238,7 @@ mod tests {
             let error = Profiles::parse(format!("[profiles.a]\n{line}\n").as_bytes()).unwrap_err();
             assert!(error.starts_with(problem) && !error.contains("secret"), "{error}");
         }
-        assert!(Profiles::parse(b"\xff\xfe[\0").unwrap_err().contains("UTF-8"));
+        assert!(Profiles::parse(b"# \xe9").unwrap_err().starts_with("line 1 is not valid UTF-8"));
     }
 
     #[test]

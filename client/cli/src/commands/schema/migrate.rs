@@ -148,20 +148,19 @@ pub(super) async fn import(args: &ImportArgs, session: &Session) -> Result<(), F
 
 #[expect(clippy::disallowed_methods, reason = "the user's file is not broker data")]
 fn read(path: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let read = match path.to_str() {
-        Some("-") => io::stdin().take(FILE_BYTES_MAX).read_to_string(&mut text),
-        _ => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text)),
+        Some("-") => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
+        _ => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
     };
-    read.map(|_| text).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
+    read.and_then(|_| cairn_values::file::text(&bytes).map_err(io::Error::other))
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }
 
 /// Parses a sequence of JSON documents, because a registry returns a long list in pages.
 fn parse(text: &str) -> Result<RegistryCopy, String> {
     let mut copy = RegistryCopy::default();
-    for document in
-        serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}')).into_iter::<Value>()
-    {
+    for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         let mut document = document.map_err(|error| format!("it is not JSON ({error})"))?;
         if let Some(section) = document.get_mut("registry") {
             let part: RegistryCopy =
@@ -189,9 +188,8 @@ mod tests {
     #[test]
     fn pages_and_exports_are_read_and_an_error_response_is_not() {
         let page = r#"[{"subject":"a","version":1,"id":1,"schema":"A","references":null}]"#;
-        let copy =
-            parse(&format!("\u{feff}{page}\n[]{{\"registry\":{{\"versions\":{page},\"settings\":[{{}}]}}}}"))
-                .unwrap();
+        let copy = parse(&format!("{page}\n[]{{\"registry\":{{\"versions\":{page},\"settings\":[{{}}]}}}}"))
+            .unwrap();
         assert_eq!((copy.versions.len(), copy.settings.len()), (2, 1));
         for text in ["", r#"{"error_code":401}"#, r#"[{"subject":"a"}]"#, &page[..20]] {
             assert!(parse(text).is_err(), "{text}");

@@ -94,11 +94,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 
 /// Reads the first line of a file. Spaces are part of it.
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
-    let invalid = |problem| Failure::usage(format!("{}: {problem}", path.display()));
-    let text = String::from_utf8(read(path)?)
-        .ok()
-        .filter(|text| !text.contains('\0'))
-        .ok_or_else(|| invalid("save it as UTF-8 text"))?;
-    let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
+    let invalid = |problem: &str| Failure::usage(format!("{}: {problem}", path.display()));
+    let text = cairn_values::file::text(&read(path)?).map_err(|error| invalid(&error.to_string()))?;
+    let line = text.lines().next().filter(|line| !line.is_empty());
     line.map(str::to_owned).ok_or_else(|| invalid("its first line is empty"))
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 /// Reads a file, or standard input for `-`. `option` names the flag or key that sets the format.
 pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<Schema, Failure> {
     let invalid = |problem: String| Failure::usage(format!("invalid schema {}: {problem}", path.display()));
-    let text = text(credentials::read(path)?).map_err(invalid)?;
+    let text = text(&credentials::read(path)?).map_err(invalid)?;
     let format = format.map_or_else(|| infer_format(path, &text, option), Ok).map_err(invalid)?;
     Ok(Schema::new(format.as_str(), text))
 }
@@ -17,7 +17,7 @@ pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<
 /// Reads a file with metadata or a rule set, in the JSON of the registry's API.
 pub(crate) fn read_json(path: &Path) -> Result<Value, Failure> {
     let invalid = |problem: String| Failure::usage(format!("invalid file {}: {problem}", path.display()));
-    let text = text(credentials::read(path)?).map_err(invalid)?;
+    let text = text(&credentials::read(path)?).map_err(invalid)?;
     match serde_json::from_str::<Value>(&text) {
         Ok(object) if object.is_object() => Ok(object),
         Ok(_) => Err(invalid("it must have a JSON object".into())),
@@ -36,29 +36,12 @@ pub(crate) fn add_contract(
     Ok(())
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+/// Returns the text with LF as its line end.
+fn text(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > MAX_SCHEMA_BYTES {
         return Err(format!("it is larger than {MAX_SCHEMA_BYTES} bytes; move some types into references"));
     }
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks();
-        let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-        text.ok().filter(|_| odd.is_empty()).ok_or("it is not valid UTF-16; save it as UTF-8")
-    };
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
-            format!(
-                "line {} is not UTF-8; save the file as UTF-8",
-                valid.filter(|byte| **byte == b'\n').count() + 1
-            )
-        })?,
-    };
-    match text.trim_start_matches('\u{feff}') {
-        text if text.contains('\0') => Err("it is not UTF-8 text; save it as UTF-8".into()),
+    match cairn_values::file::text(bytes).map_err(|error| error.to_string())? {
         text if text.trim().is_empty() => Err("it is empty".into()),
         // A Protobuf comment ends only at LF, so it would hide the lines after a lone CR.
         text => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
@@ -99,13 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn byte_order_mark_selects_the_encoding() {
-        for bytes in [&b"\xef\xbb\xbf\xc3\xa9"[..], b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
-            assert_eq!(text(bytes.into()).unwrap(), "é");
-        }
-        assert!(text(b"{\n\xe9}".into()).unwrap_err().starts_with("line 2 is not UTF-8"));
-        assert!(text(b"\xff\xfea\0b".into()).unwrap_err().contains("UTF-16"));
-        assert!(text(vec![b'a'; MAX_SCHEMA_BYTES + 1]).unwrap_err().contains("larger than"));
+    fn text_has_lf_line_ends_and_a_limited_size() {
+        assert_eq!(text(b"\xff\xfe\xe9\0\r\0").unwrap(), "é\n");
+        assert!(text(b"{\n\xe9}").unwrap_err().starts_with("line 2 is not valid UTF-8"));
+        assert!(text(&vec![b'a'; MAX_SCHEMA_BYTES + 1]).unwrap_err().contains("larger than"));
     }
 
     #[test]

@@ -30,7 +30,9 @@ impl Credentials {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let content = read_file(path)
             .map_err(|error| format!("cannot read the catalog's credentials file: {error}"))?;
-        Self::parse(&String::from_utf8_lossy(&content)).ok_or_else(|| FORM.to_owned())
+        let text = cairn_values::file::text(&content)
+            .map_err(|error| format!("cannot read the catalog's credentials file: {error}"))?;
+        Self::parse(&text).ok_or_else(|| FORM.to_owned())
     }
 
     fn parse(text: &str) -> Option<Self> {

@@ -45,13 +45,12 @@ struct JsonHeader {
 impl InputFormat {
     /// Returns `None` for an empty line, and for a blank one of the format `json`. The default offset is the line's number, counted from 0.
     pub(super) fn parse(self, line: Bytes, number: i64) -> Result<Option<Input>, String> {
-        if number == 1 {
-            check_first_line(&line)?;
-        }
         let text = line.strip_suffix(b"\r").unwrap_or(&line);
-        // Concatenated files have a mark on later lines too. In a value, it may be data.
-        let has_mark = number == 1 || matches!(self, Self::Json);
-        let text = text.strip_prefix(BYTE_ORDER_MARK).filter(|_| has_mark).unwrap_or(text);
+        // The lines are payloads, which may be binary, so they follow the rule of `produce` and are not decoded.
+        let text = text.strip_prefix(BYTE_ORDER_MARK).filter(|_| number == 1).unwrap_or(text);
+        if number == 1 && text.starts_with(b"{") && text.windows(3).any(|bytes| bytes == b"}\r{") {
+            return Err("the lines of the input end in CR; save it with LF or CRLF".into());
+        }
         match self {
             _ if text.is_empty() => Ok(None),
             Self::Lines => {
@@ -60,21 +59,6 @@ impl InputFormat {
             Self::Json if text.trim_ascii().is_empty() => Ok(None),
             Self::Json => parse_json(text, number).map(Some),
         }
-    }
-}
-
-/// Rejects a text file whose lines would not be its records.
-fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
-    match line {
-        // Without a byte order mark, every other byte of ASCII is zero. No schema id below 2^24 starts that way.
-        [0xff, 0xfe, ..]
-        | [0xfe, 0xff, ..]
-        | [b'{' | b'[' | b'"', 0, b' '..=b'~', 0, ..]
-        | [0, b'{' | b'[' | b'"', 0, b' '..=b'~', ..] => Err("the input is UTF-16; save it as UTF-8"),
-        [b'{', ..] | [0xef, 0xbb, 0xbf, b'{', ..] if line.windows(3).any(|bytes| bytes == b"}\r{") => {
-            Err("the lines of the input end in CR; save it with LF or CRLF")
-        }
-        _ => Ok(()),
     }
 }
 
@@ -147,25 +131,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn utf16_and_cr_line_ends_are_named() {
-        for (line, cause) in [
-            (&b"\xff\xfe1\0"[..], "UTF-16"),
-            (b"\xfe\xff\0[", "UTF-16"),
-            (b"{\0}\0", "UTF-16"),
-            (b"\0{\0}\0", "UTF-16"),
-            (b"{}\r{}\r", "end in CR"),
-        ] {
-            for format in [InputFormat::Lines, InputFormat::Json] {
-                assert!(format.parse(Bytes::from_static(line), 1).unwrap_err().contains(cause), "{line:?}");
-            }
+    fn cr_line_ends_are_named() {
+        for format in [InputFormat::Lines, InputFormat::Json] {
+            assert!(format.parse("{}\r{}\r".into(), 1).unwrap_err().contains("end in CR"));
         }
         assert!(InputFormat::Lines.parse(Bytes::from_static(b"\0\0\0\0\x01}\r{"), 1).is_ok());
     }
 
     #[test]
-    fn later_json_line_may_be_blank_or_have_a_byte_order_mark() {
+    fn json_line_may_be_blank_and_the_first_may_have_a_byte_order_mark() {
         assert_eq!(InputFormat::Json.parse(" \t\r".into(), 2), Ok(None));
-        let input = InputFormat::Json.parse("\u{feff}{\"value\":\"v\"}".into(), 2).unwrap().unwrap();
+        let input = InputFormat::Json.parse("\u{feff}{\"value\":\"v\"}".into(), 1).unwrap().unwrap();
         assert_eq!(input.value.unwrap(), "v");
     }
 }
