@@ -23,7 +23,7 @@ mod staging;
 
 use super::Engine;
 use crate::{CommitDriver, StoreFailure, state::checkpoint::Checkpoint};
-use cairn_base::ids::LogId;
+use cairn_base::{clock::Monotonic, ids::LogId};
 use cairn_disk::{DiskError, DiskResult};
 use parking_lot::MutexGuard;
 use pass::Pass;
@@ -38,6 +38,9 @@ use std::{
 const SYNC_POLL: Duration = Duration::from_millis(1);
 /// The most logs in one step, if few of them have files to sync.
 const STEP_LOGS_MAX: usize = 256;
+/// A pass begins at most this long after an append. Frames store no arrival time, so the batches that recovery replays count as
+/// new, which delays their retention and compaction.
+pub(crate) const APPEND_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The checkpoint that is being prepared.
 pub(crate) struct Checkpointer {
@@ -48,11 +51,13 @@ pub(crate) struct Checkpointer {
     /// A staged entry may depend on a directory whose own name is not durable yet.
     needs_dir_sync: bool,
     pass: Option<Pass>,
+    /// When the appends since the last pass began require the next one.
+    due_at: Option<Monotonic>,
 }
 
 impl Checkpointer {
     pub(super) fn new(durable: Checkpoint) -> Self {
-        Self { next: durable, staged: BTreeMap::new(), needs_dir_sync: false, pass: None }
+        Self { next: durable, staged: BTreeMap::new(), needs_dir_sync: false, pass: None, due_at: None }
     }
 }
 
@@ -108,7 +113,14 @@ impl Engine {
     /// Begins a pass if a checkpoint is needed, and runs its next step if that is due.
     pub(crate) fn continue_checkpoint(&self) -> Result<CheckpointStep, StoreFailure> {
         let mut checkpointer = self.lock_checkpointer()?;
-        if checkpointer.pass.is_none() && (self.work.take_checkpoint_request() || self.needs_checkpoint()) {
+        let now = self.clock.now();
+        if self.has_new_appends.load(Ordering::Acquire) {
+            checkpointer.due_at.get_or_insert(Monotonic(now.0.saturating_add(APPEND_AGE_MAX)));
+        }
+        let is_due = checkpointer.due_at.is_some_and(|at| at <= now);
+        if checkpointer.pass.is_none()
+            && (self.work.take_checkpoint_request() || is_due || self.needs_checkpoint())
+        {
             self.begin_pass(&mut checkpointer, false);
         }
         let is_early = |pass: &Pass| !pass.is_due(self.journal.uncheckpointed_bytes(), self.clock.now());
@@ -119,6 +131,12 @@ impl Engine {
         // An unfair unlock would let this thread take the next step too, while a truncation waits.
         MutexGuard::unlock_fair(checkpointer);
         step
+    }
+
+    /// Returns the time until the age of an append requires a pass, or `None` if no append awaits one.
+    pub(crate) fn checkpoint_due_in(&self) -> Option<Duration> {
+        let due_at = self.checkpoint.lock().due_at;
+        due_at.map(|at| at.since(self.clock.now()))
     }
 
     /// Whether the pass runs at full speed. Without appends, its schedule would delay the erasure of deleted records for minutes.
@@ -151,6 +169,9 @@ impl Engine {
         // Read before the changed logs are taken. Otherwise the checkpoint could cover a frame that its
         // entries lack, and recovery would not replay it.
         let covers = self.journal.synced();
+        // Also before the logs are taken, so that an append which this pass misses sets the flag again.
+        self.has_new_appends.store(false, Ordering::Release);
+        checkpointer.due_at = None;
         let mut logs = std::mem::take(&mut *self.dirty_logs.lock());
         // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
         let covers_more = covers > checkpointer.next.covers && (self.is_closed() || self.needs_checkpoint());

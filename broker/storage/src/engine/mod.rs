@@ -76,6 +76,8 @@ pub(crate) struct Engine {
     /// The journal's uncovered bytes from which appends wait for the checkpoint's next step.
     checkpoint_overdue_at: AtomicU64,
     checkpoints_written: AtomicU64,
+    /// Whether a batch was appended since the last checkpoint pass began.
+    has_new_appends: AtomicBool,
     /// Logs that changed since a checkpoint last captured their state, except those that the current pass still lists.
     dirty_logs: Mutex<BTreeSet<LogId>>,
     /// Deleted logs whose files may still exist.
@@ -126,6 +128,7 @@ impl Engine {
             checkpoint: Mutex::new(Checkpointer::new(checkpoint)),
             checkpoint_overdue_at: AtomicU64::new(u64::MAX),
             checkpoints_written: AtomicU64::new(0),
+            has_new_appends: AtomicBool::new(false),
             dirty_logs: Mutex::default(),
             pending_deletions: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -363,6 +366,10 @@ impl Engine {
         let sequence = self.enqueue_frame(core.id, state, queued)?;
         if let Some(active) = state.segments.last_mut() {
             active.journaled_below = sequence + 1;
+        }
+        // Read first, so that appending threads do not contend for the cache line.
+        if !self.has_new_appends.load(Ordering::Acquire) {
+            self.has_new_appends.store(true, Ordering::Release);
         }
         Ok(sequence)
     }

@@ -164,7 +164,8 @@ fn checkpoint(engine: &Engine) -> Result<Option<Duration>, StoreFailure> {
         CheckpointStep::Staged => Some(Duration::ZERO),
         CheckpointStep::Waiting | CheckpointStep::Written => Some(BUSY_INTERVAL),
         CheckpointStep::Rejected => Some(NO_SPACE_BACKOFF),
-        CheckpointStep::Idle => is_committing.then_some(BUSY_INTERVAL),
+        CheckpointStep::Idle if is_committing => Some(BUSY_INTERVAL),
+        CheckpointStep::Idle => engine.checkpoint_due_in(),
     })
 }
 

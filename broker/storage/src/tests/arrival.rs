@@ -1,6 +1,7 @@
 //! Records expire by when they arrived. Their timestamps are all in 1970.
 
 use super::*;
+use crate::engine::checkpointer::APPEND_AGE_MAX;
 use cairn_base::testing::ManualClock;
 use std::time::Duration;
 
@@ -98,4 +99,24 @@ fn import_rolls_by_its_own_segment_time() {
     let ends: Vec<i64> = copy.segments_below(copy.end()).iter().map(|segment| segment.end.get()).collect();
     assert_eq!(ends, [2, 4, 6, 8]);
     assert_eq!([expired(&source), expired(&copy)], [0, 2]);
+}
+
+#[test]
+fn records_of_a_quiet_store_keep_their_age_after_a_kill() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let (store, log) = start(directory.path(), &clock, &week());
+    fill(&log, 3);
+    store.sync().expect("synced");
+    let initial = store.status().checkpoints;
+    assert_eq!(store.run_maintenance(crate::MaintenanceJob::Checkpoint), Some(APPEND_AGE_MAX));
+    for elapsed in [APPEND_AGE_MAX, 7 * DAY] {
+        clock.advance(elapsed);
+        store.run_maintenance(crate::MaintenanceJob::Checkpoint);
+        assert_eq!(store.status().checkpoints, initial + 1);
+    }
+    assert_eq!(store.run_maintenance(crate::MaintenanceJob::Checkpoint), None);
+    drop((log, store));
+    let (_store, log) = start(directory.path(), &clock, &week());
+    assert_eq!(expired(&log), 3);
 }

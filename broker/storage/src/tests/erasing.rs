@@ -1,7 +1,7 @@
 //! Deleted records leave the journal's files too, and an idle store then writes nothing.
 
 use super::*;
-use crate::journal::erase::DELAY;
+use crate::{engine::checkpointer::APPEND_AGE_MAX, journal::erase::DELAY};
 use cairn_base::{
     clock::{Clock, SharedClock},
     testing::ManualClock,
@@ -117,6 +117,8 @@ impl Fixture {
     fn assert_erased(&self, store: Store) {
         self.run(&store, MINUTE);
         assert_eq!(self.holders(), Vec::<String>::new());
+        // Appends after the erasure's checkpoint get their own.
+        self.run(&store, APPEND_AGE_MAX + MINUTE);
         // A sync marker follows the last frame after a few milliseconds.
         self.clock.advance(Duration::from_secs(1));
         while store.step() {}
@@ -148,7 +150,7 @@ fn delete(store: &Store) {
 fn deleted_log_is_erased_and_maintenance_then_stops() {
     let fixture = Fixture::new();
     let (store, _) = fixture.open_with_secret(small_log());
-    assert!(fixture.run(&store, MINUTE), "nothing was deleted");
+    assert!(fixture.run(&store, APPEND_AGE_MAX + MINUTE), "nothing was deleted");
     assert_eq!(fixture.writes.zeros.load(Ordering::Relaxed), 0);
     delete(&store);
     assert!(fixture.run(&store, MINUTE));
