@@ -199,6 +199,17 @@ fn backup_is_rewritten_after_compaction() {
 }
 
 #[test]
+fn small_backup_drops_compacted_records_at_the_maximum_lag() {
+    let mut node = Node::start(&[COMPACT, ("max.compaction.lag.ms", "30000")]);
+    node.upload(2);
+    assert_eq!(node.committed().1, [0, 1]);
+    node.run_until(|node| node.committed().1 == [1] && node.has_no_garbage());
+    let rewritten = node.pointer();
+    node.run(100);
+    assert_eq!(node.pointer(), rewritten, "an unchanged log was uploaded again");
+}
+
+#[test]
 fn turning_tiering_off_and_on_deletes_only_the_old_objects() {
     let mut node = Node::start(&[]);
     node.upload(10);

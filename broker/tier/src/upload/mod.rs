@@ -50,6 +50,7 @@ use plan::Step;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 /// The manifest entries that a broker keeps in memory between uploads, at 80 bytes each.
@@ -326,9 +327,12 @@ fn has_full_replica(image: &ClusterState, record: &PartitionRecord) -> bool {
 /// Returns `None` for an untiered topic, and for every topic from a quorum recovery until the adoption.
 fn settings(image: &ClusterState, topic: TopicId) -> Option<Settings> {
     let topic = image.topic(topic).filter(|_| !image.tiering.is_recovered)?;
+    let config = topic.config().ok()?;
+    let lag_max_ms = config.compaction_lag_max_ms.filter(|_| config.cleanup.compact);
     Some(Settings {
         policy: image.tier_policy(topic)?,
-        segment_bytes: topic.config().ok()?.segment_bytes,
+        segment_bytes: config.segment_bytes,
         holds_schemas: topic.name == SCHEMAS_TOPIC,
+        compaction_lag_max: lag_max_ms.map(|lag_ms| Duration::from_millis(lag_ms.unsigned_abs())),
     })
 }

@@ -45,6 +45,8 @@ pub(super) struct Settings {
     pub(super) policy: TierPolicy,
     pub(super) segment_bytes: u64,
     pub(super) holds_schemas: bool,
+    /// `max.compaction.lag.ms`, if the topic is compacted and sets it.
+    pub(super) compaction_lag_max: Option<Duration>,
 }
 
 /// The inputs of [`Partition::plan`].
@@ -101,6 +103,8 @@ pub(super) struct Partition {
     loss: Option<TierLoss>,
     /// Whether the last check found damage in a backup, which a rewrite repairs.
     is_backup_damaged: bool,
+    /// When the last rewrite ended.
+    rewritten_at: Option<Monotonic>,
     /// The job to start next.
     pub(super) due: Option<Work>,
     pub(super) is_queued: bool,
@@ -145,6 +149,7 @@ impl Partition {
             checks,
             loss: None,
             is_backup_damaged: false,
+            rewritten_at: None,
             due: None,
             is_queued: false,
             expired_below: None,
@@ -210,7 +215,11 @@ impl Partition {
 
     fn plan_upload(&mut self, view: &View<'_>, start: Offset) -> Option<Step> {
         let View {
-            settings: Settings { policy, segment_bytes, holds_schemas }, backlog, options, time, ..
+            settings: Settings { policy, segment_bytes, holds_schemas, .. },
+            backlog,
+            options,
+            time,
+            ..
         } = view;
         if std::mem::take(&mut self.is_new) {
             // Count the time under earlier leaders, or frequent elections would postpone the upload indefinitely.
@@ -256,12 +265,22 @@ impl Partition {
             failures.count >= CORRUPT_LOADS_MAX && matches!(failures.last, TierError::Corrupt { .. })
         });
         // A rewrite cannot pass a corrupt batch, and the backup may have its only copy. Uploads continue instead.
-        let is_outdated = (self.is_backup_damaged && view.settings.policy.uploads)
+        let is_outdated = (view.settings.policy.uploads
+            && (self.is_backup_damaged || self.is_erasure_due(view, backup)))
             || plan::is_bloated(backup, &view.backlog, view.options);
         self.kind == TierKind::Backup
             && (is_corrupt
                 || plan::is_diverged(backup, &view.backlog)
                 || (is_outdated && !view.backlog.is_damaged))
+    }
+
+    /// Whether `max.compaction.lag.ms` requires a rewrite. It does so at most once for each lag, and not while the objects that the
+    /// last rewrite replaced await their deletion: a short lag would fill the store with copies, and keep compaction paused.
+    fn is_erasure_due(&self, view: &View<'_>, backup: &TierPointer) -> bool {
+        let Some(lag) = view.settings.compaction_lag_max else { return false };
+        let interval = lag.max(view.options.deletion_delay);
+        self.rewritten_at.is_none_or(|at| view.time.now.since(at) >= interval)
+            && plan::has_removed_records(backup, &view.backlog)
     }
 
     /// Whether the backup may be the only copy of lost records, and no operator has given them up.
@@ -340,6 +359,9 @@ impl Partition {
                     self.checks.await_commit(head.manifest.id);
                 }
                 self.is_backup_damaged &= !is_rewritten;
+                if is_rewritten {
+                    self.rewritten_at = Some(now);
+                }
                 if head.manifest.end >= work.backlog_end {
                     self.waiting = Some((work.planned, Duration::ZERO));
                 }

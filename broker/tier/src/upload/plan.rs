@@ -83,6 +83,12 @@ pub(super) fn is_bloated(backup: &TierPointer, backlog: &Backlog, options: &Tier
         && backlog.end >= backup.end
 }
 
+/// Whether a backup is larger than the same offsets of the log, and so has records that compaction has removed. The comparison is
+/// exact once the whole log is uploaded.
+pub(super) fn has_removed_records(backup: &TierPointer, backlog: &Backlog) -> bool {
+    backup.bytes > backlog.local_bytes.saturating_sub(backlog.unuploaded_bytes) && backlog.end >= backup.end
+}
+
 /// Whether a compacted log does not continue the backup that an earlier leader wrote.
 pub(super) fn is_diverged(backup: &TierPointer, backlog: &Backlog) -> bool {
     let epochs = backup.last_epoch.zip(backlog.epoch_before);

@@ -113,6 +113,14 @@ fn copy_lag_delays_an_object_until_either_limit_or_a_low_disk() {
     assert_eq!(due(Backlog { is_disk_low: true, ..backlog(0, 599) }, 4001), 1);
 }
 
+#[test]
+fn later_appends_do_not_hide_records_that_compaction_removed() {
+    let backup = head(&[1, 2]).pointer();
+    let is_stale =
+        |local_bytes| plan::has_removed_records(&backup, &Backlog { local_bytes, ..backlog(0, 500) });
+    assert_eq!([is_stale(700), is_stale(699)], [false, true]);
+}
+
 /// Returns the start after retention, with the manifest and without it.
 fn retained(head: &Head, backlog: Backlog, bytes: Option<u64>, expired_before_ms: i64) -> [i64; 2] {
     let retention = Retention { bytes, is_too_old: &|newest_ms| newest_ms < expired_before_ms };
