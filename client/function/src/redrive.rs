@@ -11,6 +11,7 @@
 mod marker;
 mod position;
 mod retry;
+mod tombstones;
 mod trust;
 mod writer;
 
@@ -23,7 +24,8 @@ use crate::{
     read_definitions,
 };
 use cairn_client::{
-    AdminError, Client, GroupError, GroupOffset, OffsetAt, Record, StartAt, dead_letter::Deleted,
+    AdminError, Client, GroupError, GroupOffset, OffsetAt, Record, StartAt,
+    dead_letter::{Deleted, TrustedCopies},
 };
 use cairn_pool::{redrive_group, redrive_id};
 use position::Start;
@@ -31,6 +33,7 @@ use retry::{Outcome, Retry, Runner};
 use serde::Serialize;
 use std::{ops::Range, time::Duration};
 use tokio::time::Instant;
+use tombstones::{Remaining, Tombstones};
 use writer::{Bookmark, LETTERS_MAX, Writer};
 
 /// A redrive commits once it holds this many bytes of records, or has worked for [`COMMIT_INTERVAL`].
@@ -72,7 +75,7 @@ pub struct RedriveSummary {
     pub outputs: u64,
     /// Letters that have failed again.
     pub failed: u64,
-    /// Letters without a trusted copy, whose record is not in the input.
+    /// Letters whose record is not in the input, and that are tombstones or have no trusted copy.
     pub missing: u64,
     /// Mirrored letters that are older than [`RedriveOptions::mirrored_since_ms`].
     pub skipped: u64,
@@ -135,6 +138,7 @@ pub struct Redrive {
     input: String,
     mirrored_since_ms: Option<i64>,
     runner: Runner,
+    tombstones: Tombstones,
     /// `None` in a dry run.
     writer: Option<Writer>,
     /// The next offset in each partition.
@@ -199,12 +203,14 @@ impl Redrive {
         };
         let runner = Box::pin(Runner::start(client, pool, name, definition, trusted_copies)).await?;
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
+        let tombstones = Tombstones::new(input.clone(), options.trust.copies != TrustedCopies::None);
         Ok(Self {
             client: client.clone(),
             group,
             input,
             mirrored_since_ms,
             runner,
+            tombstones,
             writer,
             position,
             ends,
@@ -296,6 +302,13 @@ impl Redrive {
 
     /// Commits `retries`, which are all due letters from the position in `partition` up to `end`.
     async fn commit(&mut self, mut retries: Vec<Retry>, partition: u32, end: i64) -> Result<(), PoolError> {
+        let remaining = Remaining {
+            topic: &self.summary.dead_letter_topic,
+            partition,
+            offsets: end..self.ends.get(partition as usize).copied().unwrap_or(end),
+            function_group: &self.group,
+        };
+        Box::pin(self.tombstones.check(&self.client, &mut retries, remaining)).await?;
         if let Some(writer) = self.writer.as_mut().filter(|_| !retries.is_empty()) {
             Box::pin(writer.mark(partition, &self.position)).await?;
         }

@@ -174,3 +174,28 @@ async fn letters_do_not_expire_and_a_missing_position_repeats_none_without_conse
     assert_eq!(site.redrive("", 0)?, json!([0, 0, 0]));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstone_deletes_only_a_key_that_was_not_written_again() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["in", "out"]).await?;
+    site.run(&format!("{DEPLOY} f --to out --jq . --key .id"))?;
+    let tombstone = |key: &'static str| Record::to("in").key(key);
+    let value = |key: &'static str| tombstone(key).value(json!({ "id": key }).to_string());
+    site.send([tombstone("expired"), value("live"), tombstone("live"), tombstone("gone"), value("live")])
+        .await?;
+    let worker = site.worker("")?;
+    site.read("dead", 3).await?;
+    site.read("out", 2).await?;
+    worker.terminate()?;
+    site.client.admin().delete_records("in", 0, Some(1)).await?;
+
+    site.run(&format!("{DEPLOY} f --to out --jq . --key '.id // $key'"))?;
+    assert_eq!(site.redrive("", 1)?, json!([2, 0, 1]));
+    assert_eq!(site.redrive("--trust-copies", 0)?, json!([1, 0, 0]));
+    let outputs = site.read("out", 4).await?;
+    let deleted = outputs.iter().filter(|output| output.value.is_none());
+    let deleted: Vec<_> = deleted.filter_map(|output| output.key.clone()).collect();
+    assert_eq!(deleted, ["gone", "expired"]);
+    Ok(())
+}

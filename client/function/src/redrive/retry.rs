@@ -7,7 +7,7 @@ use cairn_client::{
     single_record::{ReadError, Stored, read_at},
 };
 use cairn_pool::Definition;
-use cairn_sandbox::{Input, Launcher, Sandbox};
+use cairn_sandbox::{Input, Launcher, Output, Sandbox};
 use std::sync::Arc;
 
 /// The result of running the code on a letter.
@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     Done(Vec<Record>),
     /// Why the record has failed again.
     Failed(String),
-    /// Why the code has not run: the letter has no trusted copy, and the input topic lacks the record.
+    /// Why the letter cannot be retried: the input topic lacks the record, and the letter has no trusted copy or is a tombstone.
     Missing(String),
 }
 
@@ -28,9 +28,36 @@ pub(super) struct Retry {
     pub(super) outcome: Outcome,
     /// The dead-letter topic has rejected the letter with its new reason.
     keeps_reason: bool,
+    deletion: Option<Deletion>,
+}
+
+/// Describes an input tombstone for which the code has written a tombstone.
+#[derive(Debug)]
+struct Deletion {
+    /// The input's key.
+    key: Vec<u8>,
+    /// The outputs that have a value.
+    other_outputs: Vec<Record>,
 }
 
 impl Retry {
+    /// Returns the input's key, if the input is a tombstone and so is one of its outputs.
+    pub(super) fn deleted_key(&self) -> Option<&[u8]> {
+        self.deletion.as_ref().map(|deletion| deletion.key.as_slice())
+    }
+
+    /// Removes the tombstones from the outputs of a tombstone.
+    pub(super) fn drop_deletion(&mut self) {
+        if let Some(deletion) = self.deletion.take() {
+            self.outcome = Outcome::Done(deletion.other_outputs);
+        }
+    }
+
+    /// Discards the outputs, and keeps the letter for a later redrive.
+    pub(super) fn postpone(&mut self, reason: &str) {
+        self.outcome = Outcome::Missing(reason.to_owned());
+    }
+
     /// Returns the outputs, or else the letter that a later redrive will retry.
     pub(super) fn records(&self) -> Vec<Record> {
         match &self.outcome {
@@ -84,10 +111,12 @@ impl Runner {
         let input = match Box::pin(self.input(&mut letter)).await? {
             Ok(input) => input,
             Err(reason) => {
-                return Ok(Retry { letter, outcome: Outcome::Missing(reason), keeps_reason: false });
+                let outcome = Outcome::Missing(reason);
+                return Ok(Retry { letter, outcome, keeps_reason: false, deletion: None });
             }
         };
         let timestamp_ms = input.timestamp_ms;
+        let deleted_key = input.key.as_deref().filter(|_| input.value.is_none()).map(<[u8]>::to_vec);
         self.sandbox.submit([input]);
         let next = self.sandbox.next().await;
         let outcome = match next {
@@ -98,16 +127,22 @@ impl Runner {
             }
             outcome => outcome?,
         };
+        let mut deletion = None;
         let outcome = match outcome {
             Some(Ok(outputs)) => {
-                let records =
-                    outputs.iter().filter_map(|output| output_record(&self.outputs, timestamp_ms, output));
-                Outcome::Done(records.collect())
+                let record = |output: &Output| output_record(&self.outputs, timestamp_ms, output);
+                if let Some(key) = deleted_key
+                    && outputs.iter().any(|output| output.value.is_none())
+                {
+                    let others = outputs.iter().filter(|output| output.value.is_some());
+                    deletion = Some(Deletion { key, other_outputs: others.filter_map(record).collect() });
+                }
+                Outcome::Done(outputs.iter().filter_map(record).collect())
             }
             Some(Err(reason)) => Outcome::Failed(reason),
             None => Outcome::Failed("the sandbox returned no outcome".to_owned()),
         };
-        Ok(Retry { letter, outcome, keeps_reason: false })
+        Ok(Retry { letter, outcome, keeps_reason: false, deletion })
     }
 
     /// Returns the record that failed, or why it is missing.

@@ -154,7 +154,7 @@ fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
     failure.advise(format!(
         "a redrive needs read on the topic {} and on the groups that start with {}+,\n\
          read and write on the dead-letter topic, write on the outputs and on the transactional id {},\n\
-         and read on the input for letters without a trusted copy; grant them with: cairn acl allow",
+         and read on the input for tombstones and for letters without a trusted copy; grant them with: cairn acl allow",
         definitions_topic(&options.pool),
         group(&options.pool, &options.name),
         redrive_id(&options.pool, &options.name)

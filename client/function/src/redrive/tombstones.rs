@@ -1,0 +1,173 @@
+//! Keeps a retried tombstone from deleting the output of a later record with its key.
+//!
+//! The key's last record in the input partition decides. The first lookup reads the input from the tombstone on, for the keys of as
+//! many of the remaining letters as fit in memory. Each later lookup for those keys reads only what the input has gained.
+
+use super::{retry::Retry, stable_ranges};
+use crate::{
+    PoolError,
+    letter::Letter,
+    read::{BUFFER_BYTES, next_run},
+};
+use cairn_client::{AdminError, Client, ConsumedRecord, StartAt};
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+};
+
+/// Limits the memory for the keys of letters that the redrive has yet to reach.
+const KEYS_BYTES_MAX: usize = 16 << 20;
+/// The cost of a key besides its content.
+const ENTRY_BYTES: usize = 64;
+
+/// A key's last record in the input.
+#[derive(Clone, Copy, Debug)]
+enum Last {
+    Unknown,
+    Value,
+    Tombstone,
+}
+
+/// The tracked keys of one input partition.
+#[derive(Debug)]
+struct Keys {
+    /// The next offset to read.
+    next: i64,
+    last: HashMap<Vec<u8>, Last>,
+}
+
+/// The letters that follow those of a commit.
+pub(super) struct Remaining<'a> {
+    pub(super) topic: &'a str,
+    pub(super) partition: u32,
+    pub(super) offsets: Range<i64>,
+    pub(super) function_group: &'a str,
+}
+
+/// Tracks the keys of a function's failed tombstones in its input.
+#[derive(Debug)]
+pub(super) struct Tombstones {
+    input: String,
+    /// Whether the caller vouches for a tombstone whose key the input no longer has.
+    trusts_expired: bool,
+    partitions: BTreeMap<u32, Keys>,
+}
+
+impl Tombstones {
+    pub(super) fn new(input: String, trusts_expired: bool) -> Self {
+        Self { input, trusts_expired, partitions: BTreeMap::new() }
+    }
+
+    /// Removes the deletions of keys that were written again, and keeps the letters for which the input cannot tell.
+    pub(super) async fn check(
+        &mut self,
+        client: &Client,
+        retries: &mut [Retry],
+        remaining: Remaining<'_>,
+    ) -> Result<(), PoolError> {
+        if retries.iter().all(|retry| retry.deleted_key().is_none()) {
+            return Ok(());
+        }
+        if retries.iter().any(|retry| retry.deleted_key().is_some() && self.last(retry).is_none()) {
+            Box::pin(self.select_keys(client, retries, remaining)).await?;
+        }
+        Box::pin(self.read_input(client)).await?;
+        for retry in retries {
+            match self.last(retry) {
+                Some(Last::Value) => retry.drop_deletion(),
+                Some(Last::Unknown) if !self.trusts_expired => retry.postpone(
+                    "the input no longer has the tombstone, so its key may have been written again: to delete the key anyway, \
+                     run cairn function redrive with --trust-copies",
+                ),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` unless the retry deletes a tracked key.
+    fn last(&self, retry: &Retry) -> Option<Last> {
+        self.partitions.get(&retry.letter.partition)?.last.get(retry.deleted_key()?).copied()
+    }
+
+    fn track(&mut self, letter: &Letter, key: &[u8]) {
+        let new = || Keys { next: letter.offset, last: HashMap::new() };
+        let keys = self.partitions.entry(letter.partition).or_insert_with(new);
+        keys.next = keys.next.min(letter.offset);
+        keys.last.insert(key.to_vec(), Last::Unknown);
+    }
+
+    /// Replaces the tracked keys with those of `retries` and of the next letters.
+    async fn select_keys(
+        &mut self,
+        client: &Client,
+        retries: &[Retry],
+        remaining: Remaining<'_>,
+    ) -> Result<(), PoolError> {
+        self.partitions.clear();
+        for retry in retries {
+            if let Some(key) = retry.deleted_key() {
+                self.track(&retry.letter, key);
+            }
+        }
+        let Remaining { topic, partition, offsets, function_group } = remaining;
+        let mut bytes = 0;
+        let visit = |record: ConsumedRecord| {
+            if record.value.is_none()
+                && let Some(letter) = Letter::parse(record, function_group, &self.input)
+                && let Some(key) = &letter.record.key
+            {
+                bytes += key.len() + ENTRY_BYTES;
+                self.track(&letter, key);
+            }
+            bytes < KEYS_BYTES_MAX
+        };
+        Box::pin(scan(client, topic, partition, offsets, visit)).await
+    }
+
+    /// Reads each partition with tracked keys up to its last stable offset.
+    async fn read_input(&mut self, client: &Client) -> Result<(), PoolError> {
+        let admin = client.admin();
+        let count = match Box::pin(admin.describe_topic(&self.input)).await {
+            Err(AdminError::UnknownTopic { .. }) => return Ok(()),
+            described => described?.summary.partitions,
+        };
+        let ranges = Box::pin(stable_ranges(client, &self.input, count)).await?;
+        for (partition, range) in (0_u32..).zip(ranges) {
+            let Some(keys) = self.partitions.get_mut(&partition) else { continue };
+            let offsets = keys.next.max(range.start)..range.end;
+            let visit = |record: ConsumedRecord| {
+                if let Some(last) = record.key.as_deref().and_then(|key| keys.last.get_mut(key)) {
+                    *last = if record.value.is_some() { Last::Value } else { Last::Tombstone };
+                }
+                true
+            };
+            Box::pin(scan(client, &self.input, partition, offsets, visit)).await?;
+            keys.next = keys.next.max(range.end);
+        }
+        Ok(())
+    }
+}
+
+/// Passes the committed records at `offsets`, and possibly some later ones, to `visit` until it returns false.
+async fn scan(
+    client: &Client,
+    topic: &str,
+    partition: u32,
+    offsets: Range<i64>,
+    mut visit: impl FnMut(ConsumedRecord) -> bool,
+) -> Result<(), PoolError> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let builder = client.consumer().assign(topic, [partition]).from(StartAt::Offset(offsets.start));
+    let mut consumer = Box::pin(builder.buffer_bytes(BUFFER_BYTES).build()).await?;
+    while consumer.position(topic, partition).is_some_and(|position| position < offsets.end) {
+        for record in next_run(&mut consumer, topic).await? {
+            if !visit(record?) {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
