@@ -69,6 +69,8 @@ pub struct PromoteOptions {
     pub skipped_groups: Option<Regex>,
     /// Whether the promotion may go ahead of the link's import of schemas.
     pub skips_schemas: bool,
+    /// Whether a copy may lack records that are within the source's retention.
+    pub accepts_data_loss: bool,
     /// How long to wait for the source's clients, or for a copy that makes no progress.
     pub timeout: Duration,
     /// Whether to change nothing.

@@ -5,6 +5,7 @@
 
 mod check;
 mod completion;
+mod history;
 mod observation;
 
 use crate::{
@@ -71,11 +72,13 @@ impl Promotion<'_> {
         let fences = self.plan_fences(&self.bindings).await?;
         Box::pin(self.check()).await?;
         if options.is_dry_run {
+            Box::pin(self.check_history(&routes)).await?;
             return Box::pin(self.describe(&routes, &fences)).await;
         }
         // This work comes before the fence, so that the producers pause briefly, and never for a copy that differs.
         Box::pin(catch_up(context, source, &routes, options.timeout)).await?;
         let mut compared = self.verify(&routes).await?;
+        Box::pin(self.check_history(&routes)).await?;
         // The comparison may have taken hours.
         context.store.refresh().await?;
         let plan = Box::pin(self.check()).await?;
@@ -117,6 +120,13 @@ impl Promotion<'_> {
             Ok::<_, LinkError>(found.route)
         });
         routes.buffered(CONCURRENT_REQUESTS).try_collect().await
+    }
+
+    async fn check_history(&self, routes: &[Route]) -> Result<(), LinkError> {
+        if self.options.accepts_data_loss {
+            return Ok(());
+        }
+        history::check(self.context, self.source, routes).await
     }
 
     fn topics(&self) -> BTreeSet<String> {

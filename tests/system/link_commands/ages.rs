@@ -55,3 +55,25 @@ async fn override_that_would_delete_copies_is_rejected_and_the_link_continues() 
     write(&pair.source, TOPIC, 10..20, 10).await?;
     pair.wait_for_equal_records().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_needs_consent_if_the_copy_has_deleted_unexpired_records() -> Result<()> {
+    for uses_kafka in [false, true] {
+        let pair = Pair::start(uses_kafka).await?;
+        pair.source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+        let producer = pair.source.producer().build().await?;
+        for _ in 0..3 {
+            producer.send_and_wait(Record::to(TOPIC).value("v")).await?;
+        }
+        let link = pair.run_link(TOPIC)?;
+        pair.wait_for_equal_records().await?;
+        link.kill()?;
+        pair.target.admin().delete_records(TOPIC, 0, Some(2)).await?;
+        for option in ["--dry-run", ""] {
+            let errors = pair.command(&format!("promote old orders --no-fence {option}"), 1)?.errors;
+            ensure!(errors.contains("up to 2 offsets of orders"), "{errors}");
+        }
+        assert_eq!(pair.result("promote old orders --no-fence --accept-data-loss")?, "promoted");
+    }
+    Ok(())
+}

@@ -175,8 +175,13 @@ impl Reversal<'_> {
             Box::pin(context.link.link_topic(&binding.topic, &binding.copy_id)).await.on(Side::Target)?;
         }
         let names = topics.iter().map(|topic| topic.binding.topic.clone()).collect();
-        let promotion =
-            PromoteOptions { topics: names, timeout: options.timeout, ..PromoteOptions::default() };
+        // `check_losses` has judged the log starts.
+        let promotion = PromoteOptions {
+            topics: names,
+            accepts_data_loss: true,
+            timeout: options.timeout,
+            ..PromoteOptions::default()
+        };
         let command = Box::pin(promote::run(back, &context.target, self.handover, &promotion));
         let promoted = tokio::select! {
             promoted = Box::pin(with_heartbeats(back, &promotion.topics, false, command)) => promoted?,

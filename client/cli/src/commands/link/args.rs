@@ -248,6 +248,9 @@ pub(crate) struct PromoteArgs {
     /// Do not wait until the link has imported the schemas of its --registry
     #[arg(long)]
     pub(super) skip_schemas: bool,
+    /// Promote although a copy has deleted records that are within the source's retention
+    #[arg(long)]
+    pub(super) accept_data_loss: bool,
     /// Promote the copies as they are, without the source; records and offsets that were not copied are lost
     #[arg(long, conflicts_with = "fence")]
     pub(super) force: bool,

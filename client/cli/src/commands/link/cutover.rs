@@ -44,6 +44,7 @@ pub(super) async fn promote(args: &PromoteArgs, clusters: &Clusters, output: Out
         allows_reads: args.allow_reads,
         skipped_groups: args.skip_groups.clone(),
         skips_schemas: args.skip_schemas,
+        accepts_data_loss: args.accept_data_loss,
         timeout: args.timeout.0,
         is_dry_run: args.dry_run,
     };
