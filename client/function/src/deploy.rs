@@ -139,6 +139,8 @@ impl Deployment {
         if !state.definitions.contains_key(&self.name) && !had_offsets {
             start::resolve(&admin, &input.summary, self.start, now_ms).await?;
         }
+        let current = state.definitions.get(&self.name).and_then(|stored| stored.as_ref().ok());
+        Box::pin(topics::keep_letters(&admin, &self.spec, current.map(|current| &current.spec))).await?;
         let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
         let (effect, definition) =
             retrying(|| allowed.attempt(client, &input.summary, keeps_offsets, now_ms)).await?;

@@ -47,6 +47,17 @@ pub enum PoolError {
     /// A topic has the name of the pool's definitions topic, but would lose definitions.
     #[error("topic {0} cannot store functions: it needs 2 partitions and cleanup.policy=compact")]
     UnusableTopic(String),
+    /// The default retention would delete letters from an existing topic, whose settings the caller may not change.
+    #[error("dead letters would expire in topic {topic}, and you may not change its settings")]
+    ExpiringLetters {
+        /// The dead-letter topic.
+        topic: String,
+        /// The settings that must become -1.
+        limits: Vec<String>,
+    },
+    /// The caller may not read the settings of an existing dead-letter topic, which has this name.
+    #[error("cannot tell whether dead letters would expire in topic {0}: you may not read its settings")]
+    UnknownLetterRetention(String),
     /// The deployment asks for bare unions, which the cluster's feature level does not allow.
     #[error(
         "bare unions need feature level 6, and the cluster has level {0}: finish its upgrade, or set the option unions to wrapped"

@@ -1,10 +1,43 @@
 //! Creates the topics that a deployment needs: the pool's two, and the function's dead-letter topic.
 
 use crate::PoolError;
-use cairn_client::{Admin, AdminError, NewTopic, TopicDescription};
+use cairn_client::{Admin, AdminError, ConfigSource, NewTopic, TopicAlteration, TopicDescription};
 use cairn_pool::{
-    DEAD_LETTER_MARKER, NeededTopic, Spec, can_store_definitions, definitions_topic, needed_topics,
+    DEAD_LETTER_MARKER, NeededTopic, Spec, can_store_definitions, definitions_topic, limits_to_lift,
+    needed_topics,
 };
+
+/// Keeps the cluster's default retention from deleting letters in a dead-letter topic that already exists. `current` is the spec
+/// that the deployment replaces.
+pub(crate) async fn keep_letters(
+    admin: &Admin,
+    spec: &Spec,
+    current: Option<&Spec>,
+) -> Result<(), PoolError> {
+    let Some(topic) = spec.dead_letters() else { return Ok(()) };
+    let configs = match admin.describe_topic(topic).await {
+        Err(AdminError::UnknownTopic { .. }) => return Ok(()),
+        described => described?.configs,
+    };
+    // The broker omits the settings for a caller that may not read them. An earlier version has already checked its topic.
+    if configs.is_empty() && current.and_then(Spec::dead_letters) != Some(topic) {
+        return Err(PoolError::UnknownLetterRetention(topic.to_owned()));
+    }
+    let defaults = configs.iter().filter(|entry| entry.source != ConfigSource::Topic);
+    let limits = limits_to_lift(defaults.map(|entry| (entry.name.as_str(), entry.value.as_str())));
+    if limits.is_empty() {
+        return Ok(());
+    }
+    let alteration =
+        limits.iter().fold(TopicAlteration::of(topic), |change, name| change.config(*name, "-1"));
+    match admin.alter_topic(alteration).await {
+        Err(AdminError::Refused { code: "NOT_AUTHORIZED", .. }) => Err(PoolError::ExpiringLetters {
+            topic: topic.to_owned(),
+            limits: limits.into_iter().map(str::to_owned).collect(),
+        }),
+        altered => Ok(altered?),
+    }
+}
 
 /// Creates the topics that are missing, and returns their names. Existing topics keep their settings.
 pub(crate) async fn create_missing(

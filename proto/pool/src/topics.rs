@@ -7,6 +7,9 @@ use crate::{
 /// The setting by which brokers recognize a dead-letter topic without the default name, and so back it up.
 pub const DEAD_LETTER_MARKER: &str = "errors.deadletterqueue.group.enable";
 
+/// The settings that would let dead letters expire. A deployment sets them to -1, unless the topic has its own value.
+pub const DEAD_LETTER_LIMITS: [&str; 2] = ["retention.bytes", "retention.ms"];
+
 /// Small segments let compaction keep the topics short, because every command reads all of them. The other settings override
 /// cluster-wide defaults that could lose or reject records.
 const POOL_SETTINGS: [(&str, &str); 7] = [
@@ -73,6 +76,17 @@ pub fn needed_topics(pool: &str, spec: &Spec, input_bytes_max: Option<&str>) -> 
         topics.push(NeededTopic { name: name.to_owned(), partitions: 1, settings, needs_marker });
     }
     topics
+}
+
+/// Selects the settings to set to -1 on an existing dead-letter topic. `defaults` has the name and value of each setting that the topic
+/// does not set itself. The result is empty if no default would delete a letter.
+#[must_use]
+pub fn limits_to_lift<'a>(defaults: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<&'a str> {
+    let limits: Vec<_> = defaults.filter(|(name, _)| DEAD_LETTER_LIMITS.contains(name)).collect();
+    if limits.iter().all(|(_, value)| *value == "-1") {
+        return Vec::new();
+    }
+    limits.into_iter().map(|(name, _)| name).collect()
 }
 
 /// Whether an existing topic would keep a pool's definitions. `cleanup_policy` is `None` if the caller may not read it.

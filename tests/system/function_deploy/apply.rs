@@ -54,3 +54,24 @@ fn functions_are_applied_exported_and_pruned_within_their_pools() -> Result<()> 
     );
     Ok(())
 }
+
+#[test]
+fn declared_dead_letter_topic_loses_only_its_default_retention() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let broker = fixture.broker().argument("--offsets-topic-partitions=1").start()?;
+    let cairn = &fixture.cairn(&broker);
+    let path = fixture.path().join("cluster.toml");
+    let file = "topics = [{name = 'in'}, {name = 'out'}, {name = 'f-dead-letters'}, \
+                {name = 'g-dead-letters', config = {'retention.ms' = 77777777}}]\n\
+                functions = [{name = 'f', from = 'in', to = 'out', jq = '.'}, {name = 'g', from = 'in', to = 'out', jq = '.'}]";
+    std::fs::write(&path, file)?;
+    let apply = format!("cairn apply -f {} --prune", path.display());
+    expect(cairn, &apply, 0, "made 6 changes")?;
+    expect(cairn, &apply, 0, "nothing to change\n")?;
+    for (topic, value) in [("f-dead-letters", "-1"), ("g-dead-letters", "77777777")] {
+        let settings = run(cairn, &format!("cairn topic config {topic}"))?;
+        let line = settings.lines().find(|line| line.starts_with("retention.ms")).context("no retention")?;
+        ensure!(line.split_whitespace().any(|word| word == value), "{line}");
+    }
+    Ok(())
+}

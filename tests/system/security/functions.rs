@@ -71,5 +71,12 @@ async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
     expect(&user("app", PASSWORD), "cairn export", 0, "the export omits the functions")?;
     expect(&user("app", PASSWORD), "cairn export --only functions", 1, "not authorized")?;
     assert_eq!(run(deployer, "cairn function delete big")?, "deleted function 'big'\n");
+
+    // An existing dead-letter topic must not keep the default retention.
+    let deploy = format!("{deploy} --start end --dead-letter-topic old");
+    run(admin, "cairn topic create old && cairn acl allow deployer --operation describe --topic old")?;
+    expect(deployer, &deploy, 1, "--operation describe-configs")?;
+    run(admin, "cairn acl allow deployer --operation describe-configs --topic old")?;
+    expect(deployer, &deploy, 1, "cairn topic alter old --config retention.")?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::{
     body::JsonBody,
     caller::{Caller, topic_id_text},
     editor::{Editor, STEP_TIMEOUT, change_needs},
-    methods::{CREATE_TOPIC, DESCRIBE_TOPIC, GET_LINEAGE, STATUS},
+    methods::{CHANGE_SETTINGS, CREATE_TOPIC, DESCRIBE_TOPIC, GET_LINEAGE, STATUS},
     problem::{Problem, Result},
     reader::invalid_position,
     safety::NOTE_HEADER,
@@ -22,12 +22,13 @@ use axum::{
 use cairn_pool::{
     BARE_UNIONS_LEVEL, Code, DEAD_LETTER_MARKER, Definition, Effect, Jq, NeededTopic, OnError, Pool, Spec,
     can_store_definitions, check_function_name, check_pool_name, definitions_topic, keeps_group_offsets,
-    needed_topics,
+    limits_to_lift, needed_topics,
 };
-use cairn_proto::v1::{self, ErrorCode};
+use cairn_proto::v1::{self, ErrorCode, change_settings_request::Change};
 use cairn_values::{
     Position,
     reset::{self, Rejection, Target},
+    text::operand_with,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -156,6 +157,7 @@ impl Deployment {
         if current.is_none() && self.kept_partitions().await?.is_none() {
             self.start_offsets().await?;
         }
+        Box::pin(self.keep_letters(&spec, current.as_ref().map(|current| &current.spec))).await?;
         let summary = input.topic.clone().unwrap_or_default();
         let mut created_topics = Vec::new();
         for needed in needed_topics(&self.pool, &spec, setting(&input, "max.message.bytes")) {
@@ -262,6 +264,39 @@ impl Deployment {
             self.caller.change_offsets(&group, change)
         };
         self.caller.retry_for(STEP_TIMEOUT, commit).await.map(drop)
+    }
+
+    /// Keeps the cluster's default retention from deleting letters in a dead-letter topic that already exists.
+    async fn keep_letters(&self, spec: &Spec, current: Option<&Spec>) -> Result<()> {
+        let Some(topic) = spec.dead_letters() else { return Ok(()) };
+        let configs = match self.describe(topic).await {
+            Err(problem) if problem.is(ErrorCode::UnknownTopicOrPartition) => return Ok(()),
+            described => described?.configs,
+        };
+        // The broker omits the settings for a caller that may not read them. An earlier version has already checked its topic.
+        if configs.is_empty() && current.and_then(Spec::dead_letters) != Some(topic) {
+            return Err(Problem::forbidden(format!(
+                "cannot tell whether dead letters would expire in topic {topic}: you need describe-configs on it"
+            )));
+        }
+        let defaults = configs.iter().filter(|entry| entry.source() != v1::ConfigSource::Topic);
+        let limits = limits_to_lift(defaults.map(|entry| (entry.name.as_str(), entry.value.as_str())));
+        if limits.is_empty() {
+            return Ok(());
+        }
+        let set = limits.iter().map(|name| ((*name).to_owned(), "-1".to_owned())).collect();
+        let change = Change::Topic(v1::AlterTopicRequest { name: topic.into(), set, ..Default::default() });
+        let request = v1::ChangeSettingsRequest { change: Some(change), ..Default::default() };
+        match self.caller.call(CHANGE_SETTINGS, request).await {
+            Err(problem) if problem.status == StatusCode::FORBIDDEN.as_u16() => {
+                let options: Vec<String> = limits.iter().map(|name| format!("--config {name}=-1")).collect();
+                Err(Problem::forbidden(format!(
+                    "dead letters would expire in topic {topic}: let a user with alter-configs run cairn topic alter {}",
+                    operand_with(topic, &options.join(" "))
+                )))
+            }
+            changed => changed.map(drop),
+        }
     }
 
     /// Returns whether it has created the topic. An existing topic keeps its settings.

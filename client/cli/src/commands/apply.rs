@@ -222,7 +222,7 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
 async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
     let invalid = |problem| Failure::usage(format!("invalid file {}: {problem}", args.file.display()));
     let bytes = credentials::read(&args.file)?;
-    let declared = parse::parse(&bytes).map_err(invalid)?;
+    let mut declared = parse::parse(&bytes).map_err(invalid)?;
     let copy = parse::registry(&bytes).map_err(invalid)?;
     let is_declared = |name: &str| declared.topics.as_ref().is_some_and(|topics| topics.contains_key(name));
     let admin = session.client.admin();
@@ -245,7 +245,7 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
             ));
         }
     };
-    let mut functions = Box::pin(plan_functions(args, &declared, &mut current, session)).await?;
+    let mut functions = Box::pin(plan_functions(args, &mut declared, &mut current, session)).await?;
     functions.check_code(schemas.steps.is_empty().then(|| session.client.schemas())).await;
     let mut tables = TablePlan::default();
     if let Some(entries) = &declared.tables {
@@ -267,18 +267,27 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
 }
 
 /// Plans the functions, and removes their undeclared dead-letter topics from `current`, so that pruning keeps those.
+/// A declared one is never reset to the default retention, which a deployment would replace again.
 async fn plan_functions(
     args: &ApplyArgs,
-    declared: &State,
+    declared: &mut State,
     current: &mut State,
     session: &Session,
 ) -> Result<FunctionPlan, Failure> {
     let Some(entries) = &declared.functions else { return Ok(FunctionPlan::default()) };
     let directory = args.file.parent().unwrap_or(Path::new(""));
     let mut plan = functions::plan(entries, directory, args.prune, &session.client).await?;
-    if let Some((declared, current)) = declared.topics.as_ref().zip(current.topics.as_mut()) {
+    if let Some((declared, current)) = declared.topics.as_mut().zip(current.topics.as_mut()) {
         let dead_letters: BTreeSet<&str> = plan.dead_letter_topics().collect();
         current.retain(|name, _| declared.contains_key(name) || !dead_letters.contains(name.as_str()));
+        for name in dead_letters {
+            let Some((declared, current)) = declared.get_mut(name).zip(current.get(name)) else { continue };
+            for key in cairn_pool::DEAD_LETTER_LIMITS {
+                if current.config.get(key).is_some_and(|value| args.prune || value == "-1") {
+                    declared.config.entry(key.to_owned()).or_insert_with(|| "-1".to_owned());
+                }
+            }
+        }
     }
     let topics =
         current::remaining_topics(&session.client.admin(), declared, current, &plan, args.prune).await?;

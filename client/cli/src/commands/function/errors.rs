@@ -4,7 +4,7 @@ use crate::support::{exit::Exit, failure::Failure, position};
 use cairn_client::{GroupError, TransactionError};
 use cairn_function::PoolError;
 use cairn_proto::access::NOT_AUTHORIZED;
-use cairn_values::text::operand;
+use cairn_values::text::{operand, operand_with, shell_word};
 
 const PERMISSION_ADVICE: &str = "\
 reading a pool needs read on the topics cairn-functions-POOL and cairn-function-status-POOL
@@ -43,6 +43,15 @@ impl From<PoolError> for Failure {
             ),
             PoolError::UnusableTopic(topic) => Self::failed(message)
                 .advise(format!("inspect it with: cairn topic describe {}", operand(&topic))),
+            PoolError::ExpiringLetters { topic, limits } => {
+                let options: Vec<String> = limits.iter().map(|name| format!("--config {name}=-1")).collect();
+                let arguments = operand_with(&topic, &options.join(" "));
+                Self::failed(message).advise(format!("let a user with alter-configs run: cairn topic alter {arguments}"))
+            }
+            PoolError::UnknownLetterRetention(topic) => Self::failed(message).advise(format!(
+                "grant that with: cairn acl allow USER --operation describe-configs --topic={}",
+                shell_word(&topic)
+            )),
             PoolError::Group(GroupError::NotEmpty { group }) => Self::failed(format!(
                 "group '{group}' still has members, so the function cannot get its start offsets"
             ))
