@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A new version keeps the current one's limits and forms of numbers and unions. It also keeps `on_error`, `dead_letter_topic` and `env`,
+/// A new version keeps the current one's limits and form of numbers. It also keeps `unions`, `on_error`, `dead_letter_topic` and `env`,
 /// unless the request has them.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -54,6 +54,8 @@ pub(super) struct NewFunction {
     schema: Option<String>,
     /// The Protobuf message type of the outputs.
     message: Option<String>,
+    /// The form of Avro unions: `bare` (the default from feature level 6) or `wrapped`.
+    unions: Option<String>,
     /// `dead-letter` (the default), `skip` or `stop`.
     on_error: Option<String>,
     /// The default is `NAME-dead-letters`.
@@ -105,6 +107,20 @@ impl NewFunction {
             spec.keep_numbers_of(&current.spec);
             spec.keep_unions_of(&current.spec);
             spec = Spec { input: spec.input, outputs: spec.outputs, code: spec.code, ..current.spec.clone() };
+        }
+        if let Some(text) = &self.unions
+            && let Code::Jq(jq) = &mut spec.code
+        {
+            jq.wraps_unions = match text.as_str() {
+                "wrapped" => true,
+                "bare" if feature_level >= BARE_UNIONS_LEVEL => false,
+                "bare" => {
+                    return Err(Problem::conflict(format!(
+                        "bare unions need feature level {BARE_UNIONS_LEVEL}, and the cluster has level {feature_level}: finish its upgrade, or set unions to wrapped"
+                    )));
+                }
+                _ => return Err(Problem::invalid("unions must be bare or wrapped")),
+            };
         }
         if let Some(text) = &self.on_error {
             let found = OnError::ALL.into_iter().find(|action| action.name() == text);
@@ -415,6 +431,22 @@ mod tests {
     fn new_function_has_bare_unions_once_the_feature_level_allows_them() {
         let wraps = |level| request("in", ".").plan("f", &Pool::default(), level).unwrap().0.wraps_unions();
         assert_eq!([5, 6].map(wraps), [Some(true), Some(false)]);
+    }
+
+    #[test]
+    fn request_selects_the_form_of_unions() {
+        let pool = pool_with(Code::Jq(Jq { expression: ".".into(), wraps_unions: true, ..Jq::default() }));
+        let wraps = |name, unions: &str, level| {
+            let request = NewFunction { unions: Some(unions.into()), ..request("in", ".") };
+            request
+                .plan(name, &pool, level)
+                .map(|(spec, _)| spec.wraps_unions())
+                .map_err(|problem| problem.status)
+        };
+        assert_eq!(wraps("f", "bare", 6), Ok(Some(false)));
+        assert_eq!(wraps("g", "wrapped", 6), Ok(Some(true)));
+        assert_eq!(wraps("g", "bare", 5), Err(409));
+        assert_eq!(wraps("g", "other", 6), Err(400));
     }
 
     #[test]
