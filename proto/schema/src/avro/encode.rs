@@ -237,6 +237,11 @@ impl<'a> Encoder<'a> {
             Value::String(text) => (Scalar::String(text), 0),
             _ => return Ok(()),
         };
+        // A float prints like the double 0.1, but its readers get another value.
+        let needs_double = self.has_bare_numbers()
+            && matches!(scalar, Scalar::Number(_))
+            && float::<f32>(node).map(|value| f64::from(value).to_bits())
+                != float::<f64>(node).map(f64::to_bits);
         let origins = self.origins.filter(|_| !self.in_default);
         let precedent = |ty: &Type| {
             origins
@@ -246,7 +251,7 @@ impl<'a> Encoder<'a> {
             let precedent = precedent(ty);
             let lost_digits = match ty {
                 _ if precedent.has_same_value() => 0,
-                Type::Float => digits.saturating_sub(FLOAT_DIGITS),
+                Type::Float => digits.saturating_sub(FLOAT_DIGITS).max(usize::from(needs_double)),
                 Type::Double => digits.saturating_sub(DOUBLE_DIGITS),
                 _ => 0,
             };

@@ -65,3 +65,19 @@ fn value_that_was_in_two_branches_of_one_field_fails() {
     assert_eq!(last("[{'int':4},{'long':5}]", "[5]"), Ok(json("[{'long':5}]")));
     assert_mentions(last("[{'int':5},{'long':5}]", "[5]").unwrap_err(), "5 in both branches int and long");
 }
+
+#[test]
+fn new_number_avoids_a_float_that_would_round_it() {
+    let schema = schema("['float','double']");
+    for (result, output) in [("0.1", "{'double':0.1}"), ("0.5", "{'float':0.5}"), ("0.3", "{'float':0.3}")] {
+        assert_eq!(convert(&schema, "{'float':0.3}", |_| result.to_owned()).1, Ok(json(output)), "{result}");
+    }
+}
+
+#[test]
+fn object_names_a_branch_only_if_it_is_no_value_of_the_unions_map() {
+    for (values, output) in [("long", "{'map':{'long':5}}"), ("string", "{'long':5}")] {
+        let schema = schema(&format!("['long','string',{{'type':'map','values':'{values}'}}]"));
+        assert_eq!(convert(&schema, "{'string':'x'}", |_| "{'long':5}".to_owned()).1, Ok(json(output)));
+    }
+}
