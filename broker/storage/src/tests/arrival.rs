@@ -109,13 +109,13 @@ fn records_of_a_quiet_store_keep_their_age_after_a_kill() {
     fill(&log, 3);
     store.sync().expect("synced");
     let initial = store.status().checkpoints;
-    assert_eq!(store.run_maintenance(crate::MaintenanceJob::Checkpoint), Some(APPEND_AGE_MAX));
+    assert_eq!(store.run_maintenance(MaintenanceJob::Checkpoint), Some(APPEND_AGE_MAX));
     for elapsed in [APPEND_AGE_MAX, 7 * DAY] {
         clock.advance(elapsed);
-        store.run_maintenance(crate::MaintenanceJob::Checkpoint);
+        store.run_maintenance(MaintenanceJob::Checkpoint);
         assert_eq!(store.status().checkpoints, initial + 1);
     }
-    assert_eq!(store.run_maintenance(crate::MaintenanceJob::Checkpoint), None);
+    assert_eq!(store.run_maintenance(MaintenanceJob::Checkpoint), None);
     drop((log, store));
     let (_store, log) = start(directory.path(), &clock, &week());
     assert_eq!(expired(&log), 3);
