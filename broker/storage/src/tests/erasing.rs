@@ -171,6 +171,17 @@ fn expired_and_truncated_records_are_erased() {
 }
 
 #[test]
+fn later_appends_do_not_keep_a_partly_deleted_segment() {
+    let fixture = Fixture::new();
+    let (store, log) = fixture.open_with_secret(small_log());
+    fill(&log, 1);
+    log.advance_start(Offset(1), DeletionCause::DeleteRecords).expect("advanced");
+    fill(&log, 1);
+    log.advance_start(Offset(2), DeletionCause::Retention).expect("advanced");
+    fixture.assert_erased(store);
+}
+
+#[test]
 fn compacted_records_are_erased() {
     let compaction = CompactionOptions {
         dirty_ratio_min_millionths: 0,
