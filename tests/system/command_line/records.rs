@@ -19,12 +19,13 @@ fn json_lines_round_trip_in_every_lossless_encoding() -> Result<()> {
     for (topic, option) in [("default", ""), ("auto", " --encoding auto"), ("earlier", " --encoding base64")]
     {
         let mut dump = text(&cairn, &format!("--output json consume source -e{option}"))?;
+        let mut produce = format!("produce {topic} --input json --keep-partitions");
         if topic == "earlier" {
             // Release 0.3.0 omitted the field by default.
             dump = dump.replace(r#""encoding":"base64","#, "");
+            produce.push_str(option);
         }
-        run_with_input(&cairn, &format!("produce {topic} --input json --keep-partitions"), dump)?
-            .expect_code(0)?;
+        run_with_input(&cairn, &produce, dump)?.expect_code(0)?;
         let copy = text(&cairn, &format!("--output json consume {topic} -e"))?;
         ensure!(copy.replace(topic, "source") == source, "{copy}");
     }
@@ -35,7 +36,7 @@ fn json_lines_round_trip_in_every_lossless_encoding() -> Result<()> {
     for (line, message) in [
         (r#"{"value":"test"}"#, "add --encoding"),
         (
-            r#"{"topic":"t","key":"1001","value":"PAID","timestamp":1,"partition":0,"offset":0}"#,
+            r#"{"topic":"t","partition":0,"offset":0,"timestamp":1,"key":"1001","value":"PAID","headers":[]}"#,
             "add --encoding",
         ),
         (r#"{"id":1}"#, "unknown field"),

@@ -65,7 +65,7 @@ impl JsonInput {
             let reason = error.to_string().replace(" at line 1 column ", " at column ");
             format!(r#"{reason}; expected an object such as {{"key":"k","value":"v"}}"#)
         })?;
-        let encoding = json.encoding.or(self.encoding).or_else(|| Encoding::of_unmarked(line));
+        let encoding = json.encoding.or(self.encoding);
         if let Some(key) = json.key {
             record = record.key(payload("key", key, json.decoded_key, encoding, encoders.key.as_ref())?);
         }

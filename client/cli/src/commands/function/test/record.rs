@@ -67,7 +67,7 @@ fn parse_json(line: &[u8], number: i64) -> Result<Input, String> {
         let reason = error.to_string().replace(" at line 1 column ", " at column ");
         format!(r#"{reason}; expected an object such as {{"key":"k","value":"v"}}"#)
     })?;
-    let encoding = record.encoding.or_else(|| Encoding::of_unmarked(line));
+    let encoding = record.encoding;
     let decode = |text: String| match encoding {
         Some(Encoding::Base64) => STANDARD
             .decode(text)
