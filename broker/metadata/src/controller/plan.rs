@@ -162,7 +162,9 @@ fn plan_reassignments(state: &ClusterState, liveness: &Liveness, now: Monotonic)
             .any(|broker| state.broker(broker).is_some_and(|broker| broker.retiring))
     };
     let needs_more_replicas = |record: &PartitionRecord, internal: bool| {
-        internal && record.target.is_empty() && record.replicas.len() < factor
+        // A new replica could not copy past a corrupt leader's damage, so its reassignment would never end.
+        let can_be_copied = record.leader.is_none_or(|leader| !record.trust(leader).is_corrupt);
+        internal && record.target.is_empty() && record.replicas.len() < factor && can_be_copied
     };
     // A blocked reassignment costs nothing and does not count towards the limit. It may wait indefinitely for a leader,
     // for a new replica's broker that is down or full, or for a replica that stays.

@@ -396,6 +396,37 @@ fn replicas_are_not_moved_to_full_disk() {
 }
 
 #[test]
+fn internal_partition_gets_more_replicas_unless_its_leader_is_corrupt() {
+    for is_corrupt in [false, true] {
+        let mut fixture = Fixture::new(3);
+        let create = Command::CreateTopic {
+            topic: crate::testing::topic_id(1),
+            name: "internal".into(),
+            partitions: 1,
+            replication_factor: 0,
+            assignment: vec![set(&[1])],
+            configs: crate::testing::map(&[]),
+            internal: true,
+        };
+        fixture.cluster.apply(create).expect("created");
+        if is_corrupt {
+            let report = Command::ReportFitness {
+                partition: partition(1, 0),
+                broker: BrokerId(1),
+                broker_epoch: fixture.cluster.epoch(1),
+                partition_epoch: fixture.cluster.record(1, 0).partition_epoch,
+                fitness: crate::ReplicaHealth::Damaged,
+            };
+            fixture.cluster.apply(report).expect("current");
+        }
+        fixture.heartbeat_from(&[1, 2, 3], 0);
+        fixture.converge(0);
+        let record = fixture.cluster.record(1, 0);
+        assert_eq!((record.leader, record.target.is_empty()), (Some(BrokerId(1)), is_corrupt));
+    }
+}
+
+#[test]
 fn unclean_election_needs_the_setting_and_a_replica_that_stayed_connected() {
     let mut fixture = Fixture::new(2);
     let brokers = fixture.cluster.state.registrations().collect();
