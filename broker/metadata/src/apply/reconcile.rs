@@ -36,6 +36,10 @@ pub(crate) fn reconcile(
     after.min_isr = effective_min_isr(&after, context.configured_min_isr);
     update_elr(before, &mut after, change, context);
     prune_restarted(&mut after);
+    if context.level.allows(Feature::MetadataFormat7) {
+        // A restarted replica that has rejoined the ISR may lead at once, for example if this change removes the leader.
+        after.restarted = after.restarted.filter(|broker| !after.isr.contains(broker));
+    }
     let (decision, outdated) = election::decide(&after, change, context);
     election::apply(decision, &outdated, before, &mut after, context);
     record_candidates(before, &mut after, change);

@@ -38,8 +38,8 @@ impl Trust {
 
 impl PartitionRecord {
     pub(crate) fn trust(&self, broker: BrokerId) -> Trust {
-        // The sets overlap, and the first match decides. A restarted replica thus cannot be elected by the command that
-        // brings the ISR to its minimum, because the ELR is cleared only after the election.
+        // The sets overlap, and the first match decides. Below level 6, a replica is still in `restarted` during the
+        // election of the command that brings it back into a full ISR.
         let sets = [
             (&self.restarted, Completeness::Restarted),
             (&self.isr, Completeness::InSync),

@@ -33,6 +33,8 @@ impl Election<'_> {
         let best = logs.iter().max_by_key(|log| (recency(log), log.last_epoch));
         match best.filter(|_| logs.len() >= needed) {
             None => Decision::Wait(Awaited::Reports),
+            // A cancelled reassignment has dropped that replica, so every remaining log may lack records.
+            Some(best) if !record.replicas.contains(best.broker) => Decision::Wait(Awaited::UncleanElection),
             Some(best) if !self.can_serve(best.broker) => Decision::Wait(Awaited::Replica),
             Some(best) => Rule::LongestLog.elect(best.broker, Some(cause)),
         }

@@ -100,6 +100,57 @@ fn corrupt_leader_can_become_the_sole_replica_from_level_6() {
 }
 
 #[test]
+fn longest_log_of_a_dropped_replica_is_not_elected() {
+    let mut cluster = Cluster::with_brokers(4);
+    cluster.create_on(1, &[("min.insync.replicas", "2")], &[1, 2]);
+    let partition = partition(1, 0);
+    reassign(&mut cluster, &[1, 3, 4]).expect("valid");
+    cluster.change_isr(1, &[1, 3]).expect("valid");
+    cluster.fence(1);
+    cluster.fence(3);
+    for broker in [1, 3] {
+        let suspect_logs = vec![cluster.record(1, 0).log];
+        let registration = Registration { suspect_logs, ..cluster.registration(broker) };
+        cluster.start(registration);
+    }
+    for (broker, end) in [(1, 5), (3, 9)] {
+        let ends = vec![LogEnd {
+            partition,
+            leader_epoch: cluster.record(1, 0).leader_epoch,
+            last_epoch: LeaderEpoch(0),
+            end: Offset(end),
+            suspect: false,
+            history: None,
+        }];
+        let epoch = cluster.epoch(broker);
+        cluster.apply(Command::ReportLogEnds { broker: BrokerId(broker), epoch, ends }).expect("current");
+    }
+    let partition_epoch = current_epoch(&cluster);
+    cluster.apply(Command::CancelReassignment { partition, partition_epoch }).expect("current");
+    let record = cluster.record(1, 0);
+    assert_eq!((&record.replicas, record.leader), (&set(&[1, 2]), None));
+}
+
+#[test]
+fn restarted_replica_that_completes_a_reassignment_leads_from_level_6() {
+    for (level, leader) in [(5, None), (6, Some(BrokerId(2)))] {
+        let level = cairn_base::levels::FeatureLevel(level);
+        let mut cluster = Cluster::with_brokers(3);
+        cluster.state.feature_level = level;
+        cluster.create_on(1, &[("min.insync.replicas", "2")], &[1, 2, 3]);
+        cluster.change_isr(1, &[1]).expect("valid");
+        for broker in [2, 3] {
+            let registration = Registration { level_max: Some(level), ..cluster.registration(broker) };
+            cluster.start(registration);
+        }
+        reassign(&mut cluster, &[2, 3]).expect("valid");
+        cluster.change_isr(1, &[1, 2, 3]).expect("valid");
+        let record = cluster.record(1, 0);
+        assert_eq!((record.leader, &record.isr), (leader, &set(&[2, 3])));
+    }
+}
+
+#[test]
 fn only_complete_replica_cannot_be_dropped() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1]);
