@@ -112,8 +112,8 @@ impl Drop for SlowSyncs {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/extended doctor"]
 async fn skewed_clock_and_older_version() -> Result<()> {
-    let release = PathBuf::from(std::env::var("CAIRN_LEVEL_1_BIN").context("CAIRN_LEVEL_1_BIN is not set")?);
-    let mut scenario = Scenario::start(&options().argument("--feature-level-max", "1")).await?;
+    let release = PathBuf::from(std::env::var("CAIRN_LEVEL_5_BIN").context("CAIRN_LEVEL_5_BIN is not set")?);
+    let mut scenario = Scenario::start(&options().argument("--feature-level-max", "5")).await?;
     let doctor = scenario.doctor.clone();
     let skew = scenario.fixture.path().join("skew");
     fs::write(&skew, "+30")?;
@@ -126,19 +126,15 @@ async fn skewed_clock_and_older_version() -> Result<()> {
     doctor.names_first("clock-skew", &[3]).await?;
     doctor.resolve("clock-skew", async { Ok(fs::write(&skew, "+0")?) }).await?;
 
-    // The release does not know the flag that holds the level, so it needs a command of its own.
     let hosts: Vec<String> =
         scenario.cluster.addresses().iter().map(|address| address.replace(":9095", "")).collect();
     let older = BrokerCommand::new(release.join("cairn-broker"), scenario.cluster.data(3)?)
         .internal_address(format!("{}:9096", hosts[2]))
         .expecting_warning(r#""level":"WARN""#);
-    let older = older.argument("--broker-id").argument("3");
+    let older = older.argument("--broker-id").argument("3").argument("--feature-level-max=5");
     scenario.restart(|_| older.clone())?;
     let findings = scenario.doctor.names_first("mixed-versions", &[3]).await?;
-    ensure!(
-        findings.len() == 1,
-        "a broker without the Diagnostics service is otherwise healthy: {findings:?}"
-    );
+    ensure!(findings.len() == 1, "a broker of the previous release is otherwise healthy: {findings:?}");
     doctor.resolve("mixed-versions", async { scenario.restart(|command| command) }).await?;
     scenario.restart(|_| older)?;
     scenario.cluster.kill(3)?;
