@@ -7,12 +7,15 @@ use super::{
     render::Renderer,
 };
 use crate::support::{closed_pipe, exit::Exit, failure::Failure, session::Session, table::counted};
-use cairn_client::{Ack, AckError, ConsumeError, OffsetAt, QueueConsumer, QueueMessage};
+use cairn_client::{Ack, AckError, ConsumeError, GroupError, OffsetAt, QueueConsumer, QueueMessage};
 use cairn_values::Position;
 use std::{collections::VecDeque, time::Duration};
 
 /// How often an idle member checks whether the queue is empty.
 const END_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+/// Below this feature level, a queue's coordinator may run a release whose queues start at the end.
+const STARTS_AT_BEGINNING_LEVEL: u32 = 6;
 
 /// Prints records until a stop condition is met, then leaves the queue.
 pub(super) async fn run(
@@ -24,6 +27,8 @@ pub(super) async fn run(
     let join = async {
         if args.from == Position::End {
             start_at_end(group, selection, session).await?;
+        } else {
+            Box::pin(start_at_beginning(group, selection, session)).await?;
         }
         Ok(session.client.queue(group).topics(selection.keys().map(|topic| &**topic)).build().await?)
     };
@@ -47,12 +52,45 @@ pub(super) async fn run(
     written.and(printed).and(printer.acks.finish().await)
 }
 
-/// Skips the existing records of the topics that the queue does not read yet.
+/// Makes an older coordinator start the topics that the queue does not read yet at their oldest records, unless the queue's
+/// settings name another start.
+async fn start_at_beginning(group: &str, selection: &Selection, session: &Session) -> Result<(), Failure> {
+    let admin = session.client.admin();
+    // A member need not have the permissions for the level or the settings. The start below needs only its own.
+    if admin.feature_level().await.is_ok_and(|level| level >= STARTS_AT_BEGINNING_LEVEL) {
+        return Ok(());
+    }
+    let settings = admin.queue_settings(group).await.unwrap_or_default();
+    if settings.iter().any(|setting| setting.name == OFFSET_RESET && !setting.is_default) {
+        return Ok(());
+    }
+    let mut starts = Vec::new();
+    for (topic, partitions) in selection {
+        let found = admin.list_offsets(topic, partitions, OffsetAt::Earliest).await?.into_iter();
+        starts.extend(found.map(|found| (topic.to_string(), found.partition, found.offset.unwrap_or(0))));
+    }
+    match admin.start_queue(group, starts.clone()).await {
+        Err(GroupError::Refused { .. }) => {}
+        started => return Ok(started?),
+    }
+    // A broker before 0.3.0 can only reset the queue, which must then be new.
+    match admin.describe_queue(group).await {
+        Err(GroupError::Unknown { .. }) => {}
+        described => return Ok(described.map(drop)?),
+    }
+    match admin.reset_queue(group, starts).await {
+        // Another member has just created the queue.
+        Ok(()) | Err(GroupError::NotEmpty { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Skips the existing records of the topics that the queue does not read yet, but not those of open transactions.
 async fn start_at_end(group: &str, selection: &Selection, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let mut starts = Vec::new();
     for (topic, partitions) in selection {
-        let found = admin.list_offsets(topic, partitions, OffsetAt::Latest).await?.into_iter();
+        let found = admin.last_stable_offsets(topic, partitions).await?.into_iter();
         starts.extend(found.map(|found| (topic.to_string(), found.partition, found.offset.unwrap_or(0))));
     }
     Ok(admin.start_queue(group, starts).await?)
