@@ -38,6 +38,9 @@ pub(crate) enum GroupCommand {
     Delete {
         /// Group name
         name: String,
+        /// Discard a queue's dead jobs without a confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Set a group's committed offsets, or a queue's start offsets; the group must have no active members
     ResetOffsets(ResetArgs),
@@ -53,7 +56,7 @@ pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(),
             Err(GroupError::OtherKind { .. }) => describe_queue::run(name, session).await,
             group => describe::run(&group?, session).await,
         },
-        GroupCommand::Delete { name } => delete::run(name, session).await,
+        GroupCommand::Delete { name, yes } => delete::run(name, *yes, session).await,
         GroupCommand::ResetOffsets(args) => reset::run(args, session).await,
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(args, session).await,
     }
