@@ -7,10 +7,11 @@ use cairn_proto::v1::{self, ErrorCode};
 /// Selects dead jobs of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadJobSelection {
-    topic: String,
+    topic: Option<String>,
     partition: Option<u32>,
     offsets: Option<Vec<i64>>,
     from_letters: bool,
+    close_letters: Option<u64>,
     dry_run: bool,
 }
 
@@ -21,10 +22,10 @@ impl DeadJobSelection {
         Self::default()
     }
 
-    /// Selects the dead jobs of one topic.
+    /// Selects the dead jobs of one topic. Every call rejects an empty name.
     #[must_use]
     pub fn topic(topic: impl Into<String>) -> Self {
-        Self { topic: topic.into(), ..Self::default() }
+        Self { topic: Some(topic.into()), ..Self::default() }
     }
 
     /// Selects the dead jobs of one partition.
@@ -51,22 +52,45 @@ impl DeadJobSelection {
         Self { from_letters: true, ..Self::offsets(topic, partition, offsets) }
     }
 
+    /// For a redrive that has passed all of a partition's letters to [`from_letters`](Self::from_letters): makes the queue
+    /// ignore them from now on. The result counts the jobs that no letter has reopened, which are lost.
+    ///
+    /// `version` is [`letters_version`](crate::QueuePartition::letters_version) from before the letters were read. If it has
+    /// changed, the call does nothing.
+    #[must_use]
+    pub fn close_letters(topic: impl Into<String>, partition: u32, version: u64) -> Self {
+        Self { close_letters: Some(version), ..Self::partition(topic, partition) }
+    }
+
     /// Makes a redrive or a discard only count the jobs.
     #[must_use]
     pub fn dry_run(self, dry_run: bool) -> Self {
         Self { dry_run, ..self }
     }
 
+    /// Returns the topic for a request, which would take an empty name for all topics.
+    fn requested_topic(&self) -> Result<String, GroupError> {
+        match self.topic.as_deref() {
+            Some("") => Err(GroupError::Refused {
+                code: "INVALID_REQUEST",
+                reason: "the topic's name is empty: name a topic, or select all jobs".into(),
+            }),
+            topic => Ok(topic.unwrap_or_default().to_owned()),
+        }
+    }
+
     /// Returns `None` if no job is selected. The request would take an empty list for all offsets.
-    fn request(&self, group: &str) -> Option<v1::DeadJobsRequest> {
-        self.offsets.as_ref().is_none_or(|offsets| !offsets.is_empty()).then(|| v1::DeadJobsRequest {
+    fn request(&self, group: &str) -> Result<Option<v1::DeadJobsRequest>, GroupError> {
+        let topic = self.requested_topic()?;
+        Ok(self.offsets.as_ref().is_none_or(|offsets| !offsets.is_empty()).then(|| v1::DeadJobsRequest {
             group: group.to_owned(),
-            topic: self.topic.clone(),
+            topic,
             partition: self.partition,
             offsets: self.offsets.clone().unwrap_or_default(),
             dry_run: self.dry_run,
             from_letters: self.from_letters,
-        })
+            close_letters: self.close_letters,
+        }))
     }
 }
 
@@ -106,7 +130,7 @@ pub struct DeadJobsResult {
     pub partition: u32,
     /// How many jobs were redriven or discarded.
     pub jobs: u64,
-    /// Why the partition failed. The change may have taken effect, and the call is safe to repeat.
+    /// Why the partition failed, or why selected jobs are still dead. The change may have taken effect, and the call is safe to repeat.
     pub error: Option<String>,
 }
 
@@ -125,7 +149,7 @@ impl Admin {
     ) -> Result<DeadJobPage, GroupError> {
         let request = v1::ListDeadJobsRequest {
             group: name.to_owned(),
-            topic: selection.topic.clone(),
+            topic: selection.requested_topic()?,
             partition: selection.partition,
             from: from.map(|(topic, partition, offset)| v1::QueueOffset { topic, partition, offset }),
             limit,
@@ -169,7 +193,7 @@ impl Admin {
         name: &str,
         selection: &DeadJobSelection,
     ) -> Result<Vec<DeadJobsResult>, GroupError> {
-        let Some(request) = selection.request(name) else { return Ok(Vec::new()) };
+        let Some(request) = selection.request(name)? else { return Ok(Vec::new()) };
         let (coordinator, deadline) = self.coordinator(name);
         let call = coordinator.call(deadline, |channel| {
             let request = request.clone();
@@ -188,7 +212,7 @@ impl Admin {
         name: &str,
         selection: &DeadJobSelection,
     ) -> Result<Vec<DeadJobsResult>, GroupError> {
-        let Some(request) = selection.request(name) else { return Ok(Vec::new()) };
+        let Some(request) = selection.request(name)? else { return Ok(Vec::new()) };
         let (coordinator, deadline) = self.coordinator(name);
         let call = coordinator.call(deadline, |channel| {
             let request = request.clone();
@@ -206,4 +230,15 @@ fn results(response: v1::DeadJobsResponse) -> Vec<DeadJobsResult> {
         jobs: entry.jobs,
     };
     response.partitions.into_iter().map(result).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_topic_does_not_select_all_topics() {
+        assert!(matches!(DeadJobSelection::topic("").request("workers"), Err(GroupError::Refused { .. })));
+        assert!(matches!(DeadJobSelection::all().request("workers"), Ok(Some(_))));
+    }
 }

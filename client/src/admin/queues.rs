@@ -58,8 +58,14 @@ pub struct QueuePartition {
     pub unfinished: u64,
     /// The total of records that were rejected or reached the delivery limit.
     pub dead: u64,
-    /// The records that are dead now. [`Admin::list_dead_jobs`] lists them.
+    /// The records that are dead now. [`Admin::list_dead_jobs`] lists them, except for `unlisted_jobs`.
     pub dead_jobs: u64,
+    /// Those of the dead jobs that a full list has left to their dead letters.
+    pub unlisted_jobs: u64,
+    /// Whether no job can have only its dead letter.
+    pub letters_closed: bool,
+    /// For [`DeadJobSelection::close_letters`](crate::DeadJobSelection::close_letters). `None` if the broker keeps no dead jobs.
+    pub letters_version: Option<u64>,
     /// Whether the partition delivers no new records until dead jobs are redriven or discarded.
     pub dead_jobs_full: bool,
     /// The total of records that retention deleted before they were finished.
@@ -243,6 +249,9 @@ fn partition(entry: v1::QueuePartition) -> QueuePartition {
         unfinished: entry.unfinished,
         dead: entry.dead,
         dead_jobs: entry.dead_jobs,
+        unlisted_jobs: entry.unlisted_jobs,
+        letters_closed: entry.letters_closed,
+        letters_version: entry.letters_version,
         dead_jobs_full: entry.dead_jobs_full,
         lost: entry.lost,
         most_delivered: entry.most_delivered_offset.map(|offset| (offset, entry.highest_delivery_count)),

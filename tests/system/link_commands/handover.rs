@@ -229,6 +229,22 @@ async fn dead_jobs_stop_a_move() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn letters_reopen_no_job_after_a_move_without_dead_jobs() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    create(&pair, &[TOPIC, "dead"]).await?;
+    let _link = pair.run_link(EVERYTHING)?;
+    wait_for_copies(&pair, &[TOPIC, "dead"]).await?;
+    run(&pair, &on_source(&pair, "queue config packers --dead-letter-topic dead"))?;
+    let mut queue = pair.source.queue("packers").topics([TOPIC]).build().await?;
+    crate::queues::next(&mut queue).await?.accept().await?;
+    queue.close().await;
+    pair.command("promote old --all --no-fence", 0)?;
+    let moved = pair.target.admin().describe_queue("packers").await?.partitions;
+    ensure!(moved.iter().any(|state| state.start_offset > 0 && state.letters_closed), "{moved:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
     const NEWER: &str = r#"{"format": 99}"#;
     let pair = Pair::start(false).await?;

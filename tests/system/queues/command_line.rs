@@ -118,6 +118,8 @@ async fn discard_shows_the_jobs_and_needs_a_confirmation() -> Result<()> {
     reject_one(&client, [0, 0, 2]).await?;
     let errors = cairn.run("queue discard workers", 1)?.errors;
     assert!(errors.contains("discard 2 dead jobs") && errors.contains("jobs/0: at 0, 1\n"), "{errors}");
+    assert!(cairn.run("group delete workers", 1)?.errors.contains("discard 2 dead jobs"));
+    cairn.run("queue discard workers --topic= --yes", 2)?;
     assert_eq!(cairn.fields("queue discard workers --dry-run", &["discarded"])?, json!([[2]]));
     assert_eq!(
         cairn.fields("queue discard workers -t jobs -p 0 --offset 0 --yes", &["discarded"])?,
@@ -128,6 +130,22 @@ async fn discard_shows_the_jobs_and_needs_a_confirmation() -> Result<()> {
     Doctor::new(cairn.0.clone()).resolve("dead-jobs", redrive).await?;
     assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "b\n");
     assert_eq!(cairn.fields("queue discard workers", &["discarded"])?, json!([[0]]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discard_fails_for_a_job_that_waits_for_its_letter() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    produce(&client, 0, &["a"]).await?;
+    cairn.run("queue config workers --dead-letter-topic dead", 0)?;
+    client.admin().delete_topic("dead").await?;
+    let mut queue = join(&client).await?;
+    next(&mut queue).await?.reject().await?;
+    queue.close().await;
+    let errors = cairn.run("queue discard workers --yes", 1)?.errors;
+    assert!(errors.contains("left 1 of the dead jobs: their dead letters"), "{errors}");
     Ok(())
 }
 
@@ -201,7 +219,7 @@ async fn earlier_letters_are_redriven_once_and_only_on_request() -> Result<()> {
     assert!(cairn.run("queue redrive workers --from-letters", 1)?.errors.contains("jobs/0: at 1, 2, 3, 5\n"));
     cairn.run("group reset-offsets workers.redrive --topic dead --partition 0 --to 2", 0)?;
     assert!(cairn.run("queue redrive workers --from-letters", 1)?.errors.contains("jobs/0: at 3, 5\n"));
-    let report = cairn.run("--output json queue redrive workers --from-letters --yes", 0)?.json()?;
+    let report = cairn.run("--output json queue redrive workers --from-letters --yes", 1)?.json()?;
     let skipped: Vec<_> =
         report["skipped"].as_array().unwrap().iter().map(|letter| &letter["offset"]).collect();
     assert_eq!(json!([report["redriven"], skipped]), json!([2, [2, 4]]));
@@ -210,6 +228,32 @@ async fn earlier_letters_are_redriven_once_and_only_on_request() -> Result<()> {
     assert_eq!(cairn.fields("queue redrive workers --from-letters", &["redriven"])?, json!([[0]]));
     cairn.run("topic create table -c cleanup.policy=compact", 0)?;
     assert!(cairn.run("queue config workers --dead-letter-topic table", 1)?.errors.contains("not compacted"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn letters_that_an_earlier_release_redrove_stay_finished_without_its_group() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    produce(&client, 0, &["sent"]).await?;
+    cairn.run("group reset-offsets workers --queue --topic jobs --to end", 0)?;
+    cairn.run("queue config workers --dead-letter-topic dead", 0)?;
+    let id = client.admin().describe_topic(TOPIC).await?.summary.topic_id;
+    let mut letter = Record::to("dead").partition(0).value("sent");
+    for (name, value) in
+        [("group", GROUP), ("topic", TOPIC), ("topic.id", &*id), ("partition", "0"), ("offset", "0")]
+    {
+        letter = letter.header(format!("__dlq.errors.{name}"), value.to_owned());
+    }
+    client.producer().build().await?.send_and_wait(letter).await?;
+    assert_eq!(cairn.fields("queue redrive workers --from-letters --dry-run", &["redriven"])?, json!([[1]]));
+
+    cairn.run("group reset-offsets workers.redrive --topic dead --partition 0 --to 1", 0)?;
+    let redrive = || cairn.fields("queue redrive workers --from-letters --yes", &["redriven", "lost"]);
+    assert_eq!(redrive()?, json!([[0, 0]]));
+    cairn.run("group delete workers.redrive", 0)?;
+    assert_eq!(redrive()?, json!([[0, 0]]));
     Ok(())
 }
 

@@ -100,6 +100,7 @@ impl DeadJobSelection {
             offsets: self.offsets.unwrap_or_default(),
             dry_run: self.dry_run,
             from_letters: false,
+            close_letters: None,
         })
     }
 }

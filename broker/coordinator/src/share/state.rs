@@ -48,7 +48,8 @@ impl Progress {
     /// Returns the figures of a state. Dead jobs below `log_start` count as lost, which no leader may have stored yet.
     pub fn of(snapshot: &Snapshot, log_start: Offset) -> Self {
         let jobs = snapshot.dead_jobs.as_deref();
-        let deleted = jobs.map_or(0, |jobs| jobs.dead.count(Offset::ZERO..log_start));
+        let deleted =
+            jobs.map_or(0, |jobs| jobs.dead.count(Offset::ZERO..log_start) + jobs.overflow_below(log_start));
         let runs = jobs.map_or(0, |jobs| jobs.dead.within(log_start..snapshot.end).count());
         Self {
             start: snapshot.start(),

@@ -24,13 +24,19 @@ pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wi
             resolve: None,
         }),
         StateCallKind::Resolve(Resolution { action, offsets, is_dry_run }) => {
-            let action = match action {
-                DeadJobAction::Redrive => Action::Redrive,
-                DeadJobAction::RedriveLetters => Action::RedriveLetters,
-                DeadJobAction::Discard => Action::Discard,
+            let (action, letters_version) = match action {
+                DeadJobAction::Redrive => (Action::Redrive, 0),
+                DeadJobAction::RedriveLetters => (Action::RedriveLetters, 0),
+                DeadJobAction::CloseLetters { version } => (Action::CloseLetters, version),
+                DeadJobAction::Discard => (Action::Discard, 0),
             };
             let offsets = offsets.into_iter().map(Offset::get).collect();
-            let resolve = Some(wire::ShareResolve { action: action.into(), offsets, dry_run: is_dry_run });
+            let resolve = Some(wire::ShareResolve {
+                action: action.into(),
+                offsets,
+                dry_run: is_dry_run,
+                letters_version,
+            });
             Call::FindStart(wire::ShareFindStart { resolve, ..wire::ShareFindStart::default() })
         }
         StateCallKind::Write { token, sequence, snapshot } => {
@@ -53,6 +59,7 @@ pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
             let action = match Action::try_from(resolve.action).ok()? {
                 Action::Redrive => DeadJobAction::Redrive,
                 Action::RedriveLetters => DeadJobAction::RedriveLetters,
+                Action::CloseLetters => DeadJobAction::CloseLetters { version: resolve.letters_version },
                 Action::Discard => DeadJobAction::Discard,
             };
             let offsets = resolve.offsets.into_iter().map(Offset).collect();

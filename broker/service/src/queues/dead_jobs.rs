@@ -14,18 +14,18 @@ use crate::{AdmissionError, Context, GroupCallError, Queues, TopicAccessError, a
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
-    ids::{PartitionIndex, TopicPartition},
+    ids::{Offset, PartitionIndex, TopicPartition},
 };
 use cairn_coordinator::{
     CoordinatorError,
     groups::DeleteGroupError,
     share::{
         ShareError, StateCall, StateCallKind, StateError, StateReply,
-        delivery::{DeadJobAction, Resolution},
+        delivery::{DeadJobAction, Resolution, Snapshot, StoredState},
     },
 };
 use futures_util::future::join_all;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -55,6 +55,37 @@ pub struct DeadJobsResult {
     pub partition: PartitionIndex,
     /// The number of jobs. After [`StateError::Unavailable`], the change may have taken effect.
     pub jobs: Result<u64, StateError>,
+    /// Says how many of the selected jobs are still dead, and why.
+    pub left: Option<String>,
+}
+
+/// Describes the selected jobs that a resolution has left, given a partition's state before and after it.
+fn describe_left(resolution: &Resolution, before: &Snapshot, after: &Snapshot) -> Option<String> {
+    let (count, reason) = match resolution.action {
+        DeadJobAction::Redrive if resolution.offsets.is_empty() => (
+            after.dead_jobs.as_ref()?.overflow_count(Offset::ZERO),
+            "a full list has left them to their dead letters; use `cairn queue redrive --from-letters`",
+        ),
+        DeadJobAction::Discard => {
+            let archiving =
+                before.ranges.iter().filter(|range| matches!(range.state, StoredState::Archiving(_)));
+            let mut named = resolution.offsets.clone();
+            named.sort_unstable();
+            let dead = after.dead_runs(Offset::ZERO);
+            let is_left = |offset: &Offset| {
+                let run = dead.get(dead.partition_point(|run| run.offsets.end <= *offset));
+                run.is_some_and(|run| run.offsets.contains(offset))
+                    && (named.is_empty() || named.binary_search(offset).is_ok())
+            };
+            let offsets = archiving.flat_map(|range| range.first.get()..=range.last.get()).map(Offset);
+            (
+                offsets.filter(is_left).count() as u64,
+                "their dead letters were not written yet; if that lasts, repair the dead-letter topic or unset it",
+            )
+        }
+        _ => return None,
+    };
+    (count > 0).then(|| format!("left {count} of the dead jobs: {reason}"))
 }
 
 /// The coordinator's side.
@@ -72,11 +103,18 @@ impl Queues {
         resolution: &Resolution,
     ) -> Result<Vec<DeadJobsResult>, GroupCallError> {
         let (operation, name) = match resolution.action {
-            DeadJobAction::Redrive | DeadJobAction::RedriveLetters => (Operation::Read, "redrive_dead_jobs"),
+            DeadJobAction::Redrive | DeadJobAction::RedriveLetters | DeadJobAction::CloseLetters { .. } => {
+                (Operation::Read, "redrive_dead_jobs")
+            }
             DeadJobAction::Discard => (Operation::Delete, "discard_dead_jobs"),
         };
         let timeout = self.prepare_share_group(context, group, operation).await?;
         let targets = self.partitions_to_resolve(context, group, scope, resolution.action)?;
+        let states = || -> BTreeMap<_, _> {
+            let summary = self.coordinator.share_summary(group).ok().flatten();
+            summary.and_then(|summary| summary.queue).into_iter().flatten().collect()
+        };
+        let before = states();
         let audit = (!resolution.is_dry_run).then(|| {
             let items = targets.iter().map(|(topic, id)| format!("{topic}/{}", id.partition));
             Audit::begin(name).group(group).items(items)
@@ -89,13 +127,20 @@ impl Queues {
         if let Some(audit) = audit {
             audit.finish_items(&outcomes);
         }
-        let results = targets.into_iter().zip(outcomes).filter(|(_, jobs)| *jobs != Ok(0));
-        let result = |((topic, id), jobs): ((String, TopicPartition), _)| DeadJobsResult {
-            topic,
-            partition: id.partition,
-            jobs,
-        };
-        Ok(results.map(result).collect())
+        let after = states();
+        let mut results = Vec::new();
+        for ((topic, id), jobs) in targets.into_iter().zip(outcomes) {
+            // After a dry run, the state does not show what the other jobs would have left.
+            let shows_left = jobs.as_ref().is_ok_and(|jobs| !resolution.is_dry_run || *jobs == 0);
+            let left = match (before.get(&id), after.get(&id)) {
+                (Some(before), Some(after)) if shows_left => describe_left(resolution, before, after),
+                _ => None,
+            };
+            if jobs != Ok(0) || left.is_some() {
+                results.push(DeadJobsResult { topic, partition: id.partition, jobs, left });
+            }
+        }
+        Ok(results)
     }
 
     /// Returns the partitions that may have jobs for an action, with their topics' names. Fails unless the caller may read them.
@@ -121,7 +166,8 @@ impl Queues {
         for (id, snapshot) in summary.queue.unwrap_or_default() {
             if let Some(topic) = view.visible_topic_by_id(id.topic)
                 && scope.contains(&topic.name, id.partition)
-                && (action == DeadJobAction::RedriveLetters || snapshot.has_dead_jobs())
+                && (matches!(action, DeadJobAction::RedriveLetters | DeadJobAction::CloseLetters { .. })
+                    || snapshot.has_dead_jobs())
             {
                 check_readable(&topic.name)?;
                 targets.push((topic.name.clone(), id));

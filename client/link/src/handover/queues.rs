@@ -11,7 +11,7 @@ use crate::{
     report::distance,
     source::{Bound, Cluster, Source as _, bounds, cairn::CairnSource, describe_one},
 };
-use cairn_client::{GroupError, QueueDescription, QueuePartition};
+use cairn_client::{DeadJobSelection, GroupError, QueueDescription, QueuePartition};
 use cairn_kafka_client::GroupKind;
 use cairn_mirror::Side;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,8 @@ const SETTINGS_LABEL: &str = "group-settings";
 pub(super) struct Transfer {
     pub(super) name: String,
     starts: Vec<(String, u32, i64)>,
+    /// The partitions in which every dead letter names a finished job.
+    finished_letters: BTreeSet<(String, u32)>,
 }
 
 /// Gives a group in the new cluster the settings that it has in the old one.
@@ -234,7 +236,14 @@ async fn plan_queue(pair: Pair<'_>, queue: &QueueDescription, plan: &mut Plan) -
             format!("{dead_jobs} would stay on the {}: redrive or discard them first", pair.old.side);
         plan.leave(format!("dead-jobs:{name}"), reason);
     }
-    plan.queues.push(Transfer { name, starts });
+    let finished_letters = queue
+        .partitions
+        .iter()
+        .filter(|state| queue.dead_letter_topic.is_some() && plan.topics.contains(&state.topic))
+        .filter(|state| state.letters_closed && state.dead_jobs == 0)
+        .map(|state| (state.topic.clone(), state.partition))
+        .collect();
+    plan.queues.push(Transfer { name, starts, finished_letters });
     Ok(())
 }
 
@@ -248,8 +257,36 @@ pub(super) async fn apply_settings(new: &CairnSource, changes: &[SettingsChange]
 }
 
 pub(super) async fn carry(new: &CairnSource, queues: &[Transfer]) -> Result<(), LinkError> {
-    for Transfer { name, starts } in queues {
+    for Transfer { name, starts, finished_letters } in queues {
         Box::pin(new.client.admin().reset_queue(name, starts.clone())).await.on(new.side)?;
+        if !finished_letters.is_empty() {
+            Box::pin(close_letters(new, name, finished_letters)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps a redrive from letters from repeating finished jobs. After a reset, the queue takes every skipped record for one
+/// that may have died.
+async fn close_letters(
+    new: &CairnSource,
+    queue: &str,
+    partitions: &BTreeSet<(String, u32)>,
+) -> Result<(), LinkError> {
+    let Some(described) = describe(new, queue).await? else { return Ok(()) };
+    for QueuePartition { topic, partition, unlisted_jobs, letters_version, .. } in described.partitions {
+        // The jobs that died in the new cluster still need their letters.
+        let Some(version) = letters_version.filter(|_| unlisted_jobs == 0) else { continue };
+        if !partitions.contains(&(topic.clone(), partition)) {
+            continue;
+        }
+        let selection = DeadJobSelection::close_letters(&topic, partition, version);
+        let results = Box::pin(new.client.admin().redrive_dead_jobs(queue, &selection)).await.on(new.side)?;
+        if let Some(error) = results.into_iter().find_map(|result| result.error) {
+            let reason =
+                format!("cannot close the dead letters of queue {queue} in {topic}/{partition}: {error}");
+            return Err(LinkError::unavailable(new.side, reason));
+        }
     }
     Ok(())
 }

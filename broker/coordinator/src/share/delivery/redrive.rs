@@ -1,4 +1,5 @@
-//! The ways in which a job leaves the dead jobs: a redrive, a discard, retention, or a full list if it has a dead letter.
+//! The ways in which a job leaves the dead jobs: a redrive, a discard or retention. A full list drops jobs that have dead
+//! letters, and keeps their number.
 //!
 //! A redrive may reopen any number of jobs. They enter the unfinished records only as far as the limit of those allows, so
 //! the cost of an acknowledgement does not grow with them.
@@ -26,7 +27,14 @@ pub enum DeadJobAction {
     Redrive,
     /// Delivers finished records again that are among [`DeadJobs::unlisted`]. Repeating the request changes nothing.
     RedriveLetters,
-    /// Finishes them, unless they wait for their dead letters.
+    /// Ends a redrive from letters: no letter reopens an offset that is unlisted now. The jobs that a full list has dropped and
+    /// no letter has reopened count as lost.
+    CloseLetters {
+        /// [`DeadJobs::unlisted_version`] before the caller read the letters. With another version nothing changes, because
+        /// the caller has not handled the offsets that were added since.
+        version: u64,
+    },
+    /// Finishes them, unless they wait for their dead letters. A request for all includes those that a full list has dropped.
     Discard,
 }
 
@@ -46,6 +54,8 @@ pub struct Resolution {
 pub struct Resolved {
     /// The jobs to which it applied.
     pub offsets: Vec<Range<Offset>>,
+    /// The number of further jobs, whose offsets a full list has dropped.
+    pub unlisted: u64,
     /// The caller confirms the result once [`Delivery::is_durable`] holds for this number.
     pub sequence: u64,
 }
@@ -53,7 +63,7 @@ pub struct Resolved {
 impl Resolved {
     /// The number of jobs.
     pub fn jobs(&self) -> u64 {
-        self.offsets.iter().map(|offsets| distance(offsets.start, offsets.end)).sum()
+        self.unlisted + self.offsets.iter().map(|offsets| distance(offsets.start, offsets.end)).sum::<u64>()
     }
 }
 
@@ -75,8 +85,10 @@ impl Delivery {
         let mut changed = self.clone();
         let offsets = match resolution.action {
             DeadJobAction::RedriveLetters => changed.reopen(&named)?,
+            DeadJobAction::CloseLetters { .. } => Vec::new(),
             action => selected.into_iter().flat_map(|offsets| changed.take_dead(offsets, action)).collect(),
         };
+        let unlisted = changed.take_unlisted(resolution);
         let runs = |delivery: &Self| delivery.dead_jobs.as_ref().map_or(0, |jobs| jobs.run_count());
         if runs(&changed) > runs(self).max(REQUEST_RUNS_MAX) {
             return Err(
@@ -90,7 +102,21 @@ impl Delivery {
             self.redrive_write = self.writes.change();
         }
         // Even an empty result may come from a state that a reset or another leader has replaced.
-        Ok(Resolved { offsets, sequence: self.request_check() })
+        Ok(Resolved { offsets, unlisted, sequence: self.request_check() })
+    }
+
+    /// Applies a resolution to the jobs that a full list has dropped, and returns their number.
+    fn take_unlisted(&mut self, resolution: &Resolution) -> u64 {
+        let Some(jobs) = self.dead_jobs.as_mut() else { return 0 };
+        match resolution.action {
+            DeadJobAction::Discard if resolution.offsets.is_empty() => Arc::make_mut(jobs).discard_overflow(),
+            DeadJobAction::CloseLetters { version } if version == jobs.unlisted_version => {
+                let lost = Arc::make_mut(jobs).close_letters();
+                self.lost += lost;
+                lost
+            }
+            _ => 0,
+        }
     }
 
     /// Applies a redrive or a discard to the dead jobs among `offsets`, and returns those.
@@ -135,6 +161,7 @@ impl Delivery {
             let is_unfinished = self.spans.after(offset).first().is_some_and(|span| span.first <= offset);
             if !is_unfinished && !jobs.overlaps(offset..offset.next()) {
                 jobs.redriven.insert(offset..offset.next(), ());
+                jobs.overflow.remove(offset);
                 reopened.push(offset..offset.next());
             }
         }
@@ -182,7 +209,7 @@ impl Delivery {
     /// Whether [`Self::on_log_start`] would count a dead or redriven job as lost. No read shows that.
     pub fn has_dead_jobs_below(&self, log_start: Offset) -> bool {
         if let Some(jobs) = &self.dead_jobs {
-            return jobs.overlaps(Offset::ZERO..log_start);
+            return jobs.overlaps(Offset::ZERO..log_start) || jobs.overflow_below(log_start) > 0;
         }
         let mut deleted = self.spans.0.iter().take_while(|span| span.first < log_start);
         self.is_archiving_final() && deleted.any(|span| matches!(span.state, State::Archiving { .. }))
@@ -197,16 +224,15 @@ impl Delivery {
         }
     }
 
-    /// Forgets the listed and redriven jobs below the log start, and returns their number.
+    /// Forgets the dead and redriven jobs below the log start, and returns their number.
     pub(super) fn drop_deleted_jobs(&mut self, log_start: Offset) -> u64 {
         let deleted = Offset::ZERO..log_start;
-        let Some(jobs) = self.dead_jobs.as_mut().filter(|jobs| jobs.overlaps(deleted.clone())) else {
-            return 0;
-        };
+        let has_deleted = self.has_dead_jobs_below(log_start);
+        let Some(jobs) = self.dead_jobs.as_mut().filter(|_| has_deleted) else { return 0 };
         let jobs = Arc::make_mut(jobs);
         let count = jobs.dead.count(deleted.clone()) + jobs.redriven.count(deleted.clone());
         jobs.dead.remove(deleted.clone());
         jobs.redriven.remove(deleted);
-        count
+        count + jobs.drop_overflow_below(log_start)
     }
 }

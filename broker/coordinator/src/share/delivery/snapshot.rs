@@ -111,8 +111,8 @@ impl Snapshot {
         if let Some(jobs) = reset.dead_jobs.as_mut().map(Arc::make_mut) {
             jobs.redriven = Runs::default();
             // A link's other cluster may have delivered the skipped records, and written dead letters.
-            if jobs.unlisted.is_empty() && self.end < start {
-                jobs.unlisted = self.end..start;
+            if self.end < start {
+                jobs.add_unlisted(self.end..start);
             }
         }
         reset
@@ -133,14 +133,19 @@ impl Snapshot {
 
     /// Whether there is any dead job.
     pub fn has_dead_jobs(&self) -> bool {
-        self.archiving() > 0 || self.dead_jobs.as_ref().is_some_and(|jobs| jobs.dead.first().is_some())
+        let has_any = |jobs: &DeadJobs| jobs.dead.first().is_some() || jobs.overflow_count(Offset::ZERO) > 0;
+        self.archiving() > 0 || self.dead_jobs.as_deref().is_some_and(has_any)
     }
 
-    /// How many dead jobs there are from offset `from` on.
+    /// How many dead jobs there are from offset `from` on, including those that a full list has dropped.
     pub fn dead_job_count(&self, from: Offset) -> u64 {
         let archiving = self.ranges.iter().filter(|range| matches!(range.state, StoredState::Archiving(_)));
         let archiving: u64 = archiving.map(|range| distance(range.first.max(from), range.last.next())).sum();
-        archiving + self.dead_jobs.as_ref().map_or(0, |jobs| jobs.dead.count(from..ALL.end))
+        archiving
+            + self
+                .dead_jobs
+                .as_ref()
+                .map_or(0, |jobs| jobs.dead.count(from..ALL.end) + jobs.overflow_count(from))
     }
 
     /// The estimated memory of the ranges and the dead jobs.

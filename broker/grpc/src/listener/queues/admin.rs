@@ -8,7 +8,7 @@ use cairn_coordinator::{
     CoordinatorError,
     group::GroupKind,
     groups::DeleteGroupError,
-    share::{ShareHeartbeat, ShareMemberDescription},
+    share::{ShareHeartbeat, ShareMemberDescription, delivery::DeadJobs},
 };
 use cairn_metadata::group_config::ShareSettings;
 use cairn_proto::v1::{self, ErrorCode};
@@ -128,11 +128,13 @@ fn describe_member(member: ShareMemberDescription) -> v1::GroupMember {
 }
 
 fn describe_partition(
-    ShareOffset { topic, partition, progress, lag, .. }: ShareOffset,
+    ShareOffset { topic, partition, progress, lag, snapshot, .. }: ShareOffset,
     settings: &ShareSettings,
 ) -> v1::QueuePartition {
     // Without a dead-letter topic, an archiving record is a dead job that no worker will finish.
     let dead = if settings.dead_letter_topic.is_none() { progress.archiving } else { 0 };
+    let jobs = snapshot.dead_jobs.as_deref();
+    let log_start = lag.map_or(Offset::ZERO, |lag| lag.log_start);
     v1::QueuePartition {
         topic,
         partition: partition.partition.get(),
@@ -143,6 +145,9 @@ fn describe_partition(
         dead: progress.dead,
         dead_jobs: progress.dead_jobs,
         dead_jobs_full: progress.is_full_of_dead_jobs(settings.locks_max),
+        unlisted_jobs: jobs.map_or(0, |jobs| jobs.overflow_count(log_start)),
+        letters_closed: jobs.is_some_and(DeadJobs::are_letters_closed),
+        letters_version: Some(jobs.map_or(0, |jobs| jobs.unlisted_version)),
         lost: progress.lost,
         highest_delivery_count: progress.most_failed.map_or(0, |(_, count)| count.into()),
         most_delivered_offset: progress.most_failed.map(|(offset, _)| offset.get()),

@@ -89,6 +89,14 @@ pub(super) async fn redrive(
     request: v1::DeadJobsRequest,
 ) -> Result<v1::DeadJobsResponse, Failure> {
     admit(handler, context, Operation::Read, &request.group)?;
+    if let Some(version) = request.close_letters {
+        if request.partition.is_none() || request.from_letters || !request.offsets.is_empty() {
+            return Err(
+                invalid("close_letters", version, "set only with a partition and without offsets").into()
+            );
+        }
+        return resolve(handler, context, request, DeadJobAction::CloseLetters { version }).await;
+    }
     let action = match request.from_letters {
         true if request.offsets.is_empty() => {
             return Err(invalid("offsets", "empty", "those that the dead letters name").into());
@@ -107,6 +115,9 @@ pub(super) async fn discard(
     admit(handler, context, Operation::Delete, &request.group)?;
     if request.from_letters {
         return Err(invalid("from_letters", true, "false, except in a redrive").into());
+    }
+    if let Some(version) = request.close_letters {
+        return Err(invalid("close_letters", version, "absent, except in a redrive").into());
     }
     resolve(handler, context, request, DeadJobAction::Discard).await
 }
@@ -131,13 +142,14 @@ async fn resolve(
     Ok(v1::DeadJobsResponse { partitions, ..v1::DeadJobsResponse::default() })
 }
 
-fn partition_result(DeadJobsResult { topic, partition, jobs }: DeadJobsResult) -> v1::DeadJobsResult {
+fn partition_result(DeadJobsResult { topic, partition, jobs, left }: DeadJobsResult) -> v1::DeadJobsResult {
     let failure = jobs.as_ref().err().map(|error| match error {
         StateError::Unavailable(problem) => {
             Failure::new(ErrorCode::OutcomeUnknown, format!("{problem}; repeating the request is safe"))
         }
         error => Failure::new(ErrorCode::InvalidRequest, error.to_string()),
     });
+    let failure = failure.or_else(|| left.map(|left| Failure::new(ErrorCode::InvalidRequest, left)));
     let (error, message) = failure.map(Failure::into_fields).unwrap_or_default();
     v1::DeadJobsResult { topic, partition: partition.get(), jobs: jobs.unwrap_or(0), error, message }
 }

@@ -25,7 +25,7 @@ pub(crate) struct SelectionArgs {
     /// Group name of the queue
     pub(super) name: String,
     /// Only the jobs in this topic [default: all]
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     topic: Option<String>,
     /// Only the jobs in this partition of the topic [default: all]
     #[arg(short, long, value_name = "P", requires = "topic")]
@@ -72,10 +72,24 @@ impl SelectionArgs {
         }
     }
 
-    pub(super) fn selects(&self, topic: &str, partition: u32, offset: i64) -> bool {
+    pub(super) fn selects_partition(&self, topic: &str, partition: u32) -> bool {
         self.topic.as_ref().is_none_or(|selected| selected == topic)
             && self.partition.is_none_or(|selected| selected == partition)
-            && (self.offset.is_empty() || self.offset.contains(&offset))
+    }
+
+    pub(super) fn selects(&self, topic: &str, partition: u32, offset: i64) -> bool {
+        self.selects_partition(topic, partition) && (self.offset.is_empty() || self.offset.contains(&offset))
+    }
+
+    /// Counts the selected jobs that a full list has left to their dead letters.
+    async fn count_unlisted(&self, session: &Session) -> Result<u64, Failure> {
+        if !self.offset.is_empty() {
+            return Ok(0);
+        }
+        let queue = session.client.admin().describe_queue(&self.name).await;
+        let states = queue.map_err(|error| explain(&self.name, error))?.partitions;
+        let selected = states.iter().filter(|state| self.selects_partition(&state.topic, state.partition));
+        Ok(selected.map(|state| state.unlisted_jobs).sum())
     }
 
     /// Passes each selected job to `visit`, until that returns false.
@@ -126,7 +140,13 @@ pub(super) async fn list(args: &ListArgs, session: &Session) -> Result<(), Failu
             cause.into(),
         ]);
     }
-    session.output.print_list(&rows, &table, "no dead jobs")?;
+    let unlisted = Box::pin(args.jobs.count_unlisted(session)).await?;
+    session.output.print_list(&rows, &table, if unlisted > 0 { "no listed jobs" } else { "no dead jobs" })?;
+    if unlisted > 0 {
+        session
+            .output
+            .print_note(&format!("only the dead letters name {}", counted(unlisted, "more dead job")));
+    }
     if has_more {
         session.output.print_note("there are more dead jobs; raise --count to list them");
     }
@@ -136,7 +156,8 @@ pub(super) async fn list(args: &ListArgs, session: &Session) -> Result<(), Failu
 pub(super) async fn discard(args: &DiscardArgs, session: &Session) -> Result<(), Failure> {
     let name = &args.jobs.name;
     let mut selections = vec![args.jobs.selection().dry_run(args.dry_run)];
-    if !args.dry_run && !args.yes {
+    let asks = !args.dry_run && !args.yes;
+    if asks {
         // Discard only what the question shows: more jobs may die while it waits.
         let mut offsets = Offsets::new();
         let collect = |job: DeadJob| {
@@ -156,7 +177,16 @@ pub(super) async fn discard(args: &DiscardArgs, session: &Session) -> Result<(),
     let verb = if args.dry_run { "would discard" } else { "discarded" };
     let value = outcome.json(name, "discarded", args.dry_run);
     session.output.print(&value, || outcome.text(verb, "dead job"))?;
-    outcome.require_success()
+    outcome.require_success()?;
+    let unlisted = if asks { Box::pin(args.jobs.count_unlisted(session)).await? } else { 0 };
+    if unlisted > 0 {
+        return Err(Failure::failed(format!(
+            "left {} that only the dead letters name",
+            counted(unlisted, "dead job")
+        ))
+        .advise("add --yes to discard them too"));
+    }
+    Ok(())
 }
 
 /// Divides the offsets into the selections of single calls, in ascending order.

@@ -28,6 +28,8 @@ pub(super) struct Letters {
     pub(super) offsets: Offsets,
     /// The partition and offset of each letter whose record cannot be reopened, and the reason.
     skipped: Vec<(u32, i64, String)>,
+    /// The partitions in which a named record could not be read. A later attempt may succeed.
+    pub(super) unread: BTreeSet<(String, u32)>,
 }
 
 /// A topic that the queue reads.
@@ -35,6 +37,8 @@ struct Source {
     id: Option<String>,
     /// The log start of each partition.
     starts: BTreeMap<u32, i64>,
+    /// The partitions in which no job has only its letter.
+    closed: BTreeSet<u32>,
 }
 
 /// How far earlier redrives have come in one partition of the dead-letter topic.
@@ -126,7 +130,9 @@ async fn sources(client: &Client, queue: &QueueDescription) -> Result<BTreeMap<S
         let partitions: Vec<u32> = states.iter().map(|state| state.partition).collect();
         let found = admin.list_offsets(topic, &partitions, OffsetAt::Earliest).await?;
         let starts = found.iter().map(|start| (start.partition, start.offset.unwrap_or(0))).collect();
-        sources.insert(topic.clone(), Source { id: admin.routed_topic_id(topic).await?, starts });
+        let closed =
+            states.iter().filter(|state| state.letters_closed).map(|state| state.partition).collect();
+        sources.insert(topic.clone(), Source { id: admin.routed_topic_id(topic).await?, starts, closed });
     }
     Ok(sources)
 }
@@ -148,6 +154,9 @@ impl Letters {
             return Ok(());
         }
         let source = sources.get(&origin.topic);
+        if source.is_some_and(|source| source.closed.contains(&origin.partition)) {
+            return Ok(());
+        }
         let checked =
             match source.and_then(|source| Some((&source.id, source.starts.get(&origin.partition)?))) {
                 None => Err(format!("the queue does not read {}/{}", origin.topic, origin.partition)),
@@ -156,7 +165,11 @@ impl Letters {
                 Some(_) => {
                     let stored =
                         Box::pin(read_at(client, &origin.topic, origin.partition, origin.offset)).await?;
-                    identify(&origin, &content_of(&letter), letter.timestamp_ms, original_of(&stored))
+                    let original = original_of(&stored);
+                    if matches!(original, Original::Unknown(_)) {
+                        self.unread.insert((origin.topic.clone(), origin.partition));
+                    }
+                    identify(&origin, &content_of(&letter), letter.timestamp_ms, original)
                 }
             };
         match checked {
@@ -164,6 +177,10 @@ impl Letters {
             Err(reason) => self.skipped.push((letter.partition, letter.offset, reason)),
         }
         Ok(())
+    }
+
+    pub(super) fn skipped_count(&self) -> u64 {
+        self.skipped.len() as u64
     }
 
     pub(super) fn skipped_json(&self) -> Value {

@@ -5,7 +5,7 @@ use super::{
     inspect::explain,
     letters,
 };
-use crate::support::{exit::Exit, failure::Failure, session::Session, values::DurationArg};
+use crate::support::{exit::Exit, failure::Failure, session::Session, table::counted, values::DurationArg};
 use cairn_client::{DeadJobSelection, GroupError, QueueDescription};
 use cairn_values::text::{operand, operand_with, shell_word};
 
@@ -40,7 +40,7 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     outcome.add(admin.redrive_dead_jobs(name, &args.jobs.selection().dry_run(args.dry_run)).await?);
     let value = outcome.json(name, "redriven", args.dry_run);
     session.output.print(&value, || outcome.text(verb(args), "dead job"))?;
-    if queue.dead_letter_topic.is_some() {
+    if queue.dead_letter_topic.is_some() && queue.partitions.iter().any(|state| !state.letters_closed) {
         session.output.print_note(&format!(
             "older jobs may have only their dead letters; count those with: cairn queue redrive {}",
             operand_with(name, "--from-letters --dry-run")
@@ -75,13 +75,55 @@ async fn redrive_letters(
         confirm(&found.offsets, "run again up to", "job", session).await?;
         outcome = send(name, &selections, false, session).await?;
     }
+    let mut lost = Outcome::default();
+    if !args.dry_run && !outcome.has_failed() {
+        lost = send(name, &closings(queue, &args.jobs, &found), false, session).await?;
+    }
     let mut value = outcome.json(name, "redriven", args.dry_run);
     if let Some(object) = value.as_object_mut() {
         object.insert("dead_letter_topic".into(), topic.into());
         object.insert("skipped".into(), found.skipped_json());
+        object.insert("lost".into(), lost.total().into());
     }
     session.output.print(&value, || outcome.text(verb(args), "job") + &found.skipped_text())?;
-    outcome.require_success()
+    outcome.require_success()?;
+    lost.require_success()?;
+    require_nothing_left(found.skipped_count(), lost.total())
+}
+
+/// Returns the calls that make the queue ignore the handled letters, also those that only `NAME.redrive` marks as handled.
+/// `queue` was described before the letters were read.
+fn closings(
+    queue: &QueueDescription,
+    jobs: &SelectionArgs,
+    found: &letters::Letters,
+) -> Vec<DeadJobSelection> {
+    let mut selections = Vec::new();
+    for state in &queue.partitions {
+        if let Some(version) = state.letters_version
+            && !state.letters_closed
+            && jobs.selects_partition(&state.topic, state.partition)
+            && !found.unread.contains(&(state.topic.clone(), state.partition))
+        {
+            selections.push(DeadJobSelection::close_letters(&state.topic, state.partition, version));
+        }
+    }
+    selections
+}
+
+fn require_nothing_left(skipped: u64, lost: u64) -> Result<(), Failure> {
+    let mut problems = Vec::new();
+    if skipped > 0 {
+        problems.push(format!("skipped {} for the listed reasons", counted(skipped, "letter")));
+    }
+    if lost > 0 {
+        problems.push(format!("counted {} without a usable letter as lost", counted(lost, "dead job")));
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("the redrive is incomplete: it {}", problems.join(", and ")))
+        .advise("read the remaining letters or records with `cairn consume`"))
 }
 
 /// Stops at the first failure, because the queue ignores the offsets before the highest that it has reopened.

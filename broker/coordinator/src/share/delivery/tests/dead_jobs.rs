@@ -1,7 +1,7 @@
 //! Dead jobs: their bound, redrives, discards, and their stored form at each feature level.
 
 use super::*;
-use DeadJobAction::{Discard, Redrive, RedriveLetters};
+use DeadJobAction::{CloseLetters, Discard, Redrive, RedriveLetters};
 
 const LEVEL_5: Settings = Settings { lists_dead_jobs: false, ..SETTINGS };
 
@@ -111,8 +111,8 @@ fn partition_stops_at_the_bound_and_drops_nothing() {
     assert_eq!((delivery.next_read(), write(&mut delivery, at(0)).lost), (Some(Offset(2 * runs_max)), 2));
 }
 
-#[test]
-fn full_list_leaves_its_oldest_jobs_to_their_dead_letters() {
+/// Returns a queue with 11,000 dead jobs at the even offsets, and its log. The list has dropped those from 1,000 to 3,000.
+fn overflowed() -> (Delivery, Vec<Batch>) {
     let log: Vec<_> = (0..22).map(|index| batch(index * 1000..(index + 1) * 1000, None)).collect();
     let is_even = |offset| offset % 2 == 0;
     let without_letters = Settings { unfinished_max: 1000, ..SETTINGS };
@@ -124,8 +124,67 @@ fn full_list_leaves_its_oldest_jobs_to_their_dead_letters() {
         assert_eq!(work(&mut delivery, &log[..batches], is_even).len(), 1000);
         delivery.on_archived(&delivery.dead_letters(1000));
     }
+    (fail_over(delivery, with_letters), log)
+}
+
+fn close_letters(snapshot: &Snapshot) -> DeadJobAction {
+    CloseLetters { version: snapshot.dead_jobs.as_ref().unwrap().unlisted_version }
+}
+
+fn dead_and_lost(delivery: &Delivery, log_start: i64) -> (u64, u64) {
+    let progress = crate::share::Progress::of(&delivery.snapshot(), Offset(log_start));
+    (progress.dead_jobs, progress.lost)
+}
+
+#[test]
+fn jobs_that_a_full_list_drops_are_counted_until_they_are_discarded_or_lost() {
+    let (mut delivery, _) = overflowed();
+    assert_eq!(dead_and_lost(&delivery, 0), (11_000, 0));
+    assert_eq!(resolve(&mut delivery, Discard, &Vec::from_iter(0..1000)), 500);
+    assert_eq!(dead_and_lost(&delivery, 3001), (9499, 1001));
+
+    let mut deleted = delivery.clone();
+    assert!(deleted.has_dead_jobs_below(Offset(3001)));
+    deleted.on_log_start(Offset(3001));
+    assert_eq!(dead_and_lost(&deleted, 0), (9499, 1001));
+
+    let mut discarded = delivery.clone();
+    assert_eq!(resolve(&mut discarded, Discard, &[]), 10_500);
+    assert_eq!(resolve(&mut discarded, RedriveLetters, &[1000]), 0);
+    assert_eq!(dead_and_lost(&discarded, 0), (0, 0));
+
+    // Only one of the letters still exists.
+    assert_eq!(resolve(&mut delivery, Redrive, &[]), 9499);
+    assert!(delivery.snapshot().has_dead_jobs());
+    let close = close_letters(&delivery.snapshot());
+    assert_eq!(resolve(&mut delivery, RedriveLetters, &[3000]), 1);
+    assert_eq!(resolve(&mut delivery, CloseLetters { version: 0 }, &[]), 0, "the version is outdated");
+    assert_eq!(resolve(&mut delivery, close, &[]), 1000);
+    assert_eq!(dead_and_lost(&fail_over(delivery, SETTINGS), 0), (0, 1000));
+}
+
+#[test]
+fn closed_letters_reopen_nothing_until_a_reset_skips_records() {
+    let mut delivery = open(&Snapshot::at(Offset(3)), SETTINGS, at(0));
+    let close = close_letters(&delivery.snapshot());
+    assert_eq!(resolve(&mut delivery, close, &[]), 0);
+    let mut delivery = fail_over(delivery, SETTINGS);
+    assert_eq!(resolve(&mut delivery, RedriveLetters, &[1]), 0);
+    let mut delivery = open(&delivery.snapshot().reset(Offset(6)), SETTINGS, at(0));
+    assert_eq!(resolve(&mut delivery, RedriveLetters, &[1, 4]), 1);
+}
+
+#[test]
+fn reset_adds_the_skipped_records_to_earlier_unlisted_ones() {
+    let upgraded = open(&Snapshot::at(Offset(3)), SETTINGS, at(0));
+    let mut delivery = open(&upgraded.snapshot().reset(Offset(6)), SETTINGS, at(0));
+    assert_eq!(resolve(&mut delivery, RedriveLetters, &[1, 4]), 2);
+}
+
+#[test]
+fn full_list_leaves_its_oldest_jobs_to_their_dead_letters() {
+    let (mut delivery, log) = overflowed();
     // The first 500 jobs have no letters, so they stay.
-    let mut delivery = fail_over(delivery, with_letters);
     let kept = (0..1000).chain(3002..22_000).step_by(2);
     assert!(listed(&delivery.snapshot()).into_iter().eq(kept));
     assert_eq!(resolve(&mut delivery, RedriveLetters, &[998, 1000, 3000, 3002]), 2);
@@ -200,14 +259,14 @@ fn dead_jobs_have_a_fixed_encoding_and_reject_malformed_runs() {
     resolve(&mut delivery, Redrive, &[160]);
     let bytes = encoded(&delivery.snapshot());
     let (head, jobs) = bytes.split_at(29);
-    assert_eq!((head[0], jobs), (1, &[0, 2, 2, 3, 2, 4, 0x91, 1, 1, 4, 1, 0xa0, 1, 1, 0][..]));
+    assert_eq!((head[0], jobs), (1, &[0, 2, 0, 0, 0, 0, 2, 3, 2, 4, 0x91, 1, 1, 4, 1, 0xa0, 1, 1, 0][..]));
     assert_eq!(Snapshot::decode(&bytes), Some(delivery.snapshot()));
     assert!((0..bytes.len()).all(|length| Snapshot::decode(&bytes[..length]).is_none()));
     // An empty run, one beyond the end, an offset that is dead and redriven, and a number that is too long.
     for jobs in [
-        &[0, 0, 1, 3, 0, 2, 0][..],
-        &[0, 0, 1, 3, 0xff, 1, 2, 0],
-        &[0, 0, 1, 3, 1, 2, 1, 3, 1, 0],
+        &[0, 0, 0, 0, 0, 0, 1, 3, 0, 2, 0][..],
+        &[0, 0, 0, 0, 0, 0, 1, 3, 0xff, 1, 2, 0],
+        &[0, 0, 0, 0, 0, 0, 1, 3, 1, 2, 1, 3, 1, 0],
         &[0xff; 20],
     ] {
         assert_eq!(Snapshot::decode(&[head, jobs].concat()), None, "{jobs:?}");
