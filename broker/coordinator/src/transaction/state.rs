@@ -87,7 +87,12 @@ impl State {
             self.check(current).map_err(|(_, needs_proof)| (TransactionError::Fenced, needs_proof))?;
         }
         let predates_startup = self.identity.producer_id.allocated() < startup_floor;
-        let next = if predates_startup { first_identity(fresh)? } else { self.next_identity(fresh)? };
+        let next = if predates_startup {
+            // Flink takes epoch 0 for an unused transactional id, and would stop searching for transactions to abort.
+            Identity { epoch: 1, ..first_identity(fresh)? }
+        } else {
+            self.next_identity(fresh)?
+        };
         if self.open.is_some() {
             self.decide(if current.is_some() { Outcome::Aborted } else { Outcome::Fenced }, next);
         }

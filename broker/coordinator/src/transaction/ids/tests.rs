@@ -258,13 +258,13 @@ fn restored_state_issues_no_identity_again() {
         let mut restored = shard.restarted(100);
         let lost = shard.request(init(None)).expect("initialized");
         let new = restored.request(init(continues.then_some(first))).expect("initialized");
-        assert!(new.producer_id > lost.producer_id && new.epoch == 0, "{new:?}");
+        assert!(new.producer_id > lost.producer_id && new.epoch == 1, "{new:?}");
         for old in [first, lost] {
             assert_eq!(restored.grant(old, 0, true), PeerResult::Fenced);
             assert_eq!(restored.request(end(old, true)), Err(TransactionError::Fenced));
         }
         assert_eq!(restored.request(init(Some(lost))), Err(TransactionError::Fenced));
-        assert_eq!(restored.request(init(None)), Ok(Identity { epoch: 1, ..new }), "one new id per startup");
+        assert_eq!(restored.request(init(None)), Ok(Identity { epoch: 2, ..new }), "one new id per startup");
     }
 }
 
