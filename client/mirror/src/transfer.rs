@@ -182,7 +182,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 continue;
             }
             if let Some(record) = unchecked {
-                let check = self.schemas.check(self.context, &record, &route.target_topic);
+                let check = self.schemas.check(self.context, &pipeline.routes, &record, &route.target_topic);
                 Box::pin(check).await.map_err(in_topic)?;
             }
             let batch_bytes = copy.payload_bytes() + headers * HEADER_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES;

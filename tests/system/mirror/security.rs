@@ -88,6 +88,30 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn schema_that_the_mirror_may_not_read_stops_the_topic_and_names_the_permission() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let profiles = &fixture.path().join("profiles.toml");
+    let _brokers = [start(&fixture, profiles, "east")?, start(&fixture, profiles, "west")?];
+    let ok = |line: &str, input: &str| run(profiles, line, input)?.expect_code(0);
+    let commands = MANUAL.lines().filter(|line| line.contains(" acl allow "));
+    for line in commands.filter_map(|line| line.strip_prefix("cairn ")) {
+        ok(&line.replace("NAME", "east"), "")?;
+    }
+    for site in ["east", "west"] {
+        ok(&format!("--profile {site} schema register com.shop.Order - --type avro"), r#""long""#)?;
+    }
+    // The id 1, and the number 21 in Avro.
+    ok("--profile east produce orders --create", "\0\0\0\0\x01*\n")?;
+    let mirror = "mirror orders --name east --source-profile east-mirror --target-profile west-mirror -e";
+    for (site, side) in [("east", "source"), ("west", "target")] {
+        let errors = run(profiles, mirror, "")?.expect_code(1)?.errors;
+        ensure!(errors.contains(&format!("on the {side}, allow it the operation describe")), "{errors}");
+        ok(&format!("--profile {site} acl allow mirror --operation describe --topic com.shop.Order"), "")?;
+    }
+    ok(mirror, "").map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> {
     let fixture = crate::fixture()?;
