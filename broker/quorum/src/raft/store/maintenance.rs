@@ -60,7 +60,9 @@ fn run(store: &Store, clock: &SharedClock, woken: &Receiver<()>) {
         };
         match message {
             Ok(()) => {
-                let due = *due.get_or_insert_with(|| deadline_in(MAINTENANCE_DELAY));
+                // The store's next periodic work may be minutes away.
+                let soon = deadline_in(MAINTENANCE_DELAY);
+                let due = *due.insert(due.map_or(soon, |due| due.min(soon)));
                 let filled = store.status().journal_bytes_uncheckpointed > FILLED_BYTES;
                 if !filled && due > clock.now() {
                     continue;
