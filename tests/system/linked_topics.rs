@@ -31,7 +31,6 @@ async fn committed(client: &Client, count: usize) -> Result<Vec<(i64, String)>> 
 /// Writes two plain records, of which it deletes the first, and an aborted and a committed transaction.
 async fn fill(source: &Client) -> Result<()> {
     source.append_at(0, [record("deleted"), record("plain")]).send().await?;
-    source.admin().delete_records(TOPIC, 0, Some(1)).await?;
     let mut producer = source.producer().transactional("writer").build().await?;
     let mut aborted = producer.begin();
     aborted.send(record("aborted")).await?;
@@ -40,6 +39,9 @@ async fn fill(source: &Client) -> Result<()> {
     let mut transaction = producer.begin();
     transaction.send(record("committed")).await?;
     transaction.commit().await?;
+    // A deletion closes the segment, and a fetch reads only one, so it follows the last marker.
+    committed(source, 3).await?;
+    source.admin().delete_records(TOPIC, 0, Some(1)).await?;
     Ok(())
 }
 
