@@ -129,19 +129,20 @@ impl DurableState {
 pub(super) struct Slot<T> {
     pub(super) durable: Option<T>,
     pub(super) latest: Option<T>,
-    writes_in_flight: usize,
+    /// The values of the writes in flight, oldest first.
+    in_flight: Vec<Option<T>>,
 }
 
 impl<T> Default for Slot<T> {
     fn default() -> Self {
-        Self { durable: None, latest: None, writes_in_flight: 0 }
+        Self { durable: None, latest: None, in_flight: Vec::new() }
     }
 }
 
-impl<T: Clone> Slot<T> {
+impl<T: Clone + PartialEq> Slot<T> {
     pub(super) fn begin_write(&mut self, state: Option<T>) {
-        self.latest = state;
-        self.writes_in_flight += 1;
+        self.latest.clone_from(&state);
+        self.in_flight.push(state);
     }
 
     /// Whether the log has a value, and no write in flight removes it.
@@ -151,16 +152,39 @@ impl<T: Clone> Slot<T> {
 
     /// Successful writes end in log order. Each record is complete, so none depends on an earlier one that failed.
     pub(super) fn end_write(&mut self, state: Option<T>, is_durable: bool) {
+        let mut writes = self.in_flight.iter();
+        let is_ended = |write: &Option<T>| *write == state;
+        // A rejected write ends at once, while earlier ones may wait for their replicas.
+        let index = if is_durable { writes.position(is_ended) } else { writes.rposition(is_ended) };
+        if let Some(index) = index {
+            self.in_flight.remove(index);
+        }
         if is_durable {
             self.durable = state;
         }
-        self.writes_in_flight = self.writes_in_flight.saturating_sub(1);
-        if self.writes_in_flight == 0 {
-            self.latest.clone_from(&self.durable);
+        // The next write must not build on a rejected one, or a reset that has failed would take effect.
+        if !is_durable || self.in_flight.is_empty() {
+            self.latest.clone_from(self.in_flight.last().unwrap_or(&self.durable));
         }
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.durable.is_none() && self.writes_in_flight == 0
+        self.durable.is_none() && self.in_flight.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_write_is_forgotten_while_an_earlier_one_is_in_flight() {
+        let mut slot = Slot::default();
+        slot.begin_write(Some("progress"));
+        slot.begin_write(Some("reset"));
+        slot.end_write(Some("reset"), false);
+        assert_eq!((slot.durable, slot.latest), (None, Some("progress")));
+        slot.end_write(Some("progress"), true);
+        assert_eq!((slot.durable, slot.latest), (Some("progress"), Some("progress")));
     }
 }
