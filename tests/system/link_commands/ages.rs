@@ -77,3 +77,20 @@ async fn promotion_needs_consent_if_the_copy_has_deleted_unexpired_records() -> 
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_stops_before_a_shorter_retention_has_deleted_the_copy() -> Result<()> {
+    let pair = Pair::start(false).await?;
+    pair.source.admin().create_topic(NewTopic::named(TOPIC).partitions(1)).await?;
+    pair.source.producer().build().await?.send_and_wait(Record::to(TOPIC).value("v")).await?;
+    let link = pair.run_link("orders --config retention.ms=1")?;
+    eventually("the copy has the record", async || {
+        let ends = pair.target.admin().list_offsets(TOPIC, &[0], cairn_client::OffsetAt::Latest).await;
+        Ok(ends.ok().filter(|ends| ends[0].offset == Some(1)))
+    })
+    .await?;
+    link.kill()?;
+    let errors = pair.command("promote old orders --no-fence", 1)?.errors;
+    ensure!(errors.contains("up to 1 offsets of orders"), "{errors}");
+    Ok(())
+}

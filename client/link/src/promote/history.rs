@@ -1,4 +1,4 @@
-//! Stops a promotion if a copy has deleted records that are still within the source's retention.
+//! Stops a promotion if a copy has deleted, or is about to delete, records that are still within the source's retention.
 //!
 //! Retention deletes whole segments, so two clusters with equal settings have different log starts, which is no loss. The age of
 //! the deleted records decides. It comes from the source's batches, which both protocols can read.
@@ -37,25 +37,40 @@ pub(super) async fn check(context: &Context, source: &dyn Source, routes: &[Rout
     }
     Err(LinkError::blocked(
         format!(
-            "the target has deleted records that are within the source's retention: up to {}",
+            "the target has deleted or will delete records that are within the source's retention: up to {}",
             losses.join(", ")
         ),
-        "correct the link's --config, and delete the copy so that `cairn link run --replace TOPIC` copies it again; to promote \
-         without those records, add --accept-data-loss",
+        "correct the link's --config or clear it with --reset-config KEY; delete a copy that lacks records, so that \
+         `cairn link run --replace TOPIC` copies it again; to promote without those records, add --accept-data-loss",
     ))
 }
 
-/// Counts the offsets that only the source has, in the partitions where some of them have not expired.
+/// Counts the offsets that only the source has, in the partitions where some of them have not expired. If the copy's next
+/// retention pass would delete such records, all offsets of the partition count.
 async fn lost_offsets(context: &Context, source: &dyn Source, route: &Route) -> Result<u64, LinkError> {
     if has_same_size_limit(&route.source.settings, &route.copy.settings) {
         return Ok(0);
     }
     let copy_starts = bounds(&context.target, &route.copy, Bound::Start).await?;
     let source_starts = bounds(source, &route.source, Bound::Start).await?;
+    let source_ends = bounds(source, &route.source, Bound::Stable).await?;
+    let now_ms = now_ms();
+    let source_limit_ms = expiry_limit_ms(&route.source.settings, now_ms);
+    let shorter_limit_ms =
+        expiry_limit_ms(&route.copy.settings, now_ms).filter(|limit_ms| Some(*limit_ms) > source_limit_ms);
     let mut lost = 0;
     for (partition, start) in (0_u32..).zip(source_starts) {
-        let end = offset_of(&copy_starts, partition);
-        if start < end && Box::pin(has_unexpired(source, route, partition, start..end)).await? {
+        let copy_start = offset_of(&copy_starts, partition);
+        let end = offset_of(&source_ends, partition);
+        if start < copy_start
+            && Box::pin(has_unexpired(source, route, partition, start..copy_start, source_limit_ms)).await?
+        {
+            lost += distance(start, copy_start);
+        } else if let Some(limit_ms) = shorter_limit_ms
+            && start < end
+            && let Some(oldest) = Box::pin(batch_at(source, route, partition, start)).await?
+            && is_older(oldest.timestamp_ms, oldest.arrival, limit_ms)
+        {
             lost += distance(start, end);
         }
     }
@@ -68,22 +83,38 @@ async fn has_unexpired(
     route: &Route,
     partition: u32,
     offsets: Range<i64>,
+    limit_ms: Option<i64>,
 ) -> Result<bool, LinkError> {
-    let limit_ms = expiry_limit_ms(&route.source.settings, now_ms());
     for offset in [offsets.end - 1, offsets.start] {
-        let wanted = [Wanted { topic: &route.source, partition, offset }];
-        let fetched = only(source.fetch(&wanted, 1, FETCH_TIMEOUT).await, source.side())??;
-        let read = fetched.unwrap_or_default().batches;
-        let field = |at: usize| read.batches.get(at..)?.first_chunk().copied().map(i64::from_be_bytes);
         // An empty response proves nothing.
-        let Some((base_offset, timestamp_ms)) = field(BASE_OFFSET_AT).zip(field(MAX_TIMESTAMP_AT)) else {
-            return Ok(true);
-        };
-        if base_offset < offsets.end {
-            return Ok(limit_ms.is_none_or(|limit_ms| !is_older(timestamp_ms, read.arrival, limit_ms)));
+        let Some(batch) = batch_at(source, route, partition, offset).await? else { return Ok(true) };
+        if batch.base_offset < offsets.end {
+            return Ok(limit_ms.is_none_or(|limit_ms| !is_older(batch.timestamp_ms, batch.arrival, limit_ms)));
         }
     }
     Ok(false)
+}
+
+/// The position and the age of a batch.
+struct Batch {
+    base_offset: i64,
+    timestamp_ms: i64,
+    arrival: Option<Arrival>,
+}
+
+/// Reads the source's first batch from `offset` on.
+async fn batch_at(
+    source: &dyn Source,
+    route: &Route,
+    partition: u32,
+    offset: i64,
+) -> Result<Option<Batch>, LinkError> {
+    let wanted = [Wanted { topic: &route.source, partition, offset }];
+    let fetched = only(source.fetch(&wanted, 1, FETCH_TIMEOUT).await, source.side())??;
+    let read = fetched.unwrap_or_default().batches;
+    let field = |at: usize| read.batches.get(at..)?.first_chunk().copied().map(i64::from_be_bytes);
+    let fields = field(BASE_OFFSET_AT).zip(field(MAX_TIMESTAMP_AT));
+    Ok(fields.map(|(base_offset, timestamp_ms)| Batch { base_offset, timestamp_ms, arrival: read.arrival }))
 }
 
 fn has_retention(topic: &Settings) -> bool {
