@@ -7,7 +7,7 @@ use super::{
     render::Renderer,
 };
 use crate::support::{closed_pipe, exit::Exit, failure::Failure, session::Session, table::counted};
-use cairn_client::{Ack, AckError, ConsumeError, GroupError, OffsetAt, QueueConsumer, QueueMessage};
+use cairn_client::{Ack, AckError, ConsumeError, OffsetAt, QueueConsumer, QueueMessage};
 use cairn_values::Position;
 use std::{collections::VecDeque, time::Duration};
 
@@ -69,20 +69,7 @@ async fn start_at_beginning(group: &str, selection: &Selection, session: &Sessio
         let found = admin.list_offsets(topic, partitions, OffsetAt::Earliest).await?.into_iter();
         starts.extend(found.map(|found| (topic.to_string(), found.partition, found.offset.unwrap_or(0))));
     }
-    match admin.start_queue(group, starts.clone()).await {
-        Err(GroupError::Refused { .. }) => {}
-        started => return Ok(started?),
-    }
-    // A broker before 0.3.0 can only reset the queue, which must then be new.
-    match admin.describe_queue(group).await {
-        Err(GroupError::Unknown { .. }) => {}
-        described => return Ok(described.map(drop)?),
-    }
-    match admin.reset_queue(group, starts).await {
-        // Another member has just created the queue.
-        Ok(()) | Err(GroupError::NotEmpty { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(admin.start_queue(group, starts).await?)
 }
 
 /// Skips the existing records of the topics that the queue does not read yet, but not those of open transactions.
@@ -96,14 +83,23 @@ async fn start_at_end(group: &str, selection: &Selection, session: &Session) -> 
     Ok(admin.start_queue(group, starts).await?)
 }
 
-/// Returns whether every selected partition is known to have no waiting or unfinished record.
+/// Returns whether every selected partition is known to have no waiting or unfinished record. Fails if only stopped partitions remain.
 async fn is_empty(group: &str, selection: &Selection, session: &Session) -> Result<bool, Failure> {
     let partitions = session.client.admin().describe_queue(group).await?.partitions;
-    let empty = partitions.iter().filter(|partition| {
-        let is_selected =
-            selection.get(partition.topic.as_str()).is_some_and(|all| all.contains(&partition.partition));
-        is_selected && partition.waiting == Some(0) && partition.unfinished == 0
+    let selected = partitions.iter().filter(|partition| {
+        selection.get(partition.topic.as_str()).is_some_and(|all| all.contains(&partition.partition))
     });
+    // The other partitions finish first.
+    let mut unfinished =
+        selected.clone().filter(|partition| partition.waiting != Some(0) || partition.unfinished > 0);
+    if unfinished.clone().count() > 0
+        && unfinished.all(|partition| partition.dead_jobs_full && partition.unfinished == 0)
+    {
+        let failure =
+            Failure::failed(format!("queue '{group}' has too many dead jobs, and delivers no others"));
+        return Err(failure.advise("run `cairn queue redrive` or `cairn queue discard`"));
+    }
+    let empty = selected.filter(|partition| partition.waiting == Some(0) && partition.unfinished == 0);
     Ok(empty.count() == selection.values().map(Vec::len).sum::<usize>())
 }
 
