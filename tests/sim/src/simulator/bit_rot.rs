@@ -208,11 +208,15 @@ impl World {
         record.replicas.without(corrupt).iter().filter(has_offset).collect()
     }
 
-    /// I37: at the end of a run, every replica is fully readable and has all committed records.
+    /// I37: at the end of a run, every assigned replica is fully readable and has all committed records.
     pub(super) fn check_replicas(&mut self) -> Result<()> {
         for id in self.partitions() {
             let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { continue };
             view.for_each_replica(|view, replica| {
+                // A broker keeps a dropped replica until it applies the reassignment.
+                if !view.record.replicas.contains(replica.broker) {
+                    return Ok(());
+                }
                 let start = replica.status.local_start;
                 let end = view.oracle.high_watermark;
                 let found = replica.headers(start, end)?;
