@@ -101,6 +101,12 @@ async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<
         transaction.commit().await?;
         produce(&client, "events", 0, 16..128).await?;
         tiered.wait_remote_only("events", 0, 32).await?;
+        // The other follower would upload the records again if it still had them. The topic has the cluster's first log.
+        for running in (1..=3).filter(|id| *id != follower) {
+            let first = tiered.cluster.data(running)?.join(format!("data/logs/1/{:020}.log", 0));
+            ensure!(first.parent().is_some_and(|log| log.is_dir()), "no folder for {first:?}");
+            eventually("the first segment is deleted", async || Ok((!first.exists()).then_some(()))).await?;
+        }
 
         let saved = tiered.fixture.path().join("saved");
         let folder = tiered.folder_of("events").await?;
