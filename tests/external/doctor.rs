@@ -126,12 +126,7 @@ async fn skewed_clock_and_older_version() -> Result<()> {
     doctor.names_first("clock-skew", &[3]).await?;
     doctor.resolve("clock-skew", async { Ok(fs::write(&skew, "+0")?) }).await?;
 
-    let hosts: Vec<String> =
-        scenario.cluster.addresses().iter().map(|address| address.replace(":9095", "")).collect();
-    let older = BrokerCommand::new(release.join("cairn-broker"), scenario.cluster.data(3)?)
-        .internal_address(format!("{}:9096", hosts[2]))
-        .expecting_warning(r#""level":"WARN""#);
-    let older = older.argument("--broker-id").argument("3").argument("--feature-level-max=5");
+    let older = scenario.cluster.command_of(3)?.program(release.join("cairn-broker"));
     scenario.restart(|_| older.clone())?;
     let findings = scenario.doctor.names_first("mixed-versions", &[3]).await?;
     ensure!(findings.len() == 1, "a broker of the previous release is otherwise healthy: {findings:?}");
