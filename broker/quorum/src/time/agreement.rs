@@ -114,6 +114,8 @@ pub(super) struct Agreement {
     is_current: bool,
     jump: Option<PendingJump>,
     corrections: Vec<Correction>,
+    /// The latest time that the last majority allowed, if it did not agree.
+    disputed: Option<i64>,
     /// The result of the last poll.
     bounds: Option<Bounds>,
     /// The monotonic times of the startup, the last jump or suspension, the last poll, and the last poll of a majority.
@@ -137,6 +139,7 @@ impl Agreement {
             is_current: false,
             jump,
             corrections,
+            disputed: None,
             bounds: None,
             started_ms: now_ms,
             jumped_ms: now_ms,
@@ -163,9 +166,11 @@ impl Agreement {
             Turnout::Majority => {
                 self.majority_ms = now_ms;
                 self.follow_majority(poll, &bounds, credit_ms);
+                self.disputed = self.agreed.is_none().then_some(bounds.latest);
             }
             Turnout::Single => {
                 self.agreed = None;
+                self.disputed = None;
                 self.confirm(machine, credit_ms);
             }
             // A minority confirms nothing, however long it waits.
@@ -173,10 +178,15 @@ impl Agreement {
                 self.confirmed = self.confirmed.map(|confirmed| confirmed - suspended_ms);
                 self.is_current &= suspended_ms == 0;
                 self.jump = None;
-                self.agreed.take_if(|_| now_ms - self.majority_ms > self.options.wait_ms);
+                if now_ms - self.majority_ms > self.options.wait_ms {
+                    self.agreed = None;
+                    self.disputed = None;
+                }
             }
         }
         let latest = self.confirmed.map_or(bounds.latest, |confirmed| confirmed.max(bounds.latest));
+        // The confirmed time lacks the last downtime. Records that arrived by it would expire early if a crash lost the correction.
+        let latest = self.disputed.map_or(latest, |disputed| disputed.max(latest));
         self.set_wall(self.agreed.unwrap_or(latest), now_ms);
         self.bounds = Some(bounds);
     }

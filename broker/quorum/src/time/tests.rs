@@ -113,6 +113,20 @@ fn tie_stamps_by_the_later_clock_and_deletes_by_the_earlier() {
 }
 
 #[test]
+fn slow_clock_keeps_the_later_time_of_a_tie_when_it_is_cut_off() {
+    let mut cluster = Cluster::start(&[0, 0, 0]);
+    cluster.brokers[2].is_cut_off = true;
+    cluster.true_ms += 10 * MINUTE;
+    cluster.restart(0, -DAY);
+    cluster.restart(1, 0);
+    cluster.poll();
+    assert_eq!(cluster.state(0).0, 0);
+    cluster.brokers[1].is_cut_off = true;
+    cluster.run(MINUTE);
+    assert_eq!(cluster.state(0).0, 0, "records would seem older by the downtime");
+}
+
+#[test]
 fn earlier_agreement_breaks_a_tie_while_the_third_broker_is_down() {
     for error_ms in [DAY, -DAY] {
         let mut cluster = Cluster::start(&[0, 0, 0]);
