@@ -264,19 +264,12 @@ impl Partition {
         response: &Result<Committed, ProposeError>,
         effects: &mut Effects,
     ) {
-        let Some(log) = &self.log else { return };
         let now = self.shared.clock.now();
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return };
-        let reply = Reply::of(response);
-        if !change.resigns
-            && leading.state.on_reply(&change.isr, change.leader_epoch, change.partition_epoch, reply, now)
-        {
-            let log_end = log.end();
-            self.shared.with_context(now, |context| leading.state.observe(log_end, context));
-            if leading.state.advance(log_end).is_some() {
-                self.mark_advanced();
-            }
+        if !change.resigns {
+            let reply = Reply::of(response);
+            leading.state.on_reply(&change.isr, change.leader_epoch, change.partition_epoch, reply, now);
         }
         self.after_change(&mut state, effects);
     }

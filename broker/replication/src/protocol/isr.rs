@@ -1,7 +1,7 @@
 //! Decides who belongs in the ISR, and interprets responses to proposed changes. Does no I/O. One change is pending at
-//! a time. Once it may have reached the controller, the leader drops it only on proof: a response that it is committed,
-//! or a newer partition record. Guessing could let the high watermark pass a member that the controller considers
-//! complete.
+//! a time. Once it may have reached the controller, the leader drops it only on proof: a newer partition record.
+//! Guessing could let the high watermark pass a member that the controller considers complete. A response is no proof
+//! either, because the same change can complete a reassignment and so raise the minimum ISR.
 
 use super::leader::{IsrContext, LeaderState, Progress};
 use crate::setup::is_planted;
@@ -47,9 +47,7 @@ enum ProposalState {
 /// The meaning of a response to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// The ISR is as proposed.
-    Committed { leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch },
-    /// The partition record differs from this leader's view, or the proposal itself changed it in another way.
+    /// The partition record is newer than this leader's, because of the proposal or of another change.
     RecordChanged,
     /// The proposal never left this broker.
     NotAttempted,
@@ -60,10 +58,7 @@ pub(crate) enum Reply {
 impl Reply {
     pub(crate) fn of(result: &Result<Committed, ProposeError>) -> Self {
         match result {
-            Ok(Committed { outcome: Outcome::Partition { ineligible: true, .. }, .. }) => Self::RecordChanged,
-            Ok(Committed { outcome: Outcome::Partition { leader_epoch, partition_epoch, .. }, .. }) => {
-                Self::Committed { leader_epoch: *leader_epoch, partition_epoch: *partition_epoch }
-            }
+            Ok(Committed { outcome: Outcome::Partition { .. }, .. }) => Self::RecordChanged,
             Ok(_) => Self::Unknown,
             Err(ProposeError::Rejected(Rejection::NotController { .. })) => Self::Unknown,
             Err(ProposeError::Rejected(_)) => Self::RecordChanged,
@@ -215,8 +210,8 @@ impl LeaderState {
         Some(pending)
     }
 
-    /// Handles a response to the pending change, and ignores a response to any other as stale. Returns whether the
-    /// committed ISR changed. `isr` and the epochs are those of the request.
+    /// Handles a response to the pending change, and ignores a response to any other as stale. `isr` and the epochs
+    /// are those of the request.
     pub(crate) fn on_reply(
         &mut self,
         isr: &[(BrokerId, BrokerEpoch)],
@@ -224,27 +219,14 @@ impl LeaderState {
         partition_epoch: PartitionEpoch,
         reply: Reply,
         now: Monotonic,
-    ) -> bool {
+    ) {
         let current = (self.metadata.leader_epoch, self.metadata.partition_epoch);
         let is_current = (leader_epoch, partition_epoch) == current;
         let Some(pending) = self.pending.as_mut().filter(|pending| pending.isr == isr && is_current) else {
-            return false;
+            return;
         };
         match reply {
-            // A later epoch includes changes that this leader has not seen. If one raised the minimum ISR, the removed
-            // follower is in the ELR, and the high watermark must not advance.
-            Reply::Committed { leader_epoch, partition_epoch }
-                if leader_epoch == current.0 && (current.1..=current.1.next()).contains(&partition_epoch) =>
-            {
-                self.metadata.isr = pending.isr.iter().map(|(member, _)| *member).collect();
-                self.metadata.partition_epoch = partition_epoch;
-                self.pending = None;
-                for follower in &mut self.followers {
-                    follower.is_joining &= !self.metadata.isr.contains(follower.broker);
-                }
-                return true;
-            }
-            Reply::Committed { .. } | Reply::RecordChanged => pending.state = ProposalState::AwaitsImage,
+            Reply::RecordChanged => pending.state = ProposalState::AwaitsImage,
             Reply::NotAttempted if !pending.may_have_arrived => self.pending = None,
             Reply::NotAttempted => pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER)),
             Reply::Unknown if is_planted!(self, ChangeForgotten) => self.pending = None,
@@ -253,7 +235,6 @@ impl LeaderState {
                 pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER));
             }
         }
-        false
     }
 }
 

@@ -138,19 +138,11 @@ impl LeaderState {
             others.map(|broker| Progress::new(broker, isr.contains(broker), log_end, now)).collect();
     }
 
-    /// Returns the effect that `metadata` would have. A response may have delivered the partition epoch before its record
-    /// arrives. In that case the record still applies.
+    /// Returns the effect that `metadata` would have.
     pub(crate) fn classify_update(&self, metadata: &PartitionMetadata) -> MetadataUpdate {
         let epochs = |metadata: &PartitionMetadata| (metadata.leader_epoch, metadata.partition_epoch);
         let known = epochs(&self.metadata);
         let new = epochs(metadata);
-        if new == known {
-            return if *metadata == self.metadata {
-                MetadataUpdate::Ignored
-            } else {
-                MetadataUpdate::SameEpoch
-            };
-        }
         if new.0 <= known.0 && new.1 <= known.1 {
             return MetadataUpdate::Ignored;
         }

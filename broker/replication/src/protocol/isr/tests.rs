@@ -64,9 +64,9 @@ fn proposed(state: &mut LeaderState, seconds: u64) -> Option<Vec<u32>> {
     Some(change.isr.iter().map(|(member, _)| member.get()).collect())
 }
 
-fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
+fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) {
     let isr = state.pending.as_ref().expect("pending").isr.clone();
-    state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, reply, at(seconds))
+    state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, reply, at(seconds));
 }
 
 #[test]
@@ -152,20 +152,25 @@ fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
     state.observe(Offset(11), context_at(3611));
     assert_eq!(proposed(&mut state, 3611), Some(vec![1, 2]));
     assert_eq!(state.advance(Offset(11)), None, "it still counts");
-    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
-    assert!(reply(&mut state, committed, 3611));
-    assert_eq!(state.advance(Offset(11)), Some(Offset(11)));
+    let ends = LeaderOffsets { log: Offset(11), own: Offset(11) };
+    state.update_metadata(partition_metadata(6, &[1, 2]), ends, at(3611));
+    assert_eq!(state.high_watermark(), Offset(11));
 }
 
 #[test]
-fn response_that_skips_a_partition_epoch_waits_for_the_image() {
-    let mut state = leader(&[1, 2]);
-    report_offset(&mut state, 2, 10, 12, 0);
+fn accepted_change_commits_nothing_before_its_record_arrives() {
+    let mut state = leader(&[1, 2, 3]);
+    let ends = LeaderOffsets { log: Offset(12), own: Offset(12) };
+    state.on_own_offset(ends);
+    report_offset(&mut state, 3, 10, 12, 0);
+    report_offset(&mut state, 2, 12, 12, 11);
     state.observe(Offset(12), context_at(11));
-    assert_eq!(proposed(&mut state, 11), Some(vec![1]));
-    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(7) };
-    assert!(!reply(&mut state, committed, 11));
-    assert_eq!(state.metadata.isr.len(), 2);
+    assert_eq!(proposed(&mut state, 11), Some(vec![1, 2]));
+    reply(&mut state, Reply::RecordChanged, 11);
+    assert_eq!(state.advance(Offset(12)), None);
+    // The record has a higher minimum, so broker 3 is in the ELR and must keep every committed record.
+    state.update_metadata(PartitionMetadata { min_isr: 3, ..partition_metadata(6, &[1, 2]) }, ends, at(11));
+    assert_eq!(state.high_watermark(), Offset(10));
 }
 
 #[test]
@@ -174,8 +179,8 @@ fn removed_follower_rejoins_only_after_it_has_advanced() {
     report_offset(&mut state, 2, 10, 12, 0);
     state.observe(Offset(12), context_at(11));
     assert_eq!(proposed(&mut state, 11), Some(vec![1]));
-    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
-    assert!(reply(&mut state, committed, 11));
+    let ends = LeaderOffsets { log: Offset(12), own: Offset(10) };
+    state.update_metadata(partition_metadata(6, &[1]), ends, at(11));
     report_offset(&mut state, 2, 10, 12, 12);
     assert_eq!(proposed(&mut state, 12), None, "it is at the high watermark, but cannot append");
     report_offset(&mut state, 2, 11, 12, 13);
@@ -227,8 +232,7 @@ fn each_reply_keeps_resends_or_drops_the_pending_change() {
     let mut state = joining();
     let isr = state.pending.as_ref().expect("pending").isr.clone();
     state.update_metadata(partition_metadata(6, &[1, 2]), ends, at(0));
-    let committed = Reply::Committed { leader_epoch: LEADER_EPOCH, partition_epoch: PartitionEpoch(6) };
-    assert!(!state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, committed, at(0)));
+    state.on_reply(&isr, LEADER_EPOCH, PARTITION_EPOCH, Reply::Unknown, at(0));
     assert!(!counts(&state));
 }
 
@@ -243,7 +247,7 @@ fn proposal_results_are_classified() {
         Ok(Committed { index: MetadataIndex(9), outcome })
     };
     let rejected = |rejection| Err(ProposeError::Rejected(rejection));
-    assert_eq!(Reply::of(&committed(false)), Reply::Committed { leader_epoch, partition_epoch });
+    assert_eq!(Reply::of(&committed(false)), Reply::RecordChanged);
     assert_eq!(Reply::of(&committed(true)), Reply::RecordChanged);
     let not_controller = Rejection::NotController { partition, leader_epoch, partition_epoch };
     assert_eq!(Reply::of(&rejected(not_controller)), Reply::Unknown);
