@@ -193,7 +193,15 @@ impl Machine {
         self.disk.set_observer(None);
         self.disk.set_fault(None);
         env.log(format_args!("b{} ends: {crash:?}", self.id));
-        self.process = None;
+        if let Some(process) = self.process.take() {
+            // The broker has deleted a log that a reassignment took from it. It starts without one if it is assigned again.
+            let latest = env.quorum.latest();
+            env.oracle.snapshots.retain(|(broker, id), _| {
+                let is_assigned =
+                    latest.partition(*id).is_none_or(|record| record.replicas.contains(*broker));
+                *broker != self.id || is_assigned || process.replicas.log(*id).is_some()
+            });
+        }
         self.disk = disk;
         self.boot += u32::from(matches!(crash, Crash::PowerLoss(_)));
         env.close_all(Endpoint::Broker(self.id), matches!(crash, Crash::PowerLoss(_)));
