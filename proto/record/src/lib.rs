@@ -41,7 +41,8 @@ mod stamp;
 #[doc(hidden)]
 pub mod subject;
 mod validate;
-mod varint;
+#[doc(hidden)]
+pub mod varint;
 
 pub use arrival::Arrival;
 pub use batch::Batch;

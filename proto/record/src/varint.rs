@@ -1,5 +1,7 @@
-//! Varints (zigzag, 7 bits per byte, least significant first, as in protobuf) and a bounds-checked reader. A varint
-//! that overflows its type is rejected. A non-minimal encoding that fits is accepted.
+//! Varints (7 bits per byte, least significant first, as in protobuf) and a bounds-checked reader. Signed numbers are
+//! zigzag-encoded. A varint that overflows its type is rejected. A non-minimal encoding that fits is accepted.
+//!
+//! The Kafka protocol, Avro, the WebAssembly ABI and the coordinator's records use the same encoding.
 
 use crate::RecordProblem;
 
@@ -21,18 +23,60 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, value: i32) {
 }
 
 /// Appends `value` as a varlong.
-pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut rest = zigzag(value);
-    while rest >= 0x80 {
-        out.push(low_bits(rest) | 0x80);
-        rest >>= 7;
-    }
-    out.push(low_bits(rest));
+pub fn put_varlong(out: &mut Vec<u8>, value: i64) {
+    write_unsigned(zigzag(value), |byte| out.push(byte));
 }
 
-/// The lowest seven bits.
-fn low_bits(value: u64) -> u8 {
-    (value & 0x7f) as u8
+/// Passes the bytes of an unsigned varint to `put_byte`.
+#[inline]
+pub fn write_unsigned(value: u64, mut put_byte: impl FnMut(u8)) {
+    let mut rest = value;
+    while rest >= 0x80 {
+        put_byte((rest & 0x7f) as u8 | 0x80);
+        rest >>= 7;
+    }
+    put_byte((rest & 0x7f) as u8);
+}
+
+/// Reads an unsigned varint from `next_byte`. Returns `None` if it has more than `bits` bits, which must be in 7..=64.
+#[inline]
+pub fn read_unsigned<E>(bits: u32, mut next_byte: impl FnMut() -> Result<u8, E>) -> Result<Option<u64>, E> {
+    let first = next_byte()?;
+    if first < 0x80 {
+        return Ok(Some(u64::from(first)));
+    }
+    let mut value = u64::from(first & 0x7f);
+    for index in 1..bits.div_ceil(7) {
+        let byte = next_byte()?;
+        let digit = u64::from(byte & 0x7f);
+        let shift = 7 * index;
+        if digit >> (bits - shift) != 0 {
+            break;
+        }
+        value |= digit << shift;
+        if byte < 0x80 {
+            return Ok(Some(value));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a signed varint from `next_byte`. Returns `None` if it has more than 32 bits.
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "the number has at most 32 bits")]
+pub fn read_varint<E>(next_byte: impl FnMut() -> Result<u8, E>) -> Result<Option<i32>, E> {
+    Ok(read_unsigned(32, next_byte)?.map(|raw| unzigzag(raw) as i32))
+}
+
+/// Reads a signed varint from `next_byte`. Returns `None` if it has more than 64 bits.
+#[inline]
+pub fn read_varlong<E>(next_byte: impl FnMut() -> Result<u8, E>) -> Result<Option<i64>, E> {
+    Ok(read_unsigned(64, next_byte)?.map(unzigzag))
+}
+
+#[inline]
+fn unzigzag(raw: u64) -> i64 {
+    (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed()
 }
 
 fn zigzag(value: i64) -> u64 {
@@ -79,14 +123,12 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub(crate) fn varint(&mut self) -> Result<i32, RecordProblem> {
-        let raw = u32::try_from(self.unsigned(5)?).or(Err(RecordProblem::VarintTooLong))?;
-        Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+        read_varint(|| self.byte())?.ok_or(RecordProblem::VarintTooLong)
     }
 
     #[inline]
     pub(crate) fn varlong(&mut self) -> Result<i64, RecordProblem> {
-        let raw = self.unsigned(10)?;
-        Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+        read_varlong(|| self.byte())?.ok_or(RecordProblem::VarintTooLong)
     }
 
     /// Reads a length that may be -1 for null. The length is at most the remaining bytes.
@@ -110,27 +152,5 @@ impl<'a> Reader<'a> {
             return Err(RecordProblem::LengthBeyondEnd { length, remaining_bytes: self.remaining() });
         }
         Ok(wanted)
-    }
-
-    #[inline]
-    fn unsigned(&mut self, bytes_max: u32) -> Result<u64, RecordProblem> {
-        let first = self.byte()?;
-        if first < 0x80 {
-            return Ok(u64::from(first));
-        }
-        let mut value = u64::from(first & 0x7f);
-        for index in 1..bytes_max {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            let shift = 7 * index;
-            if bits.leading_zeros() < shift {
-                return Err(RecordProblem::VarintTooLong);
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(RecordProblem::VarintTooLong)
     }
 }
