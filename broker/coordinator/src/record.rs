@@ -21,6 +21,7 @@
 use crate::group::{Absences, Assignor, DescribedMember, Description, GroupKind, Member, MemberIdentity};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use cairn_base::{clock::Monotonic, ids::TopicId};
+use cairn_record::varint::{read_unsigned, write_unsigned};
 use std::time::Duration;
 use thiserror::Error;
 use uuid::Uuid;
@@ -122,7 +123,7 @@ pub(crate) fn encode_offset(committed: &CommittedOffset) -> Bytes {
     out.put_i16(OFFSET_VALUE);
     out.put_i64(committed.offset);
     out.put_i32(committed.leader_epoch.unwrap_or(-1));
-    put_varint(&mut out, committed.metadata.len() + 1);
+    write_unsigned(committed.metadata.len() as u64 + 1, |byte| out.put_u8(byte));
     out.put_slice(committed.metadata.as_bytes());
     out.put_i64(committed.committed_ms);
     out.put_slice(&TOPIC_ID_TAG);
@@ -308,25 +309,9 @@ fn text_of(bytes: &[u8]) -> Result<String, RecordError> {
     Ok(text.to_string())
 }
 
-/// Writes an unsigned varint: 7 bits per byte, lowest first, with the high bit set if more bytes follow.
-fn put_varint(out: &mut BytesMut, mut number: usize) {
-    while number > 0x7f {
-        out.put_u8(u8::try_from(number & 0x7f).unwrap_or_default() | 0x80);
-        number >>= 7;
-    }
-    out.put_u8(u8::try_from(number).unwrap_or_default());
-}
-
 fn take_varint(bytes: &mut Bytes) -> Result<usize, RecordError> {
-    let mut number = 0;
-    for shift in [0, 7, 14, 21] {
-        let byte = bytes.try_get_u8().map_err(|_short| RecordError("truncated"))?;
-        number |= usize::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Ok(number);
-        }
-    }
-    Err(RecordError("varint is longer than 4 bytes"))
+    let number = read_unsigned(28, || bytes.try_get_u8()).or(Err(RecordError("truncated")))?;
+    number.and_then(|number| usize::try_from(number).ok()).ok_or(RecordError("varint is longer than 4 bytes"))
 }
 
 pub(crate) fn take_text(bytes: &mut Bytes) -> Result<String, RecordError> {

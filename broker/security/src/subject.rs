@@ -1,6 +1,6 @@
 //! Formats a certificate's subject in the form of RFC 2253, as Kafka does, so that its ACLs carry over.
 
-use std::fmt::Write as _;
+use data_encoding::HEXLOWER;
 use x509_parser::{
     asn1_rs::{Tag, ToDer as _},
     x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name},
@@ -45,11 +45,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>, decode: Decoder) -> Option<S
     if let (Some(keyword), Some(value)) = (keyword, decode(attribute)) {
         return Some(format!("{keyword}={}", escape(&value)));
     }
-    let mut text = format!("{}=#", keyword.unwrap_or(&id));
-    for byte in attribute.attr_value().to_der_vec().ok()? {
-        write!(text, "{byte:02x}").ok()?;
-    }
-    Some(text)
+    let encoded = HEXLOWER.encode(&attribute.attr_value().to_der_vec().ok()?);
+    Some(format!("{}=#{encoded}", keyword.unwrap_or(&id)))
 }
 
 /// Decodes the string types that Kafka shows as text. Java 17 reads all of them as UTF-8, which garbles Latin-1 and UTF-16 and can

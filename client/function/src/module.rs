@@ -14,12 +14,12 @@ use cairn_pool::{
     CHUNK_BYTES, Definition, MODULE_BYTES_MAX, MODULES_PARTITION, Module, Unreadable, chunk_key,
     definitions_topic,
 };
+use data_encoding::HEXLOWER;
 
 /// Returns the digest and size that identify a module.
 #[must_use]
 pub fn module_of(bytes: &[u8]) -> Module {
-    let hex: Vec<String> = digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    Module { sha256: hex.concat(), bytes: bytes.len() as u64 }
+    Module { sha256: HEXLOWER.encode(digest(&SHA256, bytes).as_ref()), bytes: bytes.len() as u64 }
 }
 
 /// Reads the module of the function `name`, and verifies its digest. Returns `None` for a jq function.

@@ -7,6 +7,7 @@ use super::{
     primitives::Wire,
 };
 use bytes::Bytes;
+use cairn_record::varint::read_unsigned;
 
 /// The protocol's longest string, in bytes.
 pub(super) const STRING_BYTES_MAX: usize = 0x7fff;
@@ -172,19 +173,10 @@ impl Reader {
 
     /// Reads an unsigned varint of at most five bytes: 7 bits per byte, lowest first.
     pub(super) fn varint(&mut self) -> Result<u32, DecodeError> {
-        let mut value = 0_u32;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array()?;
-            let bits = u32::from(byte & 0x7f);
-            if bits.leading_zeros() < shift {
-                break;
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(self.error(DecodeProblem::VarintTooLong))
+        let value = read_unsigned(32, || self.array().map(|[byte]| byte))?;
+        value
+            .and_then(|value| u32::try_from(value).ok())
+            .ok_or_else(|| self.error(DecodeProblem::VarintTooLong))
     }
 
     /// Reads the tagged fields at the end of the struct `name`. `known` reads the value of a tag that it recognizes and

@@ -9,6 +9,7 @@ use super::{
     primitives::Wire,
 };
 use bytes::{BufMut, Bytes, BytesMut};
+use cairn_record::varint::write_unsigned;
 
 /// Byte strings of at least this size get their own chunk. Copying a shorter one is cheaper than an extra chunk.
 pub const OWN_CHUNK_BYTES_MIN: usize = 1024;
@@ -86,12 +87,7 @@ impl Sink {
 
     /// Writes an unsigned varint: 7 bits per byte, lowest first.
     pub(super) fn put_varint(&mut self, value: u32) {
-        let mut rest = value;
-        while rest >= 0x80 {
-            self.tail.put_u8(low_bits(rest) | 0x80);
-            rest >>= 7;
-        }
-        self.tail.put_u8(low_bits(rest));
+        write_unsigned(value.into(), |byte| self.tail.put_u8(byte));
     }
 
     /// Writes a 2-byte length. `None` is -1.
@@ -159,10 +155,6 @@ impl Sink {
         }
         Ok(Frame::new(chunks, self.first_error))
     }
-}
-
-fn low_bits(value: u32) -> u8 {
-    (value & 0x7f) as u8
 }
 
 /// The encoded tagged fields of one struct, in tag order. Callers add only fields that differ from their default.

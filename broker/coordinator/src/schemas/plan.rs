@@ -14,6 +14,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use cairn_metadata::{Command, SCHEMAS_TOPIC};
 use cairn_record::subject::{context_of, qualify, split};
+use data_encoding::HEXLOWER;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The size above which the registry accepts no further versions or settings.
@@ -217,7 +218,7 @@ impl Snapshot {
             })
             .collect();
         let json = serde_json::json!([schema.format, schema.text, references]).to_string();
-        digest(&SHA256, json.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(digest(&SHA256, json.as_bytes()).as_ref())
     }
 
     fn check_adopted(&self) -> Result<(), RegistryError> {

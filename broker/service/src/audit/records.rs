@@ -11,6 +11,7 @@ use cairn_link_state::Entry;
 use cairn_metadata::ClusterState;
 use cairn_pool::{Code, DEFINITIONS_PARTITION, Definition, TableDefinition};
 use cairn_proto::record::{Batch, DecompressLimit};
+use data_encoding::HEXLOWER;
 use serde::Deserialize;
 
 /// These limits bound the work for a batch that is not validated yet. One line stands for whatever exceeds them.
@@ -91,10 +92,7 @@ fn function_detail(value: &[u8]) -> String {
     };
     let sha256: String = match &spec.code {
         Code::Wasm(module) => name(&module.sha256),
-        Code::Jq(jq) => {
-            let sum = digest(&SHA256, jq.expression.as_bytes());
-            Vec::from_iter(sum.as_ref().iter().map(|byte| format!("{byte:02x}"))).concat()
-        }
+        Code::Jq(jq) => HEXLOWER.encode(digest(&SHA256, jq.expression.as_bytes()).as_ref()),
     };
     format!(
         "version={version} revision={revision} paused={paused} from={} to={} on_error={} engine={} sha256={sha256} env={}",

@@ -1,21 +1,14 @@
 //! The ABI's encoding, which is that of a Kafka record: zigzag varints, and byte strings with a length of -1 for null.
 
+use cairn_proto::record::varint::{put_varlong, read_varint};
+
 use crate::Input;
 
 /// A description of what is wrong with the bytes.
 pub(super) type Malformed = &'static str;
 
-pub(super) fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.push((rest & 0x7f) as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push((rest & 0x7f) as u8);
-}
-
 pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {
-    put_varint(out, i64::try_from(count).unwrap_or(i64::MAX));
+    put_varlong(out, i64::try_from(count).unwrap_or(i64::MAX));
 }
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -26,7 +19,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
         Some(bytes) => put_bytes(out, bytes),
-        None => put_varint(out, -1),
+        None => put_varlong(out, -1),
     }
 }
 
@@ -48,16 +41,8 @@ pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 impl<'a> Reader<'a> {
     /// Reads a varint. Every number in the ABI fits in 32 bits.
     pub(super) fn varint(&mut self) -> Result<i32, Malformed> {
-        let mut raw = 0_u64;
-        for shift in [0, 7, 14, 21, 28] {
-            let byte = *self.0.split_off_first().ok_or("it ends inside a field")?;
-            raw |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                let raw = u32::try_from(raw).or(Err("a number exceeds 32 bits"))?;
-                return Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed());
-            }
-        }
-        Err("a number exceeds 32 bits")
+        let next_byte = || self.0.split_off_first().copied().ok_or("it ends inside a field");
+        read_varint(next_byte)?.ok_or("a number exceeds 32 bits")
     }
 
     pub(super) fn count(&mut self) -> Result<usize, Malformed> {
@@ -148,7 +133,7 @@ mod tests {
         #[test]
         fn varint_is_read_only_if_it_fits(value in prop_oneof![any::<i64>(), -(1_i64 << 33)..1 << 33]) {
             let mut encoded = Vec::new();
-            put_varint(&mut encoded, value);
+            put_varlong(&mut encoded, value);
             prop_assert_eq!(Reader(&encoded).varint().ok(), i32::try_from(value).ok());
         }
     }

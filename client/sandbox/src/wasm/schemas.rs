@@ -2,13 +2,14 @@
 //! registry. A guest reads a schema in two calls: its length, and then its bytes.
 
 use super::{
-    encoding::{Malformed, Reader, put_bytes, put_count, put_varint},
+    encoding::{Malformed, Reader, put_bytes, put_count},
     guest::{self, Guest, Lookup, Memory},
 };
 use crate::{
     registry::{Found, Request, SchemaText},
     schemas::{ENCRYPTS, HAS_ENCODING_RULES},
 };
+use cairn_proto::record::varint::put_varlong;
 use wasmi::{Caller, Error, Linker, errors::LinkerError};
 
 const MODULE: &str = "redpanda_schema_registry";
@@ -97,8 +98,8 @@ fn look_up(guest: &mut Guest, lookup: &Lookup) -> Option<Vec<u8>> {
         Lookup::Version(subject, version) => {
             let version = Some(*version).filter(|&version| version != LATEST);
             let found = send(guest, &Request::ByVersion { subject: subject.clone(), version })?;
-            put_varint(&mut out, i64::from(found.id));
-            put_varint(&mut out, i64::from(found.version));
+            put_varlong(&mut out, i64::from(found.id));
+            put_varlong(&mut out, i64::from(found.version));
             found
         }
     };
@@ -148,7 +149,7 @@ fn put_schema(out: &mut Vec<u8>, schema: &SchemaText) {
     for (name, subject, version) in &schema.references {
         put_bytes(out, name.as_bytes());
         put_bytes(out, subject.as_bytes());
-        put_varint(out, i64::from(*version));
+        put_varlong(out, i64::from(*version));
     }
 }
 

@@ -8,6 +8,7 @@ use super::{
 use crate::schema::{Field, Primitive, Type};
 use bytes::Bytes;
 use cairn_client::{ConsumedRecord, Headers};
+use cairn_record::varint::put_varlong;
 use std::borrow::Cow;
 
 /// The name of the column of offsets.
@@ -135,14 +136,8 @@ impl FixedRow<'_> {
 fn encode(headers: &Headers) -> Bytes {
     let mut encoded = Vec::new();
     for part in headers.iter().flat_map(|header| [Some(header.key), header.value]) {
-        let mut rest: usize = part.as_ref().map_or(1, |bytes| 2 * bytes.len());
-        while rest >= 0x80 {
-            let [low, ..] = rest.to_le_bytes();
-            encoded.push(low | 0x80);
-            rest >>= 7;
-        }
-        let [last, ..] = rest.to_le_bytes();
-        encoded.push(last);
+        let length = part.as_ref().map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX));
+        put_varlong(&mut encoded, length);
         encoded.extend_from_slice(part.as_deref().unwrap_or_default());
     }
     encoded.into()

@@ -3,6 +3,7 @@
 //! The decoder allocates nothing by a length in the input. Every value adds output, so the output's limit also
 //! ends a huge array of items that occupy no bytes.
 
+use prost::encoding::decode_varint;
 use serde::Serialize;
 
 use super::branches::{Branches, Scalar};
@@ -10,6 +11,7 @@ use super::decimal::{self, Content};
 use super::model::{Body, Field, Model, Table, Type, is_optional};
 use crate::limits::MAX_DEPTH;
 use crate::output::Output;
+use crate::protobuf::unzigzag;
 use crate::{Numbers, RecordError};
 
 /// With `origins`, writes the bare form of unions, and records their branches there.
@@ -201,12 +203,16 @@ fn write_float<T: Serialize + Into<f64> + Copy>(out: &mut Output, value: T) -> R
     }
 }
 
+const TRUNCATED: &str = "the data ends before the value does";
+/// The longest varint. A shorter input cannot overflow.
+const VARINT_BYTES_MAX: usize = 10;
+
 /// The bytes that are not yet decoded.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
     fn take(&mut self, size: usize) -> Result<&'a [u8], RecordError> {
-        self.0.split_off(..size).ok_or_else(|| RecordError::new("the data ends before the value does"))
+        self.0.split_off(..size).ok_or_else(|| RecordError::new(TRUNCATED))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
@@ -217,15 +223,9 @@ impl<'a> Input<'a> {
 
     /// Reads a zigzag varint.
     fn long(&mut self) -> Result<i64, RecordError> {
-        let mut bits = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            bits |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 && (shift < 63 || byte < 2) {
-                return Ok((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed());
-            }
-        }
-        Err(RecordError::new("a number has more than 64 bits"))
+        let problem =
+            if self.0.len() < VARINT_BYTES_MAX { TRUNCATED } else { "a number has more than 64 bits" };
+        decode_varint(&mut self.0).ok().map(unzigzag).ok_or_else(|| RecordError::new(problem))
     }
 
     fn number<T: TryFrom<i64>>(&mut self, kind: &str) -> Result<T, RecordError> {

@@ -384,7 +384,7 @@ impl<'a> Encoder<'a> {
 
 /// Writes a zigzag varint.
 fn write_long(value: i64, out: &mut Vec<u8>) {
-    prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), out);
+    prost::encoding::encode_varint(crate::protobuf::zigzag(value), out);
 }
 
 /// Returns whether some values of `ty` have the JSON type of `node`.

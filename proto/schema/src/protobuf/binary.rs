@@ -74,10 +74,10 @@ fn group<'a>(number: u32, input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     }
 }
 
-pub(super) fn zigzag(number: i64) -> u64 {
+pub(crate) fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)).cast_unsigned()
 }
 
-pub(super) fn unzigzag(bits: u64) -> i64 {
+pub(crate) fn unzigzag(bits: u64) -> i64 {
     (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()
 }

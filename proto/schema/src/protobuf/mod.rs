@@ -26,6 +26,8 @@ mod undefined;
 mod validate;
 mod well_known;
 
+pub(crate) use binary::{unzigzag, zigzag};
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::FileDescriptor;
 

@@ -19,6 +19,7 @@ use super::{
 };
 use bytes::Buf as _;
 use cairn_base::ids::Offset;
+use cairn_record::varint::{read_unsigned, write_unsigned};
 use std::ops::Range;
 
 /// A partition with this many runs of dead jobs delivers no new records, unless it can leave some to its dead-letter topic.
@@ -210,27 +211,13 @@ impl DeadJobs {
     }
 }
 
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        let [low, ..] = number.to_le_bytes();
-        out.push(low | 0x80);
-        number >>= 7;
-    }
-    let [low, ..] = number.to_le_bytes();
-    out.push(low);
+fn put_number(out: &mut Vec<u8>, number: u64) {
+    write_unsigned(number, |byte| out.push(byte));
 }
 
 /// Takes a number of at most 63 bits.
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..63).step_by(7) {
-        let byte = bytes.try_get_u8().ok()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+    read_unsigned(63, || bytes.try_get_u8()).ok()?
 }
 
 fn put_range(out: &mut Vec<u8>, previous_end: Offset, offsets: &Range<Offset>) {

@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 use std::io::Read;
 
+use cairn_record::varint::read_varlong;
+
 use super::types::Type;
 use super::{CODEC_KEY, MAGIC, Malformed, SCHEMA_KEY, SYNC_BYTES};
 
@@ -80,15 +82,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn long(&mut self) -> Result<i64, Malformed> {
-        let mut zigzag = 0_u64;
-        for shift in (0..64_u32).step_by(7) {
-            let byte = self.byte()?;
-            zigzag |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-            }
-        }
-        Err("a number is too long")
+        read_varlong(|| self.byte())?.ok_or("a number is too long")
     }
 
     fn length(&mut self) -> Result<usize, Malformed> {

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
+use cairn_record::varint::put_varlong;
 use flate2::{Compression, write::DeflateEncoder};
 use uuid::Uuid;
 
@@ -15,16 +16,7 @@ pub(crate) struct Encoder(pub(crate) Vec<u8>);
 impl Encoder {
     /// Also encodes an `int`.
     pub(crate) fn long(&mut self, value: i64) {
-        let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-        loop {
-            let [low, ..] = rest.to_le_bytes();
-            rest >>= 7;
-            if rest == 0 {
-                self.0.push(low);
-                return;
-            }
-            self.0.push(low | 0x80);
-        }
+        put_varlong(&mut self.0, value);
     }
 
     pub(crate) fn boolean(&mut self, value: bool) {
