@@ -1,10 +1,11 @@
 //! The rate limiter and the size limit of transactions. Does no I/O.
 
+use cairn_pacing::TokenBucket;
 use std::{num::NonZeroU32, time::Duration};
 use tokio::time::Instant;
 
 /// The rate limiter saves up unused time to this much, so that the round trips of a commit do not lower the rate.
-const BURST: Duration = Duration::from_millis(500);
+const BURST_SECONDS: f64 = 0.5;
 /// The most bytes that are sent between two checks of the clock.
 const CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// A rate-limited mirror sends about this many chunks per second.
@@ -14,17 +15,21 @@ const TRANSACTION_BYTES_MIN: usize = 64 * 1024;
 /// The size limit grows while transactions take less than this, and shrinks when one takes twice as long.
 const TRANSACTION_TIME: Duration = Duration::from_secs(3);
 
-/// A token bucket, as a virtual clock.
+/// Limits the bytes per second that a mirror or link copies.
 #[derive(Debug)]
 pub struct RateLimiter {
     bytes_per_second: Option<NonZeroU32>,
-    ready_at: Instant,
+    bucket: Option<TokenBucket>,
+    /// The bucket's times count from here.
+    started_at: Instant,
 }
 
 impl RateLimiter {
     /// Creates a limiter that is ready at `now`. Without a rate, it is always ready.
     pub fn new(bytes_per_second: Option<NonZeroU32>, now: Instant) -> Self {
-        Self { bytes_per_second, ready_at: now }
+        let rate = bytes_per_second.map(|rate| f64::from(rate.get()));
+        let bucket = rate.map(|rate| TokenBucket::empty(rate, rate * BURST_SECONDS, Duration::ZERO));
+        Self { bytes_per_second, bucket, started_at: now }
     }
 
     /// Returns how many bytes the caller may send before it calls [`charge`](Self::charge).
@@ -36,15 +41,14 @@ impl RateLimiter {
 
     /// Accounts for bytes that were sent.
     pub fn charge(&mut self, bytes: usize, now: Instant) {
-        if let Some(rate) = self.bytes_per_second {
-            let cost = Duration::from_secs(u32::try_from(bytes).unwrap_or(u32::MAX).into()) / rate.get();
-            self.ready_at = self.ready_at.max(now.checked_sub(BURST).unwrap_or(now)) + cost;
+        if let Some(bucket) = &mut self.bucket {
+            bucket.refill(now - self.started_at).take(bytes as f64);
         }
     }
 
     /// Returns when the caller may send again.
     pub fn ready_at(&self) -> Instant {
-        self.ready_at
+        self.started_at + self.bucket.map_or(Duration::ZERO, |bucket| bucket.ready_at())
     }
 }
 

@@ -13,6 +13,7 @@ use cairn_metadata::{
     ClusterState,
     throttles::{self, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS},
 };
+use cairn_pacing::TokenBucket;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Unused rate accumulates for at most this long. It must exceed the tick, which retries throttled partitions.
@@ -37,19 +38,8 @@ impl End {
 
 struct Bucket {
     partitions: BTreeSet<TopicPartition>,
-    bytes_per_second: f64,
-    /// Negative after a batch that was larger than the allowance.
-    bytes: f64,
-    filled_at: Monotonic,
-}
-
-impl Bucket {
-    fn fill(&mut self, now: Monotonic) -> f64 {
-        let earned = now.0.saturating_sub(self.filled_at.0).as_secs_f64() * self.bytes_per_second;
-        self.bytes = (self.bytes + earned).min(self.bytes_per_second * BURST_SECONDS);
-        self.filled_at = self.filled_at.max(now);
-        self.bytes
-    }
+    /// In debt after a batch that was larger than the allowance.
+    bytes: TokenBucket,
 }
 
 /// The throttles of one leader, by follower.
@@ -74,10 +64,8 @@ impl Throttle {
                 let peers =
                     copies.keys().filter(|(from, to)| end.broker(*from, *to) == broker && is_active(*to));
                 let bytes_per_second = rate as f64 / peers.count() as f64;
-                buckets.insert(
-                    (follower, end),
-                    Bucket { partitions: partitions.clone(), bytes_per_second, bytes: 0.0, filled_at: now },
-                );
+                let bytes = TokenBucket::empty(bytes_per_second, bytes_per_second * BURST_SECONDS, now.0);
+                buckets.insert((follower, end), Bucket { partitions: partitions.clone(), bytes });
             }
         }
         Self(buckets)
@@ -91,7 +79,9 @@ impl Throttle {
     pub(crate) fn update(&mut self, mut next: Self) {
         for (key, bucket) in &mut next.0 {
             if let Some(previous) = self.0.get_mut(key) {
-                bucket.bytes = previous.fill(bucket.filled_at);
+                // The new bucket is empty, so it is ready at the time of its creation.
+                let balance = previous.bytes.refill(bucket.bytes.ready_at()).available();
+                bucket.bytes.take(-balance);
             }
         }
         *self = next;
@@ -105,11 +95,15 @@ impl Throttle {
         follower: BrokerId,
         now: Monotonic,
     ) -> Option<usize> {
-        self.buckets(partition, follower).map(|bucket| bucket.fill(now).ceil() as usize).min()
+        self.buckets(partition, follower)
+            .map(|bucket| bucket.bytes.refill(now.0).available().ceil() as usize)
+            .min()
     }
 
     pub(crate) fn charge(&mut self, partition: TopicPartition, follower: BrokerId, bytes: usize) {
-        self.buckets(partition, follower).for_each(|bucket| bucket.bytes -= bytes as f64);
+        for bucket in self.buckets(partition, follower) {
+            bucket.bytes.take(bytes as f64);
+        }
     }
 
     fn buckets(

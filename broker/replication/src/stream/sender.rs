@@ -13,6 +13,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, TopicPartition},
 };
+use cairn_pacing::TokenBucket;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,7 +25,7 @@ use std::{
 };
 
 /// Burst allowance of the catch-up rate limiter: unused rate accumulates for at most this long.
-const BURST_MAX: Duration = Duration::from_millis(100);
+const BURST_SECONDS: f64 = 0.1;
 
 /// A partition's queue entry for one stream. If the follower has since restarted the stream, the new stream has its own
 /// entry and nothing is sent for this one.
@@ -95,8 +96,8 @@ struct Queues<P> {
     cold_asleep: bool,
     /// Whether a report has arrived since the last check of the link.
     has_reported: bool,
-    /// The earliest time for the next disk read, if catch-up is rate limited.
-    cold_due: Monotonic,
+    /// Limits the rate of disk reads. `None` until the first rate-limited read.
+    cold_bytes: Option<TokenBucket>,
 }
 
 impl<P> Queues<P> {
@@ -115,8 +116,13 @@ impl<P> Queues<P> {
             asleep: false,
             cold_asleep: false,
             has_reported: false,
-            cold_due: Monotonic::default(),
+            cold_bytes: None,
         }
+    }
+
+    /// Returns whether the scheduler and the catch-up rate allow a disk read.
+    fn may_read_disk(&self, now: Monotonic) -> bool {
+        self.scheduler.may_catch_up() && self.cold_bytes.is_none_or(|bucket| bucket.ready_at() <= now.0)
     }
 
     fn wake_if(&mut self, has_work: bool) -> bool {
@@ -356,10 +362,9 @@ impl<P: PartitionHandle> SenderQueue<P> {
 
     /// Delays the next disk read by the time that `bytes` take at this rate, minus the accumulated burst allowance.
     pub(crate) fn throttle(&self, bytes: usize, bytes_per_second: u64, now: Monotonic) {
-        let duration = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
-        let mut queues = self.queues.lock();
-        let from = queues.cold_due.0.max(now.0.saturating_sub(BURST_MAX));
-        queues.cold_due = Monotonic(from + duration);
+        let rate = bytes_per_second.max(1) as f64;
+        let empty = TokenBucket::empty(rate, rate * BURST_SECONDS, Duration::ZERO);
+        self.queues.lock().cold_bytes.get_or_insert(empty).refill(now.0).take(bytes as f64);
     }
 
     /// Queues the throttled partitions again, releases the producers of a stalled follower, and wakes the disk reader if its
@@ -375,7 +380,7 @@ impl<P: PartitionHandle> SenderQueue<P> {
         }
         let mut queues = self.queues.lock();
         self.publish_unsent_limit(&queues, now);
-        let due = !queues.cold.is_empty() && queues.cold_due <= now && queues.scheduler.may_catch_up();
+        let due = !queues.cold.is_empty() && queues.may_read_disk(now);
         if due && std::mem::take(&mut queues.cold_asleep) {
             drop(queues);
             self.waker.wake_cold();
@@ -384,7 +389,7 @@ impl<P: PartitionHandle> SenderQueue<P> {
 
     pub(crate) fn next_cold(&self, now: Monotonic) -> Option<QueueEntry<P>> {
         let mut queues = self.queues.lock();
-        let may_read = queues.scheduler.may_catch_up() && queues.cold_due <= now;
+        let may_read = queues.may_read_disk(now);
         let next = if may_read { queues.cold.pop() } else { None };
         queues.cold_asleep = next.is_none();
         next

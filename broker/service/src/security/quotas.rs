@@ -8,6 +8,7 @@ use super::{
 use crate::Context;
 use cairn_access::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 use cairn_base::clock::Monotonic;
+use cairn_pacing::TokenBucket;
 use std::{collections::HashMap, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
@@ -24,17 +25,10 @@ const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A day bounds every debt, far below overflow.
 const DEBT_SECONDS_MAX: f64 = 86_400.0;
 
-#[derive(Clone, Copy, Debug)]
-struct Bucket {
-    /// When the bucket will have all its tokens again.
-    full_at: Monotonic,
-    rate: f64,
-}
-
 /// The buckets, by quota and by the clients that share it. Pure.
 #[derive(Debug, Default)]
 pub(super) struct Buckets {
-    buckets: HashMap<(QuotaKey, QuotaEntity), Bucket>,
+    buckets: HashMap<(QuotaKey, QuotaEntity), TokenBucket>,
     swept_at: Monotonic,
 }
 
@@ -49,17 +43,18 @@ impl Buckets {
     ) -> Duration {
         if self.buckets.len() >= BUCKETS_MAX && now.since(self.swept_at) >= BURST {
             self.swept_at = now;
-            self.buckets.retain(|_, bucket| bucket.full_at > now);
+            self.buckets.retain(|_, bucket| bucket.refill(now.0).used() > 0.0);
         }
         if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&id) {
             id.1 = QuotaEntity::new(id.1.user, None, None);
         }
         let burst = if id.0 == QuotaKey::ControllerMutationRate { MUTATION_BURST } else { BURST };
-        let bucket = self.buckets.entry(id).or_insert(Bucket { full_at: now, rate });
-        let missing = bucket.full_at.since(now).as_secs_f64() * bucket.rate + amount;
-        let refill = Duration::try_from_secs_f64((missing / rate).min(DEBT_SECONDS_MAX)).unwrap_or_default();
-        *bucket = Bucket { full_at: Monotonic(now.0 + refill), rate };
-        refill.saturating_sub(burst)
+        // The rate may have changed. The used tokens carry over, and are paid at the new rate.
+        let full = TokenBucket::full(rate, rate * burst.as_secs_f64(), now.0);
+        let bucket = self.buckets.entry(id).or_insert(full);
+        let used = bucket.refill(now.0).used() + amount;
+        *bucket = full;
+        bucket.take(used.min(rate * DEBT_SECONDS_MAX)).delay()
     }
 }
 

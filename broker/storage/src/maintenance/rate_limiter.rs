@@ -2,28 +2,28 @@
 
 use crate::engine::Engine;
 use cairn_base::clock::Monotonic;
+use cairn_pacing::TokenBucket;
 use std::time::Duration;
 
 /// Capacity of the bucket. It bounds one step, however long the idle time was, so that a maintenance round stays short.
 const STEP_BYTES_MAX: u64 = 4 << 20;
 /// A smaller budget is not worth a step.
 const STEP_BYTES_MIN: u64 = 64 << 10;
+/// Minimum wait for budget. At a high rate, the exact time would round to zero.
+const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Maximum wait between two steps.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A token bucket, counted in bytes.
 pub(crate) struct RateLimiter {
-    bytes_per_second: u64,
-    at: Monotonic,
-    bytes: u64,
-    /// Bytes used beyond the budget, because a step always finishes its last batch.
-    owed_bytes: u64,
+    /// Goes into debt, because a step always finishes its last batch.
+    bucket: TokenBucket,
 }
 
 impl RateLimiter {
     /// Creates a full bucket.
     pub(crate) fn new(bytes_per_second: u64, now: Monotonic) -> Self {
-        Self { bytes_per_second: bytes_per_second.max(1), at: now, bytes: STEP_BYTES_MAX, owed_bytes: 0 }
+        Self { bucket: TokenBucket::full(bytes_per_second.max(1) as f64, STEP_BYTES_MAX as f64, now.0) }
     }
 
     /// Returns the bytes for a step that starts now. 0 means that the caller must wait.
@@ -38,31 +38,23 @@ impl RateLimiter {
     }
 
     /// Returns the bytes that the rate allows now.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
     fn budget_bytes(&mut self, now: Monotonic) -> u64 {
-        let nanos = now.since(self.at).as_nanos();
-        let earned = nanos.saturating_mul(u128::from(self.bytes_per_second)) / 1_000_000_000;
-        let earned = u64::try_from(earned).unwrap_or(u64::MAX);
-        // If the elapsed time earned nothing, let it keep accumulating.
-        if earned > 0 {
-            self.at = now;
-        }
-        let paid = earned.min(self.owed_bytes);
-        self.owed_bytes -= paid;
-        self.bytes = self.bytes.saturating_add(earned - paid).min(STEP_BYTES_MAX);
-        if self.owed_bytes > 0 || self.bytes < STEP_BYTES_MIN { 0 } else { self.bytes }
+        let bytes = self.bucket.refill(now.0).available() as u64;
+        if bytes < STEP_BYTES_MIN { 0 } else { bytes }
     }
 
     /// Consumes `bytes` of the budget.
     fn consume(&mut self, bytes: u64) {
-        self.owed_bytes = self.owed_bytes.saturating_add(bytes.saturating_sub(self.bytes));
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.bucket.take(bytes as f64);
     }
 
     /// Returns the time until budget is available.
     pub(crate) fn delay(&self) -> Duration {
-        let missing = self.owed_bytes.saturating_add(STEP_BYTES_MIN.saturating_sub(self.bytes));
-        let millis = missing.saturating_mul(1_000).div_ceil(self.bytes_per_second);
-        Duration::from_millis(millis).min(WAIT_MAX)
+        if self.bucket.available() >= STEP_BYTES_MIN as f64 {
+            return Duration::ZERO;
+        }
+        self.bucket.time_until(STEP_BYTES_MIN as f64).clamp(WAIT_MIN, WAIT_MAX)
     }
 }
 

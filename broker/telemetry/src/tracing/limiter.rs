@@ -3,13 +3,14 @@
 
 use super::Line;
 use cairn_base::clock::Monotonic;
-use std::{borrow::Cow, collections::HashMap, time::Duration};
+use cairn_pacing::TokenBucket;
+use std::{borrow::Cow, collections::HashMap};
 use tracing::{Level, Metadata};
 
 /// The lines of one kind that may follow each other without a pause.
-const BURST: u32 = 100;
-/// After a burst, one line is admitted per interval.
-const INTERVAL: Duration = Duration::from_secs(1);
+const BURST: f64 = 100.0;
+/// The rate of lines after a burst.
+const LINES_PER_SECOND: f64 = 1.0;
 
 /// Identifies a kind of line: an event kind, or a place in the code. Neither comes from clients, so keys are few.
 pub(super) type Key = Cow<'static, str>;
@@ -25,10 +26,9 @@ pub(super) fn key(line: &Line, metadata: &'static Metadata<'static>) -> Option<K
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Bucket {
-    /// When the bucket will have all its tokens again.
-    full_at: Monotonic,
+    tokens: TokenBucket,
     suppressed: u64,
 }
 
@@ -39,13 +39,13 @@ pub(super) struct Limiter(HashMap<Key, Bucket>);
 impl Limiter {
     /// Returns `None` to drop a line, or the number of lines that were dropped since the last admitted one.
     pub(super) fn admit(&mut self, key: Key, now: Monotonic) -> Option<u64> {
-        let bucket = self.0.entry(key).or_default();
-        let debt = bucket.full_at.since(now) + INTERVAL;
-        if debt > INTERVAL * BURST {
+        let tokens = TokenBucket::full(LINES_PER_SECOND, BURST, now.0);
+        let bucket = self.0.entry(key).or_insert(Bucket { tokens, suppressed: 0 });
+        if bucket.tokens.refill(now.0).available() < 1.0 {
             bucket.suppressed += 1;
             return None;
         }
-        bucket.full_at = Monotonic(now.0 + debt);
+        bucket.tokens.take(1.0);
         Some(std::mem::take(&mut bucket.suppressed))
     }
 }
@@ -53,6 +53,7 @@ impl Limiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
     fn flood_is_limited_counted_and_does_not_affect_other_lines() {

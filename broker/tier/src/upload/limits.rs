@@ -4,28 +4,31 @@
 //! `remote-upload-bytes-per-second` spaces out whole objects.
 
 use crate::{context::Context, options::TierOptions};
+use cairn_pacing::TokenBucket;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// How much unused time an idle broker may spend later.
-const BURST: Duration = Duration::from_secs(1);
+const BURST_SECONDS: f64 = 1.0;
 
 pub(super) struct Limits {
     in_flight: Semaphore,
     in_flight_max: u32,
-    /// The monotonic time at which the rate has allowed all bytes so far.
-    allowed_at: Mutex<Duration>,
+    /// `None` without a rate limit.
+    bucket: Option<Mutex<TokenBucket>>,
 }
 
 impl Limits {
     pub(super) fn new(options: &TierOptions) -> Self {
         let in_flight_max =
             u32::try_from(options.object_bytes * options.objects_in_flight).unwrap_or(u32::MAX);
+        let rate = options.upload_bytes_per_second.filter(|rate| *rate > 0).map(|rate| rate as f64);
         Self {
             in_flight: Semaphore::new(in_flight_max as usize),
             in_flight_max,
-            allowed_at: Mutex::default(),
+            bucket: rate
+                .map(|rate| Mutex::new(TokenBucket::empty(rate, rate * BURST_SECONDS, Duration::ZERO))),
         }
     }
 
@@ -39,14 +42,8 @@ impl Limits {
 
     /// Waits until the rate allows `bytes` more.
     pub(super) async fn throttle(&self, context: &Context, bytes: u64) {
-        let Some(rate) = context.options.upload_bytes_per_second.filter(|rate| *rate > 0) else { return };
-        let now = context.clock.now().0;
-        let delay = {
-            let mut allowed_at = self.allowed_at.lock();
-            let cost = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
-            *allowed_at = (*allowed_at).max(now.saturating_sub(BURST)) + cost;
-            allowed_at.saturating_sub(now)
-        };
+        let Some(bucket) = &self.bucket else { return };
+        let delay = bucket.lock().refill(context.clock.now().0).take(bytes as f64).delay();
         if !delay.is_zero() {
             context.host.sleep(delay).await;
         }
