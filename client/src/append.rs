@@ -5,7 +5,7 @@ use crate::{
     client_core::Handle,
     clock,
     connection::{CallError, call},
-    retry::{Backoff, code_of, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, code_of, is_retryable, rejection_code},
     routing::{RouteError, RoutingTable},
 };
 use cairn_proto::v1::{self, ErrorCode, appends_client::AppendsClient};
@@ -128,7 +128,7 @@ impl Append {
     pub async fn send(&mut self) -> Result<Vec<Delivered>, AppendError> {
         let (topic, request) = self.request()?;
         let deadline = clock::after(self.timeout);
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         let mut attempts = 0;
         let setback = loop {
             // Set first, because the caller may drop this future.
@@ -139,7 +139,7 @@ impl Append {
                 Err(setback) => setback,
             };
             self.may_be_written = was_written || matches!(setback, Setback::Unknown(_));
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if matches!(setback, Setback::Conflict(_) | Setback::Failed(_)) || clock::now() + wait >= deadline
             {
                 break setback;

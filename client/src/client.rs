@@ -8,7 +8,7 @@ use crate::{
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, check_address, cluster_client},
     responsiveness::Responsiveness,
-    retry::Backoff,
+    retry::CONNECT_BACKOFF,
     routing::{self, Routing},
     security::TLS_FAILED,
 };
@@ -215,7 +215,7 @@ impl ClientBuilder {
         });
         let handle = Arc::new(Handle { core: Arc::clone(&core) });
         let deadline = clock::after(self.wait);
-        let mut backoff = Backoff::connecting();
+        let mut backoff = CONNECT_BACKOFF;
         // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
         let connections = &core.connections;
@@ -235,7 +235,7 @@ impl ClientBuilder {
             Ok(response)
         };
         while let Err(error) = core.request_any(true, probe).await {
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if matches!(error, CallError::Rejected(_)) || clock::now() + wait >= deadline {
                 let attempts = error.reason();
                 let attempts = attempts.strip_prefix(NONE_REACHABLE).unwrap_or(attempts).to_owned();

@@ -8,8 +8,9 @@ use crate::{
     clock,
     connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
     response::Answer,
-    retry::{Backoff, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, is_retryable, rejection_code},
 };
+use cairn_pacing::Backoff;
 use cairn_proto::v1::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, TransactionalIdRequest,
     groups_client::GroupsClient,
@@ -136,7 +137,7 @@ impl Coordinator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let left = deadline.saturating_duration_since(clock::now());
             let outcome = tokio::select! {
@@ -150,7 +151,7 @@ impl Coordinator {
                 }
                 Err(AttemptError::Retry(reason)) => reason,
             };
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if clock::now() + wait >= deadline {
                 return Err(RequestError::Unreachable(reason));
             }
@@ -211,13 +212,12 @@ impl Coordinator {
     /// Returns once the coordinator is no longer at `address`. A restarted broker's old address may drop packets, and the
     /// request would otherwise wait for the connect timeout.
     async fn wait_for_move(&self, address: &str) {
-        let mut delay = MOVE_CHECK_DELAY;
+        let mut backoff = Backoff::new(MOVE_CHECK_DELAY, Duration::MAX);
         loop {
-            tokio::time::sleep(delay).await;
+            tokio::time::sleep(backoff.next_delay()).await;
             if Box::pin(self.locate()).await.is_ok_and(|(_, current)| current != address) {
                 return;
             }
-            delay = delay.saturating_mul(2);
         }
     }
 

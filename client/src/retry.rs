@@ -1,5 +1,6 @@
-//! Retry policy: backoff times, and the meaning of each error code for a batch. The caller passes in random numbers.
+//! Retry policy: backoff times, and the meaning of each error code for a batch.
 
+use cairn_pacing::Backoff;
 use cairn_proto::{
     access::{NOT_AUTHENTICATED, NOT_AUTHORIZED},
     v1::ErrorCode,
@@ -9,42 +10,11 @@ use std::time::Duration;
 /// The `code` of an error that an ACL caused.
 pub(crate) const DENIED: &str = "NOT_AUTHORIZED";
 
-/// Exponential backoff with jitter. Each delay is randomly shortened by up to half, so that clients do not all
-/// reconnect at once after a broker restart.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
-    next: Duration,
-    first: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    /// Returns the backoff for reconnecting: 20 ms to 500 ms.
-    pub(crate) fn connecting() -> Self {
-        Self::new(Duration::from_millis(20), Duration::from_millis(500))
-    }
-
-    /// Returns the backoff for retrying after a transient error: 10 ms to 1 s.
-    pub(crate) fn retrying() -> Self {
-        Self::new(Duration::from_millis(10), Duration::from_secs(1))
-    }
-
-    fn new(first: Duration, max: Duration) -> Self {
-        Self { next: first, first, max }
-    }
-
-    /// Returns the next delay. `random` must be in 0..1.
-    pub(crate) fn wait(&mut self, random: f64) -> Duration {
-        let wait = self.next;
-        self.next = self.max.min(wait.saturating_mul(2));
-        wait.mul_f64(1.0 - random.clamp(0.0, 1.0) / 2.0)
-    }
-
-    /// Restarts from the shortest delay. Call this after a success.
-    pub(crate) fn reset(&mut self) {
-        self.next = self.first;
-    }
-}
+/// The backoff for reconnecting. Callers add jitter, so that clients do not all reconnect at once after a broker restart.
+pub(crate) const CONNECT_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+/// The backoff for retrying after a transient error.
+pub(crate) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// What a produce response means for its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,24 +127,6 @@ pub(crate) fn code_of(number: i32) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn backoff_doubles_up_to_the_maximum_and_resets() {
-        let mut backoff = Backoff::connecting();
-        let waits: Vec<u128> = (0..8).map(|_| backoff.wait(0.0).as_millis()).collect();
-        assert_eq!(waits, [20, 40, 80, 160, 320, 500, 500, 500]);
-        backoff.reset();
-        assert_eq!(backoff.wait(0.0).as_millis(), 20);
-    }
-
-    #[test]
-    fn jitter_shortens_delay_by_up_to_half() {
-        for random in [0.0, 0.25, 0.5, 0.999] {
-            let wait = Backoff::connecting().wait(random);
-            assert!(wait > Duration::from_millis(10) && wait <= Duration::from_millis(20), "{wait:?}");
-        }
-        assert!(Backoff::connecting().wait(0.25) > Backoff::connecting().wait(0.75));
-    }
 
     #[test]
     fn ambiguous_errors_are_not_classified_as_rejections() {

@@ -1,6 +1,7 @@
 //! The tier's sizes and intervals. The simulator shrinks all of them.
 
 use crate::read::ReadOptions;
+use cairn_pacing::Backoff;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -130,7 +131,7 @@ impl TierOptions {
 
     /// Returns the delay after this many consecutive failures.
     pub(crate) fn backoff(&self, failures: u32) -> Duration {
-        self.retry_min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.retry_max)
+        Backoff::new(self.retry_min, self.retry_max).delay(failures.saturating_sub(1))
     }
 }
 

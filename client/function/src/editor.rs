@@ -10,6 +10,7 @@
 
 use crate::{PoolError, read::read_definitions_before};
 use cairn_client::{Client, GroupError, Record, Transaction, TransactionError, TransactionalProducer};
+use cairn_pacing::Backoff;
 use cairn_pool::{
     BARRIER_KEY, DEFINITIONS_PARTITION, Definition, Pool, TableDefinition, definitions_topic, deployer_id,
     table_key,
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a change repeats after other changes have fenced it, or while the function's group has members.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(4));
 /// How long a committed change waits to become visible to readers.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -154,7 +155,7 @@ where
     F: Future<Output = Result<T, PoolError>>,
 {
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let mut backoff = Duration::from_millis(200);
+    let mut backoff = BACKOFF;
     loop {
         match Box::pin(attempt()).await {
             Err(
@@ -166,7 +167,6 @@ where
         // Without jitter, two changes could fence each other indefinitely.
         let mut random = [u8::MAX];
         let _ = aws_lc_rs::rand::fill(&mut random);
-        sleep(backoff * u32::from(u8::from_le_bytes(random)) / 255).await;
-        backoff = BACKOFF_MAX.min(backoff * 2);
+        sleep(backoff.next_delay() * u32::from(u8::from_le_bytes(random)) / 255).await;
     }
 }

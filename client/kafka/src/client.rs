@@ -7,6 +7,7 @@ use crate::{
     pool::Pool,
     wire::Call,
 };
+use cairn_pacing::Backoff;
 use cairn_proto::kafka::{
     ErrorCode,
     find_coordinator::FindCoordinatorRequest,
@@ -30,8 +31,7 @@ const CONCURRENT_CONFIRMATIONS: usize = 16;
 /// A request for any broker tries this many advertised brokers before the bootstrap addresses.
 const ADVERTISED_CANDIDATES_MAX: usize = 4;
 const COORDINATORS_MAX: usize = 50_000;
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// A client of one Kafka cluster. Clones share their connections and metadata.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Cache {
 /// The pauses between the attempts of one call.
 pub(crate) struct Retry {
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
@@ -77,8 +77,7 @@ impl Retry {
         if Instant::now() >= self.deadline {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        sleep(self.backoff.next_delay()).await;
         true
     }
 }
@@ -231,7 +230,7 @@ impl Client {
     }
 
     pub(crate) fn retry(&self) -> Retry {
-        Retry { deadline: Instant::now() + self.config().retry_timeout, pause: FIRST_PAUSE }
+        Retry { deadline: Instant::now() + self.config().retry_timeout, backoff: BACKOFF }
     }
 
     /// Repeats `attempt` while its error is retriable and the time for retries lasts.

@@ -18,6 +18,7 @@ use crate::{
 use attempt::{Cursor, Request, Slot, Ticket, fetch, import};
 use cairn_link_state::Activity;
 use cairn_mirror::RateLimiter;
+use cairn_pacing::Backoff;
 use futures_util::{FutureExt as _, StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,8 +40,7 @@ const BUSY_WAIT: Duration = Duration::from_millis(10);
 /// Each of these takes a connection to a Kafka broker.
 const CONCURRENT_LOOKUPS: usize = 32;
 const CONCURRENT_IMPORTS: usize = 256;
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// An election causes fewer failures in a row than this, and is not a problem.
 const FAILURES_OF_A_PROBLEM: u32 = 4;
 /// How many completions the copier handles before it starts fetches.
@@ -201,10 +201,7 @@ impl Copier<'_> {
         if failures >= FAILURES_OF_A_PROBLEM {
             self.set_failure(&ticket.key, Some(format!("partition {}: {reason}", ticket.key.1)));
         }
-        self.restart(
-            &ticket.key,
-            FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures - 1)).min(PAUSE_MAX),
-        );
+        self.restart(&ticket.key, BACKOFF.delay(failures - 1));
     }
 
     /// Makes the topic's problem that of its first failing partition.

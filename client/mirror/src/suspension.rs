@@ -5,10 +5,10 @@
 //!
 //! A rejected record suspends its topic, because a skipped record could not be copied later in its order.
 
+use cairn_pacing::Backoff;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-const DELAY_MIN: Duration = Duration::from_secs(1);
-const DELAY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The suspended topics.
 #[derive(Debug, Default)]
@@ -34,8 +34,7 @@ impl Suspensions {
 
     /// Returns how long the copy runs before it retries, or `None` if no topic is suspended.
     pub(crate) fn delay(&self) -> Option<Duration> {
-        let delay = DELAY_MIN.saturating_mul(2_u32.saturating_pow(self.retries)).min(DELAY_MAX);
-        (!self.topics.is_empty()).then_some(delay)
+        (!self.topics.is_empty()).then_some(BACKOFF.delay(self.retries))
     }
 
     /// Lets the copy retry all topics, and doubles the delay after their next failure.

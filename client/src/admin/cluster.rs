@@ -8,7 +8,7 @@ use super::{
 use crate::{
     AdminError, BrokerChannel, clock,
     connection::{CallError, admin_client, call, cluster_client},
-    retry::{Backoff, code_of},
+    retry::{RETRY_BACKOFF, code_of},
 };
 use cairn_proto::v1::{
     self, AddVoterRequest, ChangeVotersResponse, DescribeQuorumRequest, ErrorCode, RemoveVoterRequest,
@@ -184,7 +184,7 @@ impl Admin {
     {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let reply = match self.controller_address().await? {
                 Some((controller, address)) => {
@@ -203,7 +203,7 @@ impl Admin {
                 Err(CallError::NotSent(reason)) => reason,
                 Err(error) => return Err(call_error(&error)),
             };
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if clock::now() + wait >= deadline {
                 return Err(AdminError::Unreachable(reason));
             }

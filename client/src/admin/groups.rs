@@ -7,7 +7,7 @@ use crate::{
     connection::groups_client,
     coordinator::{AttemptError, Coordinator, classify},
     response::Answer,
-    retry::{Backoff, rejection_code},
+    retry::{RETRY_BACKOFF, rejection_code},
 };
 use cairn_proto::v1::{
     self, CommitOffsetsRequest, CommitOffsetsResponse, DeleteGroupRequest, DeleteGroupResponse,
@@ -139,7 +139,7 @@ impl Admin {
     {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let channel = core.connections.channel_to(broker, address);
             let channel = channel.map_err(|error| GroupError::Unreachable(error.to_string()))?;
@@ -155,7 +155,7 @@ impl Admin {
                 }
                 Err(AttemptError::Retry(reason)) => reason,
             };
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if clock::now() + wait >= deadline {
                 return Err(GroupError::Unreachable(reason));
             }

@@ -5,7 +5,7 @@ use super::{Admin, call_error};
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call},
-    retry::{Backoff, code_of},
+    retry::{RETRY_BACKOFF, code_of},
     routing::RouteError,
 };
 use cairn_proto::v1::{
@@ -69,14 +69,14 @@ impl Admin {
     ) -> Result<DeleteRecordsResponse, AdminError> {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let reason = match self.delete_once(request).await {
                 Ok(reply) if code_of(reply.error) == ErrorCode::NotLeader => reply.message,
                 Err(CallError::NotSent(reason)) => reason,
                 result => return result.map_err(|error| call_error(&error)),
             };
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if clock::now() + wait >= deadline {
                 return Err(AdminError::Unreachable(reason));
             }

@@ -6,7 +6,7 @@ use crate::{
     client_core::Core,
     clock,
     connection::{CallError, call, log_client},
-    retry::{Backoff, code_of, is_retryable},
+    retry::{RETRY_BACKOFF, code_of, is_retryable},
     routing::{RouteError, TopicRoute},
 };
 use cairn_proto::v1::{
@@ -72,7 +72,7 @@ pub(crate) async fn offsets_with_timeout(
     timeout: Duration,
 ) -> Result<(Vec<Option<PartitionOffset>>, String), OffsetsError> {
     let deadline = clock::after(timeout);
-    let mut backoff = Backoff::retrying();
+    let mut backoff = RETRY_BACKOFF;
     let last = queries.iter().map(|(partition, _)| *partition).max();
     loop {
         let route = core.route_to(topic, last).await.map_err(OffsetsError::Route)?;
@@ -91,7 +91,7 @@ pub(crate) async fn offsets_with_timeout(
             });
         }
         let Some(reason) = failure else { return Ok((results, String::new())) };
-        let wait = backoff.wait(rand::random());
+        let wait = backoff.next_jittered(rand::random());
         if clock::now() + wait >= deadline {
             return Ok((results, reason));
         }

@@ -12,8 +12,9 @@ use crate::{
     clock,
     connection::{Traffic, describe},
     reconnect_log::ReconnectLog,
-    retry::Backoff,
+    retry::CONNECT_BACKOFF,
 };
+use cairn_pacing::Backoff;
 use cairn_proto::v1::{FetchRequest, FetchResponse};
 use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
 use tokio::{
@@ -81,7 +82,7 @@ async fn fetch_task(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
-    let mut backoff = Backoff::connecting();
+    let mut backoff = CONNECT_BACKOFF;
     let mut log = ReconnectLog::default();
     loop {
         while !shared.state.lock().is_needed(broker) {
@@ -91,7 +92,7 @@ async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
         log.failed("fetch", &reason);
         let update = shared.core.routing.refresh_and_wait();
         // A routing update may show that the broker is back or is no longer needed.
-        let _ = tokio::time::timeout(backoff.wait(rand::random()), update).await;
+        let _ = tokio::time::timeout(backoff.next_jittered(rand::random()), update).await;
     }
 }
 

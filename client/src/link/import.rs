@@ -8,7 +8,7 @@ use crate::{
     clock,
     config::DECODED_MESSAGE_BYTES_MAX,
     connection::{CallError, Traffic, call},
-    retry::{Backoff, code_of},
+    retry::{RETRY_BACKOFF, code_of},
 };
 use cairn_proto::v1::{ErrorCode, ImportRequest, ImportResult, imports_client::ImportsClient};
 use futures_util::future::join_all;
@@ -89,7 +89,7 @@ impl Link {
     pub async fn ends(&self, topic: &str, topic_id: &str) -> Result<Vec<i64>, PartitionError> {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
-        let mut backoff = Backoff::retrying();
+        let mut backoff = RETRY_BACKOFF;
         let count = partition::route(core, topic, topic_id, None).await?.partition_count();
         let query = |number| {
             Import::new(Partition::new(topic, topic_id, number), NO_END, 0, SourceBatches::default())
@@ -103,7 +103,7 @@ impl Link {
                 Err(error) => Err(error),
             };
             let ends: Result<Vec<i64>, _> = self.attempt(&queries).await.into_iter().map(end).collect();
-            let wait = backoff.wait(rand::random());
+            let wait = backoff.next_jittered(rand::random());
             if !ends.as_ref().is_err_and(PartitionError::retryable) || clock::now() + wait >= deadline {
                 return ends;
             }

@@ -6,20 +6,20 @@ use crate::{
     client_core::Core,
     clock,
     connection::{CallError, log_client},
-    retry::{Backoff, code_of, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, code_of, is_retryable, rejection_code},
 };
 use cairn_proto::v1::{ErrorCode, InitProducerIdRequest};
 
 /// Requests the identity of a new producer, retrying until the request timeout.
 pub(super) async fn allocate(core: &Core) -> Result<Identity, ProduceError> {
     let deadline = clock::after(core.options.request_timeout);
-    let mut backoff = Backoff::retrying();
+    let mut backoff = RETRY_BACKOFF;
     loop {
         let error = match init_producer_id(core, None, 1).await {
             Err(error) if error.retryable() => error,
             result => return result,
         };
-        let wait = backoff.wait(rand::random());
+        let wait = backoff.next_jittered(rand::random());
         if clock::now() + wait >= deadline {
             return Err(error);
         }
@@ -32,7 +32,7 @@ pub(super) async fn allocate(core: &Core) -> Result<Identity, ProduceError> {
 
 /// Requests the identity that succeeds `used`, retrying indefinitely.
 pub(super) async fn renew(core: &Core, used: Identity) -> Identity {
-    let mut backoff = Backoff::retrying();
+    let mut backoff = RETRY_BACKOFF;
     // If the broker cannot bump the epoch, a new producer id works equally well.
     let mut current = Some(used);
     loop {
@@ -44,7 +44,7 @@ pub(super) async fn renew(core: &Core, used: Identity) -> Identity {
                 current = None;
             }
         }
-        tokio::time::sleep(backoff.wait(rand::random())).await;
+        tokio::time::sleep(backoff.next_jittered(rand::random())).await;
     }
 }
 

@@ -6,8 +6,9 @@ use crate::{
     clock,
     connection::{Traffic, describe, log_client},
     reconnect_log::ReconnectLog,
-    retry::Backoff,
+    retry::CONNECT_BACKOFF,
 };
+use cairn_pacing::Backoff;
 use cairn_proto::{
     identity::is_misrouted, keepalive, transactions::TRANSACTIONAL_ID_HEADER, v1::ProduceRequest,
 };
@@ -30,7 +31,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32) {
-    let mut backoff = Backoff::connecting();
+    let mut backoff = CONNECT_BACKOFF;
     let mut log = ReconnectLog::default();
     loop {
         poll_fn(|context| {
@@ -53,7 +54,7 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
         log.failed("produce", &reason);
         let update = shared.core.routing.refresh_and_wait();
         // A routing update may show that the broker is back or has no more work.
-        let _ = tokio::time::timeout(backoff.wait(rand::random()), update).await;
+        let _ = tokio::time::timeout(backoff.next_jittered(rand::random()), update).await;
     }
 }
 

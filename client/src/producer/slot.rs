@@ -10,10 +10,11 @@ use crate::{
     ProduceError,
     batcher::{BatchLimits, Batcher, PendingBatch},
     config::IN_FLIGHT_BATCHES_MAX,
-    retry::{Backoff, ProduceOutcome, code_name, code_of, produce_outcome},
+    retry::{ProduceOutcome, RETRY_BACKOFF, code_name, code_of, produce_outcome},
     routing::{PartitionRoute, TopicRoute},
 };
 use bytes::Bytes;
+use cairn_pacing::Backoff;
 use cairn_proto::v1::{ErrorCode, ProduceResponse};
 use std::{sync::Arc, task::Waker, time::Duration, time::Instant};
 
@@ -80,7 +81,7 @@ impl Slot {
             sent_to: PartitionRoute::UNKNOWN,
             queued: false,
             backing_off: false,
-            backoff: Backoff::retrying(),
+            backoff: RETRY_BACKOFF,
             last_error: String::new(),
         }
     }

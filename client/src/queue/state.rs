@@ -12,8 +12,9 @@ mod tests;
 
 use crate::{
     ConsumeError, ConsumedRecord, Header,
-    retry::{Backoff, code_of, is_retryable, rejection_code},
+    retry::{CONNECT_BACKOFF, code_of, is_retryable, rejection_code},
 };
+use cairn_pacing::Backoff;
 use cairn_proto::v1::{self, AcknowledgementResult, AcknowledgementType, ErrorCode};
 use link::Link;
 use std::{
@@ -118,7 +119,7 @@ impl State {
             waker: None,
             last_poll: now,
             window: Window { max: prefetch, previous: 0, taken: 0, since: now },
-            backoff: Backoff::connecting(),
+            backoff: CONNECT_BACKOFF,
             retry_at: None,
             last_failure: now,
         }
@@ -246,7 +247,7 @@ impl State {
         if now.saturating_duration_since(std::mem::replace(&mut self.last_failure, now)) > BACKOFF_RESET {
             self.backoff.reset();
         }
-        self.retry_at.get_or_insert_with(|| now + self.backoff.wait(rand::random()));
+        self.retry_at.get_or_insert_with(|| now + self.backoff.next_jittered(rand::random()));
     }
 
     /// Renews locks, gives back what a busy application does not use, and aborts streams whose results are `timeout` late. Returns

@@ -8,7 +8,7 @@ use crate::{
     clock,
     connection::{StreamSlot, Traffic, cluster_client, describe},
     hedge::{HEDGE_DELAY, first_success},
-    retry::Backoff,
+    retry::CONNECT_BACKOFF,
 };
 use cairn_proto::{
     phrases::WATCH_TOPICS_KEY,
@@ -57,7 +57,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 }
 
 async fn listen(core: &Core) {
-    let mut backoff = Backoff::connecting();
+    let mut backoff = CONNECT_BACKOFF;
     let mut watch: Option<Watch> = None;
     loop {
         while core.routing.spec().topic_version == 0 {
@@ -71,7 +71,7 @@ async fn listen(core: &Core) {
             Err(reason) => {
                 tracing::debug!(%reason, "cannot open a metadata watch on any broker");
                 core.routing.publish(|table| table.last_error = Some(reason));
-                follow_for(core, &mut watch, backoff.wait(rand::random())).await;
+                follow_for(core, &mut watch, backoff.next_jittered(rand::random())).await;
                 continue;
             }
         }

@@ -18,6 +18,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{ProducerId, TopicPartition},
 };
+use cairn_pacing::Backoff;
 use cairn_replication::{CallKind, PeerCall, PeerResult};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -27,8 +28,8 @@ use std::{
 
 /// Confirmed markers are written with the id's next change, or after this long.
 const RECORD_MARKERS_AFTER: Duration = Duration::from_secs(1);
-/// The first and the longest delay before markers are sent again.
-const RESEND_AFTER: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(320));
+/// The delay before markers are sent again.
+const RESEND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(320));
 /// An id without an open or unmarked transaction is deleted after this long without a change.
 const EXPIRY_MS: i64 = 7 * 24 * 3_600_000;
 /// The same for an id with at most one transaction, if its client is filling the budget. Flink takes a new id for each transaction.
@@ -73,7 +74,7 @@ struct Entry {
     opened_on: u64,
     abort_at: Option<Monotonic>,
     resend_at: Option<Monotonic>,
-    resend_after: Duration,
+    resends: u32,
     record_at: Option<Monotonic>,
     charge: Charge,
 }
@@ -81,7 +82,6 @@ struct Entry {
 impl Entry {
     fn new(state: State, updated_ms: i64, origin_epoch: i32, charge: Charge) -> Self {
         let durably_decided = state.decided();
-        let resend_after = RESEND_AFTER.0;
         let abort_at = None;
         let resend_at = None;
         let record_at = None;
@@ -94,7 +94,7 @@ impl Entry {
             opened_on: 0,
             abort_at,
             resend_at,
-            resend_after,
+            resends: 0,
             record_at,
             charge,
         }
@@ -259,10 +259,10 @@ impl Ids {
         let number_max = marks.last().map_or(0, |last| last.number);
         self.update(id, |entry| {
             if !is_marked {
-                entry.resend_at.get_or_insert(Monotonic(now.0 + entry.resend_after));
+                entry.resend_at.get_or_insert(Monotonic(now.0 + RESEND_BACKOFF.delay(entry.resends)));
             } else if entry.state.on_marked(call.producer_id, call.partition, number_max) {
                 entry.record_at.get_or_insert(Monotonic(now.0 + RECORD_MARKERS_AFTER));
-                entry.resend_after = RESEND_AFTER.0;
+                entry.resends = 0;
             }
         });
         self.release(now);
@@ -303,7 +303,7 @@ impl Ids {
                 let timers = [&mut entry.abort_at, &mut entry.resend_at, &mut entry.record_at];
                 let due = timers.map(|timer| timer.take_if(|at| *at <= now).is_some());
                 if let [_, true, _] = due {
-                    entry.resend_after = (entry.resend_after * 2).min(RESEND_AFTER.1);
+                    entry.resends = entry.resends.saturating_add(1);
                 }
                 due
             });

@@ -17,6 +17,7 @@ use super::{
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};
 use cairn_metadata::ClusterState;
+use cairn_pacing::Backoff;
 use cairn_proto::internal_v1 as wire;
 use cairn_quorum::PeerAddress;
 use cairn_replication::{
@@ -49,8 +50,7 @@ use tonic_prost::ProstEncoder;
 pub(crate) const REPLICATE_PATH: &str = "/cairn.internal.v1.Replica/Replicate";
 
 /// Delay before a lost link is reopened. It doubles after each attempt that fails immediately.
-const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
-const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// Size limit of a push. The largest one carries the state of all of a log's producers to a new replica. Memory is allocated only
 /// as its frames arrive.
 const PUSH_BYTES_MAX: usize = 1 << 30;
@@ -147,17 +147,17 @@ impl ReplicationStreams {
 
     /// Runs one link, and reopens it whenever it ends.
     async fn maintain(self, peer: Peer) {
-        let mut wait = RETRY_AFTER_MIN;
+        let mut failures = 0_u32;
         loop {
             let mut was_open = false;
             if let Err(status) = self.run_stream(&peer, &mut was_open).await {
                 tracing::debug!("the link to broker {} ended: {status}", peer.broker);
             }
-            wait = if was_open { RETRY_AFTER_MIN } else { (wait * 2).min(RETRY_AFTER_MAX) };
+            failures = if was_open { 0 } else { failures.saturating_add(1) };
             if !was_open {
                 self.channels.evict(&peer.address, Purpose::Records);
             }
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(BACKOFF.delay(failures)).await;
         }
     }
 

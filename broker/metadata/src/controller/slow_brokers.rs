@@ -4,13 +4,14 @@
 //! for a probation period that doubles with each relapse.
 
 use cairn_base::{clock::Monotonic, ids::BrokerId};
+use cairn_pacing::Backoff;
 use std::{collections::BTreeMap, time::Duration};
 
 /// A disk is slow if its syncs take at least this long, and `SLOW_RATIO` times as long as the median of its peers.
 const SLOW_SYNC_US: u64 = 50_000;
 const SLOW_RATIO: u64 = 5;
-/// The probation doubles at most this many times.
-const DOUBLINGS_MAX: u32 = 5;
+/// The longest probation, in timeouts.
+const PROBATION_TIMEOUTS_MAX: u32 = 32;
 /// Earlier demotions no longer count after a broker has been normal for this long.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(3600);
 
@@ -83,9 +84,9 @@ impl History {
             self.is_slow = is_slow;
             self.since = now;
         }
-        let doublings = if is_slow { 0 } else { self.demotions.min(DOUBLINGS_MAX) };
-        let is_due =
-            is_slow != self.is_demoted && now.since(self.since) >= timeout.saturating_mul(1 << doublings);
+        let probation = Backoff::new(timeout, timeout.saturating_mul(PROBATION_TIMEOUTS_MAX));
+        let wait = if is_slow { timeout } else { probation.delay(self.demotions) };
+        let is_due = is_slow != self.is_demoted && now.since(self.since) >= wait;
         if is_due {
             self.is_demoted = is_slow;
             self.demotions += u32::from(is_slow);

@@ -7,14 +7,15 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::pin::pin;
 use std::time::Duration;
 
+use cairn_pacing::Backoff;
 use futures_util::future::{Either, select};
 use tokio::time::sleep;
 
 use crate::error::Recourse;
 use crate::{Error, ErrorKind};
 
-/// The longest delay before each retry.
-const DELAYS_MS: [u64; 4] = [100, 200, 400, 800];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(800));
+const RETRIES_MAX: u32 = 4;
 /// No retry starts this long after the first failure, in case each attempt fails slowly.
 const WINDOW: Duration = Duration::from_secs(10);
 
@@ -28,10 +29,11 @@ where
         result => return result,
     };
     let mut window = pin!(sleep(WINDOW));
-    for longest_ms in DELAYS_MS {
+    let mut backoff = BACKOFF;
+    for retry in 0..RETRIES_MAX {
         // The jitter spreads the requests that the store throttled together.
-        let delay_ms = longest_ms - RandomState::new().hash_one(longest_ms) % (longest_ms / 2);
-        let delay = pin!(sleep(Duration::from_millis(delay_ms)));
+        let random = RandomState::new().hash_one(retry) as f64 / u64::MAX as f64;
+        let delay = pin!(sleep(backoff.next_jittered(random)));
         if let Either::Left(_) = select(window.as_mut(), delay).await {
             break;
         }

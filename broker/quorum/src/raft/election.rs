@@ -19,6 +19,7 @@ use super::{
 use crate::{TransportError, Voter};
 use cairn_base::clock::Monotonic;
 use cairn_metadata::CallBacks;
+use cairn_pacing::Backoff;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{ServerState, raft::VoteRequest};
 use std::{sync::Arc, time::Duration};
@@ -28,8 +29,6 @@ const JITTER_ROUND_TRIPS: u32 = 3;
 /// A candidate that met a newer log stays out of elections for this many election timeouts, or until there is a leader. Otherwise
 /// it can keep its term ahead of the only voter that is able to win.
 const ABSTAIN_TIMEOUTS: u32 = 4;
-/// The timeout without a leader doubles at most this often, to between two and four election timeouts.
-const DOUBLINGS_MAX: u32 = 3;
 /// How far a restarted candidate's term is ahead of its last entry's.
 const TERM_GAP: u64 = 1000;
 
@@ -102,13 +101,14 @@ struct ElectionTimeouts {
     attempts: u32,
     with_leader: Duration,
     /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs. It
-    /// doubles with each failed election, or on slow disks every election would interrupt the previous one.
+    /// doubles with each failed election, up to between two and four election timeouts. Otherwise, on slow disks, every
+    /// election would interrupt the previous one.
     without_leader: Duration,
 }
 
 impl ElectionTimeouts {
     fn new(timeout: Duration, attempts: u32) -> Self {
-        let base = timeout / 4 * 2_u32.pow(attempts.saturating_sub(1).min(DOUBLINGS_MAX));
+        let base = Backoff::new(timeout / 4, timeout * 2).delay(attempts.saturating_sub(1));
         Self {
             attempts,
             with_leader: timeout + random_up_to(timeout),

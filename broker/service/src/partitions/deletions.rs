@@ -11,6 +11,7 @@ use cairn_base::{
     ids::{Offset, PartitionIndex, TopicPartition},
 };
 use cairn_metadata::Command;
+use cairn_pacing::Backoff;
 use cairn_replication::DeleteRecordsError;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -101,7 +102,7 @@ impl Partitions {
         };
         let retry_until = Monotonic(self.base.clock.now().0 + DELETION_WAIT_MAX.min(timeout / 2));
         let mut outcomes = self.try_deletions(context, &deletions, end).await;
-        let mut delay = DELETION_RETRY_AFTER;
+        let mut backoff = Backoff::new(DELETION_RETRY_AFTER, DELETION_WAIT_MAX);
         while self.base.clock.now() < retry_until {
             self.raise_tier_starts(&mut outcomes, end).await;
             let (retries, slots): (Vec<_>, Vec<_>) = deletions
@@ -114,8 +115,7 @@ impl Partitions {
             if retries.is_empty() {
                 break;
             }
-            self.base.sleep(delay.min(retry_until.since(self.base.clock.now()))).await;
-            delay = delay.saturating_mul(2);
+            self.base.sleep(backoff.next_delay().min(retry_until.since(self.base.clock.now()))).await;
             let retried = self.try_deletions(context, &retries, end).await;
             for (slot, outcome) in slots.into_iter().zip(retried) {
                 *slot = outcome;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch, removed_letters};
 use cairn_metadata::{ClusterState, Topic};
+use cairn_pacing::Backoff;
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, ProduceRequest, Read};
 use futures_util::future::BoxFuture;
@@ -17,9 +18,7 @@ use tokio::sync::Semaphore;
 /// How many batches a broker builds and sends at once, which bounds their memory.
 const BATCHES_MAX: usize = 32;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The pause after the first failure. It doubles up to the maximum.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(3);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// The failure that is logged. Earlier ones are usually a failover.
 const FAILURES_UNTIL_WARNING: u32 = 5;
 
@@ -84,10 +83,7 @@ impl DeadLetterSender {
                     "{partition}: cannot write a queue's dead letters, so their records stay unfinished: {problem}"
                 );
             }
-            self.queues
-                .base
-                .sleep(RETRY_MIN.saturating_mul(2u32.saturating_pow(failures)).min(RETRY_MAX))
-                .await;
+            self.queues.base.sleep(BACKOFF.delay(failures)).await;
         }
         // The attempt may have found no dead-letter topic. The machine must know that too, or it would expect letters.
         queue.refresh(&self.queues, &mut queue.state.lock());

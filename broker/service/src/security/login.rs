@@ -6,6 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism, QuotaEntity};
 use cairn_base::clock::Monotonic;
 use cairn_metadata::Subject;
+use cairn_pacing::Backoff;
 use cairn_proto::phrases::LOGIN_QUORUM_TIMEOUT_KEY;
 use cairn_security::{
     jwt::{Token, TokenError},
@@ -14,9 +15,8 @@ use cairn_security::{
 };
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
-/// The delay of an address's first failure. It doubles with each further one, `DELAY_DOUBLINGS_MAX` times.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-const DELAY_DOUBLINGS_MAX: u32 = 4;
+/// Delays the responses to an address's consecutive failures.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(1600));
 /// An address's failures are forgotten after this long without one.
 const FAILURE_MEMORY: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 10_000;
@@ -91,9 +91,9 @@ impl Failures {
         }
         let (count, last) = self.0.entry(address).or_insert((0, now));
         let earlier = if now.since(*last) < FAILURE_MEMORY { *count } else { 0 };
-        *count = DELAY_DOUBLINGS_MAX.min(earlier + 1);
+        *count = earlier.saturating_add(1);
         *last = now;
-        DELAY_MIN * (1 << earlier)
+        BACKOFF.delay(earlier)
     }
 }
 

@@ -2,15 +2,15 @@
 //! ranges and their sources.
 
 use cairn_metadata::ClusterState;
+use cairn_pacing::Backoff;
 use cairn_replication::{RangeSource, Replicas};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The initial delay before retrying a source that had no data. It doubles each time, because every attempt reads and
+/// The delay before retrying a source that had no data. It doubles each time, because every attempt reads and
 /// rewrites the intact part of the segment. A new source is tried immediately.
-const BACKOFF_MIN: Duration = Duration::from_secs(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 
 /// The task that repairs corrupt replicas.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ impl Repair {
     /// Runs until `stop` is cancelled. Sleeps while there is no corruption, or neither another broker nor a store.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut damage_events = self.replicas.damage_events();
-        let mut backoff = BACKOFF_MIN;
+        let mut retries = 0_u32;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             // Corruption found from here on triggers another round. The first round covers any known at startup.
@@ -50,15 +50,15 @@ impl Repair {
                     if changed.is_err() {
                         return;
                     }
-                    backoff = BACKOFF_MIN;
+                    retries = 0;
                 }
                 is_open = async { images.wait_for(should_retry).await.is_ok() }, if is_alone || has_damage => {
                     if !is_open {
                         return;
                     }
-                    backoff = BACKOFF_MIN;
+                    retries = 0;
                 }
-                () = tokio::time::sleep(backoff), if has_damage => backoff = (2 * backoff).min(BACKOFF_MAX),
+                () = tokio::time::sleep(BACKOFF.delay(retries)), if has_damage => retries = retries.saturating_add(1),
             }
         }
     }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::context::Context;
 use cairn_base::ids::ClusterId;
+use cairn_pacing::Backoff;
 use serde::Deserialize;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -35,7 +36,7 @@ struct Other {
 
 /// Keeps [`TierStatus::other_backups`](crate::TierStatus::other_backups) current, until this cluster is restored.
 pub(crate) async fn run(context: Arc<Context>, ignored: BTreeSet<ClusterId>) {
-    let mut interval = context.options.backup_interval;
+    let mut backoff = Backoff::new(context.options.backup_interval, INTERVAL_MAX);
     let mut clusters = None;
     while context.host.image().tiering.restore.is_none() {
         let Some(own) = context.host.image().cluster.filter(|_| context.is_store_usable()) else {
@@ -47,8 +48,7 @@ pub(crate) async fn run(context: Arc<Context>, ignored: BTreeSet<ClusterId>) {
             // `Health` logs the store's condition.
             Err(error) => tracing::debug!("cannot list the other clusters in the store: {error}"),
         }
-        context.host.sleep(interval).await;
-        interval = INTERVAL_MAX.min(interval * 2);
+        context.host.sleep(backoff.next_delay()).await;
     }
     publish(&context, Vec::new());
 }

@@ -3,6 +3,7 @@
 use crate::{format::ObjectId, options::TierOptions};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 use cairn_metadata::TierLoss;
+use cairn_pacing::Backoff;
 
 /// The checks of one partition in one leader epoch.
 #[derive(Debug, Default)]
@@ -60,7 +61,7 @@ impl Checks {
             options.check_interval
         } else {
             self.repeats = self.repeats.saturating_add(1);
-            options.retry_min.saturating_mul(2_u32.saturating_pow(self.repeats)).min(options.recheck_max)
+            Backoff::new(options.retry_min, options.recheck_max).delay(self.repeats)
         };
         self.due_at = Monotonic(now.0 + delay);
     }

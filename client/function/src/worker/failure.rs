@@ -1,11 +1,12 @@
 //! Why a session ended, and how long the runner waits before the next. Does no I/O.
 
+use cairn_pacing::Backoff;
 use cairn_pool::Fault;
 use std::{fmt::Display, time::Duration};
 
 const BACKOFF_FIRST: Duration = Duration::from_secs(1);
-const ENVIRONMENT_BACKOFF_MAX: Duration = Duration::from_secs(10);
-const CODE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+const ENVIRONMENT_BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, Duration::from_secs(10));
+const CODE_BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, Duration::from_secs(60));
 
 /// What has to change before the function can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +57,9 @@ impl Failure {
 
     /// Returns the pause after `earlier` failed attempts, or `None` if only a changed offset can help.
     pub(super) fn backoff(&self, earlier: u32) -> Option<Duration> {
-        let doubled = BACKOFF_FIRST.saturating_mul(2_u32.saturating_pow(earlier));
         match self.cause {
-            Cause::Environment => Some(doubled.min(ENVIRONMENT_BACKOFF_MAX)),
-            Cause::Code => Some(doubled.min(CODE_BACKOFF_MAX)),
+            Cause::Environment => Some(ENVIRONMENT_BACKOFF.delay(earlier)),
+            Cause::Code => Some(CODE_BACKOFF.delay(earlier)),
             // Without a position, the next attempt only checks the group's offsets.
             Cause::Stop => self.position.is_none().then_some(BACKOFF_FIRST * 2),
         }

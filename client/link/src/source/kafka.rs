@@ -17,6 +17,7 @@ use cairn_kafka_client::{
 };
 use cairn_link_state::{Committed, SourceKind};
 use cairn_mirror::Side;
+use cairn_pacing::Backoff;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -26,8 +27,7 @@ const SIDE: Side = Side::Source;
 const PARTITION_BYTES_MIN: u32 = 1 << 20;
 /// How long the brokers may take to apply a change of the ACLs.
 const ACL_TIMEOUT: Duration = Duration::from_secs(30);
-const ACL_FIRST_PAUSE: Duration = Duration::from_millis(50);
-const ACL_PAUSE_MAX: Duration = Duration::from_secs(1);
+const ACL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(crate) struct KafkaSource {
     pub(crate) client: Client,
@@ -36,7 +36,7 @@ pub(crate) struct KafkaSource {
 impl KafkaSource {
     async fn wait_for_acl(&self, acl: &Acl, is_present: bool) -> Result<(), LinkError> {
         let deadline = Instant::now() + ACL_TIMEOUT;
-        let mut pause = ACL_FIRST_PAUSE;
+        let mut backoff = ACL_BACKOFF;
         loop {
             let presence = self.client.acl_presence(acl).await.on(SIDE)?;
             match presence.into_iter().find(|(_, has_acl)| *has_acl != is_present) {
@@ -45,9 +45,8 @@ impl KafkaSource {
                     let reason = format!("broker {broker} has not applied the change of the ACL to {acl}");
                     return Err(LinkError::unavailable(SIDE, reason));
                 }
-                Some(_) => sleep(pause).await,
+                Some(_) => sleep(backoff.next_delay()).await,
             }
-            pause = ACL_PAUSE_MAX.min(pause * 2);
         }
     }
 

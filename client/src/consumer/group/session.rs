@@ -12,7 +12,7 @@ use crate::{
     clock,
     consumer::{Consumer, ReadOptions},
     coordinator::{AttemptError, Coordinator},
-    retry::Backoff,
+    retry::RETRY_BACKOFF,
 };
 use cairn_proto::v1::{
     AssignedTopic, ErrorCode, GroupHeartbeatRequest, GroupHeartbeatResponse, LeaveGroupRequest,
@@ -114,7 +114,7 @@ async fn heartbeat_loop(
     shared: &Arc<Shared>,
     commit_queue: &mpsc::WeakUnboundedSender<commit_task::CommitRequest>,
 ) -> GroupError {
-    let mut backoff = Backoff::retrying();
+    let mut backoff = RETRY_BACKOFF;
     let mut final_commit: Option<(FinalCommit, AssignmentId)> = None;
     loop {
         // Do not rejoin until the application polls: a stalled application would get partitions and not read them.
@@ -150,7 +150,7 @@ async fn heartbeat_loop(
         };
         match handle_heartbeat(shared, sent, response) {
             HeartbeatResult::Accepted => backoff.reset(),
-            HeartbeatResult::Retry => tokio::time::sleep(backoff.wait(rand::random())).await,
+            HeartbeatResult::Retry => tokio::time::sleep(backoff.next_jittered(rand::random())).await,
             HeartbeatResult::Lost => final_commit = None,
             HeartbeatResult::Rejected(error) => return error,
         }

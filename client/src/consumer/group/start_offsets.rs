@@ -15,7 +15,7 @@ use crate::{
         start::route_error,
         state::AssignedPartition,
     },
-    retry::Backoff,
+    retry::RETRY_BACKOFF,
 };
 use cairn_proto::v1::{FetchOffsetsRequest, FetchedOffset, TopicPartitions};
 use futures_util::future::join_all;
@@ -36,7 +36,7 @@ pub(super) async fn run(shared: Arc<Shared>, added: Added) {
 }
 
 async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
-    let mut backoff = Backoff::retrying();
+    let mut backoff = RETRY_BACKOFF;
     loop {
         added.retain(|(key, assignment)| shared.state.lock().membership.holds(key, *assignment));
         if added.is_empty() {
@@ -51,7 +51,7 @@ async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
             return;
         }
         shared.core().routing.refresh(Some(&*topic));
-        tokio::time::sleep(backoff.wait(rand::random())).await;
+        tokio::time::sleep(backoff.next_jittered(rand::random())).await;
     }
 }
 

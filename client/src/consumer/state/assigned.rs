@@ -4,10 +4,11 @@ use super::stall::Stall;
 use crate::{
     ConsumeError,
     consumer::position::{EpochHistory, LogEnd, Position},
-    retry::{Backoff, rejection_code},
+    retry::{RETRY_BACKOFF, rejection_code},
     routing::{PartitionRoute, TopicRoute},
 };
 use bytes::Bytes;
+use cairn_pacing::Backoff;
 use cairn_proto::v1::{ErrorCode, FetchResponse};
 use std::{sync::Arc, time::Instant};
 
@@ -66,7 +67,7 @@ impl AssignedPartition {
             diverged: false,
             removed: false,
             retry_at: None,
-            backoff: Backoff::retrying(),
+            backoff: RETRY_BACKOFF,
             stall: Stall::None,
         }
     }

@@ -123,7 +123,7 @@ impl State {
             }
             Some(_) => {}
             None => {
-                entry.retry_at = Some(now + entry.backoff.wait(rand::random()));
+                entry.retry_at = Some(now + entry.backoff.next_jittered(rand::random()));
                 self.retrying = true;
             }
         }

@@ -149,7 +149,7 @@ impl State {
                     entry.fetch_offset = target;
                     entry.epochs = EpochHistory::default();
                     self.retrying = true;
-                    entry.retry_at = Some(now + entry.backoff.wait(rand::random()));
+                    entry.retry_at = Some(now + entry.backoff.next_jittered(rand::random()));
                     self.push(Event::Reset { index, offset: target });
                 }
                 FetchAction::Continue
@@ -175,7 +175,7 @@ impl State {
             | ErrorCode::TimedOut
             | ErrorCode::Unknown => {
                 self.retrying = true;
-                entry.retry_at = (!is_rerouted).then(|| now + entry.backoff.wait(rand::random()));
+                entry.retry_at = (!is_rerouted).then(|| now + entry.backoff.next_jittered(rand::random()));
                 match is_rerouted || response.current_leader.is_some() {
                     true => FetchAction::Continue,
                     false => FetchAction::RefreshRouting,

@@ -269,7 +269,7 @@ impl State {
         effects.leaders.extend(leader.map(|leader| (slot.topic_id.clone(), slot.partition, leader)));
         if !appended && finished.is_none() && !slot.backing_off && !slot.is_rerouted() {
             slot.backing_off = true;
-            let retry_at = now + slot.backoff.wait(rand::random());
+            let retry_at = now + slot.backoff.next_jittered(rand::random());
             self.retries.insert((retry_at, index));
             self.arm(retry_at, effects);
         }

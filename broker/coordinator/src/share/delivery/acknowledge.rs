@@ -7,6 +7,7 @@ use super::{
 };
 use crate::CoordinatorBug;
 use cairn_base::{clock::Monotonic, ids::Offset};
+use cairn_pacing::Backoff;
 use std::{sync::Arc, time::Duration};
 
 /// What a member says about records that it holds.
@@ -63,8 +64,8 @@ impl Failures<'_> {
         if span.delivery_count >= self.settings.delivery_limit {
             return self.archive(span, Cause::DeliveryLimit);
         }
-        let factor = 2u32.saturating_pow(u32::from(span.delivery_count.saturating_sub(1)));
-        let delay = delay.unwrap_or_else(|| self.settings.backoff.saturating_mul(factor));
+        let backoff = Backoff::new(self.settings.backoff, DELAY_MAX);
+        let delay = delay.unwrap_or_else(|| backoff.delay(span.delivery_count.saturating_sub(1).into()));
         let due = (!delay.is_zero()).then(|| due_after(delay, now));
         span.state = State::Released { write: self.writes.change(), due };
     }

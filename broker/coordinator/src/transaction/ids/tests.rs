@@ -201,7 +201,7 @@ fn loss_fences_the_producer_and_the_next_instance_gets_a_new_id() {
         shard.collect();
         let mut shard = Shard { allocated: 100, ..shard.successor() };
         assert_eq!(shard.request(commit), Err(TransactionError::Fenced));
-        shard.advance(RESEND_AFTER.0);
+        shard.advance(RESEND_BACKOFF.delay(0));
         assert_eq!(shard.sent_decisions(), [(1, !is_open)]);
         shard.confirm_markers(true);
         assert_ne!(shard.begin().producer_id, old.producer_id);
@@ -227,7 +227,7 @@ fn markers_are_sent_until_confirmed_also_by_a_successor() {
     shard.confirm_markers(false);
     let mut successor = shard.successor();
     for shard in [&mut shard, &mut successor] {
-        shard.advance(RESEND_AFTER.0);
+        shard.advance(RESEND_BACKOFF.delay(0));
         assert_eq!(shard.sent_decisions(), [(1, true)]);
         shard.confirm_markers(true);
         shard.advance(RECORD_MARKERS_AFTER);

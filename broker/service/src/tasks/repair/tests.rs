@@ -84,5 +84,5 @@ async fn replica_that_rejoins_the_isr_is_tried_immediately() {
     apply(&mut state, &in_sync);
     images.send_replace(Arc::new(state));
     let requested = async { while requests.recv().await != Some(BrokerId(2)) {} };
-    timeout(BACKOFF_MIN / 2, requested).await.expect("the attempt precedes the retry delay");
+    timeout(BACKOFF.delay(0) / 2, requested).await.expect("the attempt precedes the retry delay");
 }
