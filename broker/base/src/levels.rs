@@ -3,6 +3,8 @@
 //! * A build reads everything it knows at any level, but writes and sends only what the cluster's level allows.
 //! * A released level never changes its meaning. All features added since the last release share the next level.
 //! * A cluster's level never falls.
+//! * A broker serves only at [`FeatureLevel::LOWEST_SERVING`] or higher. Only the metadata and the recovery of stored data run
+//!   at lower levels, so no other code needs to test for their features.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -163,6 +165,8 @@ impl Feature {
 impl FeatureLevel {
     /// The level of the first release, and of every cluster until it is raised.
     pub const FIRST: Self = Self(1);
+    /// The lowest level at which a broker serves. Below it, a broker only takes part in the metadata quorum.
+    pub const LOWEST_SERVING: Self = Self(5);
     /// The highest level that this build supports.
     pub const LATEST: Self = Self(6);
 

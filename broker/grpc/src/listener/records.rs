@@ -64,8 +64,6 @@ impl<E: ToErrorCode> From<E> for Failure {
 struct Handler {
     services: Services,
     leaders: LeaderClient,
-    /// Reaches the leaders of a cluster at feature level 1, whose internal listeners may not serve forwarded calls.
-    level_1_leaders: LeaderClient,
     conversions: Arc<Semaphore>,
     /// Counts `Send` calls, to rotate the partition of records without a key.
     sends: AtomicU32,
@@ -74,14 +72,8 @@ struct Handler {
 impl Handler {
     fn new(services: Services) -> Self {
         let conversions = Arc::new(Semaphore::new(CONVERSIONS_MAX));
-        let leaders = LeaderClient::for_internal_listeners(&services.broker);
-        Self {
-            services,
-            leaders,
-            level_1_leaders: LeaderClient::for_client_listeners(),
-            conversions,
-            sends: AtomicU32::new(0),
-        }
+        let leaders = LeaderClient::new(&services.broker);
+        Self { services, leaders, conversions, sends: AtomicU32::new(0) }
     }
 
     fn start_call<T>(&self, request: &Request<T>) -> Result<Call<'_>, Failure> {

@@ -15,7 +15,7 @@ pub struct DeadLetterClient(LeaderClient);
 impl DeadLetterClient {
     /// Connects on first use, with the certificates and routes of `broker`.
     pub fn new(broker: &Broker) -> Self {
-        Self(LeaderClient::for_internal_listeners(broker))
+        Self(LeaderClient::new(broker))
     }
 }
 

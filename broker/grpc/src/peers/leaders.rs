@@ -12,15 +12,10 @@ use cairn_proto::{
 };
 use cairn_quorum::{PeerAddress, TransportError};
 use cairn_service::Broker;
-use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
-
-/// Concurrent calls on one connection, far below the default of `streams-per-connection-max`. A call above the leader's
-/// limit would wait behind reads that are waiting for records.
-const CALLS_PER_CONNECTION_MAX: usize = 32;
 
 /// Why a forwarded call has no response.
 #[derive(Debug)]
@@ -33,26 +28,13 @@ pub(crate) enum ForwardError {
     Interrupted,
 }
 
-/// Connections to the other brokers. They open on first use.
+/// Connections to the other brokers' internal listeners, one for each broker. They open on first use.
 #[derive(Debug)]
-pub(crate) struct LeaderClient {
-    /// Each call holds a clone of one entry, so the reference count is that entry's load.
-    pool: Mutex<Vec<Arc<RoutedChannels>>>,
-    calls_per_connection_max: usize,
-}
+pub(crate) struct LeaderClient(RoutedChannels);
 
 impl LeaderClient {
-    /// For client listeners in plain text, which are the only way at feature level 1.
-    pub(crate) fn for_client_listeners() -> Self {
-        Self { pool: Mutex::default(), calls_per_connection_max: CALLS_PER_CONNECTION_MAX }
-    }
-
-    /// For internal listeners. They limit connections and not calls, so all calls to one broker share a connection.
-    pub(crate) fn for_internal_listeners(broker: &Broker) -> Self {
-        Self {
-            pool: Mutex::new(vec![Arc::new(RoutedChannels::of(broker))]),
-            calls_per_connection_max: usize::MAX,
-        }
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self(RoutedChannels::of(broker))
     }
 
     /// Sends one batch, and calls `on_send` just before the leader can receive it.
@@ -62,7 +44,7 @@ impl LeaderClient {
         request: v1::ProduceRequest,
         on_send: impl FnOnce(),
     ) -> Result<v1::ProduceResponse, ForwardError> {
-        let (mut log, _lease) = self.connect(peer)?;
+        let mut log = self.connect(peer)?;
         // Open the stream before sending the batch, so that a dead leader is a definite failure.
         let (requests, stream) = mpsc::channel(1);
         let mut responses = log.produce(ReceiverStream::new(stream)).await.map_err(unreachable)?.into_inner();
@@ -79,13 +61,13 @@ impl LeaderClient {
         }
     }
 
-    /// Sends one conditional batch to an internal listener.
+    /// Sends one conditional batch.
     pub(crate) async fn append_at(
         &self,
         peer: &PeerAddress,
         batch: ConditionalBatch,
     ) -> Result<ConditionalResult, ForwardError> {
-        let channel = self.lease().get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
+        let channel = self.0.get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
         match ConditionalLogClient::new(channel).append(batch).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) if status.code() == Code::OutOfRange => {
@@ -105,7 +87,7 @@ impl LeaderClient {
         subscribe: v1::Subscribe,
         wait: Duration,
     ) -> Result<v1::FetchResponse, ForwardError> {
-        let (mut log, _lease) = self.connect(peer)?;
+        let mut log = self.connect(peer)?;
         let add_credit_bytes = subscribe.batch_bytes_max.into();
         let request =
             v1::FetchRequest { subscribe: vec![subscribe], unsubscribe: Vec::new(), add_credit_bytes };
@@ -127,33 +109,16 @@ impl LeaderClient {
         peer: &PeerAddress,
         query: v1::OffsetQuery,
     ) -> Result<v1::OffsetAnswer, ForwardError> {
-        let (mut log, _lease) = self.connect(peer)?;
+        let mut log = self.connect(peer)?;
         let request = v1::ListOffsetsRequest { queries: vec![query] };
         let mut response = log.list_offsets(request).await.map_err(unreachable)?.into_inner();
         response.answers.pop().ok_or_else(|| ForwardError::Unreachable("the response is empty".into()))
     }
 
-    /// Returns a client, and a lease that the caller holds for the duration of its call.
-    fn connect(
-        &self,
-        peer: &PeerAddress,
-    ) -> Result<(LogClient<RoutedChannel>, Arc<RoutedChannels>), ForwardError> {
-        let lease = self.lease();
-        let channel = lease.get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
+    fn connect(&self, peer: &PeerAddress) -> Result<LogClient<RoutedChannel>, ForwardError> {
+        let channel = self.0.get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
         // The leader bounds its responses, but always sends at least one batch of any size.
-        Ok((LogClient::new(channel).max_decoding_message_size(usize::MAX), lease))
-    }
-
-    fn lease(&self) -> Arc<RoutedChannels> {
-        let mut pool = self.pool.lock();
-        if let Some(free) =
-            pool.iter().find(|entry| Arc::strong_count(entry) <= self.calls_per_connection_max)
-        {
-            return Arc::clone(free);
-        }
-        let added = Arc::<RoutedChannels>::default();
-        pool.push(Arc::clone(&added));
-        added
+        Ok(LogClient::new(channel).max_decoding_message_size(usize::MAX))
     }
 }
 

@@ -94,6 +94,7 @@ impl Cluster {
             suspect: Vec::new(),
         };
         cluster.propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) }).expect("formed");
+        cluster.state.feature_level = FeatureLevel::LOWEST_SERVING;
         (1..=brokers).for_each(|broker| cluster.boot(broker));
         cluster
     }
@@ -159,7 +160,7 @@ impl Cluster {
             disk_epoch,
             boot_id: None,
             suspect_logs: self.suspect.clone(),
-            level_max: Some(self.state.feature_level).filter(|level| *level > FeatureLevel::FIRST),
+            level_max: Some(self.state.feature_level),
         }))
         .expect("registered");
         BrokerEpoch(self.state.index.get())

@@ -2,7 +2,7 @@
 
 use super::Replicas;
 use crate::protocol::links::Activity;
-use cairn_base::{clock::Monotonic, ids::BrokerId, levels::Feature};
+use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_metadata::{BrokerSet, ClusterState, InboundLinks};
 use tokio::sync::watch;
 
@@ -31,10 +31,8 @@ impl Replicas {
 
     pub(super) fn check_links(&self, now: Monotonic) {
         let shared = &self.inner.shared;
-        // Builds of lower levels send no keepalives, so their silence proves nothing.
-        let expects_keepalives = self.level().allows(Feature::StreamKeepalives);
         let activity = |peer: BrokerId| match shared.sender(peer) {
-            Some(sender) if sender.take_activity() || !expects_keepalives => Activity::Active,
+            Some(sender) if sender.take_activity() => Activity::Active,
             Some(_) => Activity::Silent,
             None => Activity::Closed,
         };

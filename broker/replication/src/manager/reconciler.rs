@@ -29,7 +29,7 @@ use cairn_storage::{AppendError, Log, LogOptions, StoreSet};
 use imbl::ordmap::DiffItem;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
 };
 
 /// The reconciler's state: what has been applied, and what awaits a metadata update.
@@ -130,7 +130,6 @@ impl Reconciler {
         }
         self.reconcile_tiers(image, &last, record);
         // After the topics: when the flag is cleared, their settings have already taken its place.
-        self.shared.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
         self.activate_confirmed(image, record);
         self.replace_diverged(image, record);
         let mut commands = self.report_commands(image, record);

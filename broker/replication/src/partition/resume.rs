@@ -6,7 +6,6 @@ use crate::{ProduceError, protocol::rejections::Resumption, setup::is_planted};
 use cairn_base::ids::{LeaderEpoch, ProducerId};
 use cairn_record::{Batch, BatchHeader};
 use cairn_storage::{Appended, Log};
-use std::sync::atomic::Ordering;
 
 impl Partition {
     /// Appends the batch if the producer has no earlier batch left to send. The caller holds `appending`.
@@ -51,7 +50,6 @@ impl Partition {
 
     fn may_have_written_before(&self, log: &Log, producer_id: i64) -> bool {
         ProducerId(producer_id).allocated() < self.settings().earlier_producers_below
-            || self.shared.any_topic_may_be_recreated.load(Ordering::Relaxed)
             || log.may_have_forgotten(producer_id)
     }
 }

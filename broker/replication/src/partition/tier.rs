@@ -14,11 +14,8 @@ pub(crate) mod retention;
 mod upload;
 
 use super::{Partition, Role};
-use crate::{FetchError, setup::is_planted};
-use cairn_base::{
-    ids::{LeaderEpoch, Offset},
-    levels::Feature,
-};
+use crate::FetchError;
+use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{ClusterState, LossConsent, OffsetSet, TierKind, TierPointer, TierPolicy};
 use cairn_storage::{CompactionPause, Log};
 use std::sync::{Arc, atomic::Ordering};
@@ -39,8 +36,6 @@ struct TierState {
     is_recovered: bool,
     /// Whether consumers may have read records that the log no longer has.
     has_loss: bool,
-    /// Whether the feature level lets a leader wait for its backup. Below it, no command could end that wait.
-    takes_backup: bool,
     consent: Option<LossConsent>,
     /// Set while a restore loads the log from its backup.
     restoring: Option<CompactionPause>,
@@ -150,8 +145,6 @@ impl Partition {
             proof: None,
             is_recovered: image.tiering.is_recovered,
             has_loss: image.partition(self.id).is_some_and(|record| !record.loss_events.is_empty()),
-            takes_backup: image.feature_level.allows(Feature::BackupCatchUp)
-                && !is_planted!(self.shared, BackupIgnored),
             consent: image.tiering.loss_consent(self.id),
             restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
         });

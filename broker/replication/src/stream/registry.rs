@@ -57,8 +57,6 @@ pub(crate) struct SharedState<P> {
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) read_failures: Mutex<ReadFailures>,
     pub(crate) request_grant: OnceLock<RequestGrant>,
-    /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
-    pub(crate) any_topic_may_be_recreated: AtomicBool,
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
     senders: RwLock<BTreeMap<BrokerId, Arc<SenderQueue<P>>>>,
     receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue<P>>>>,
@@ -106,7 +104,6 @@ impl<P: PartitionHandle> SharedState<P> {
             rejections: Mutex::default(),
             read_failures: Mutex::default(),
             request_grant: OnceLock::new(),
-            any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),
             senders: RwLock::default(),
             receivers: RwLock::default(),

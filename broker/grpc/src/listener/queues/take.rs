@@ -33,7 +33,7 @@ pub(super) async fn run(
 ) -> Result<v1::TakeResponse, Failure> {
     let call = Call::start(handler, context)?;
     let broker = handler.broker();
-    // This checks the permission and the feature level, also on a broker that leads none of the partitions.
+    // This checks the permission, also on a broker that leads none of the partitions.
     broker.queues().queue_session(context, &request.group, Locks::Detached)?;
     broker.admission().check_item_count(request.topics.len())?;
     if request.topics.is_empty() {

@@ -77,11 +77,7 @@ impl Handler {
 impl Call<'_> {
     async fn append_at(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, Failure> {
         let topic = self.topic(Operation::Write, &request.topic).await?;
-        let write = Write::parse(request, &topic, self.broker().partitions().allows_append_digests())?;
-        let write = &Arc::new(write);
-        if !self.broker().partitions().allows_conditional_appends().await {
-            return Err(invalid("conditional appends need feature level 3: finish upgrading the cluster"));
-        }
+        let write = &Arc::new(Write::parse(request, &topic)?);
         // A throttled writer must be able to learn that its records are stored.
         let quota = QuotaKey::ProducerByteRate;
         if !matches!(timeout(THROTTLE_BEFORE_LOOKUP, self.await_quota(quota)).await, Ok(Ok(()))) {
@@ -197,8 +193,8 @@ impl Call<'_> {
         let result = match route {
             Route::Local => append_on_leader(self.broker(), &self.context, request).await,
             Route::Remote(leader) => {
-                let result = self.handler.leaders.append_at(&leader.peer, request).await;
-                result.map_err(|error| forward_failure(&leader.peer.address, error))?
+                let result = self.handler.leaders.append_at(&leader, request).await;
+                result.map_err(|error| forward_failure(&leader.address, error))?
             }
         };
         if result.end_offset.is_none() {

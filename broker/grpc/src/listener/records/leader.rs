@@ -7,13 +7,10 @@
 use super::{Call, Failure};
 use crate::{
     listener::{convert::saturating_u32, error_code::ToErrorCode as _},
-    peers::{ForwardError, LeaderClient},
+    peers::ForwardError,
 };
 use bytes::Bytes;
-use cairn_base::{
-    ids::{LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, offset_query::At};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, OffsetQuery, ProduceRequest, ReadRequest};
@@ -50,16 +47,10 @@ pub(super) enum Lookup {
     Timestamp(i64),
 }
 
-/// Another broker that leads a partition.
-pub(super) struct Leader {
-    pub(super) peer: PeerAddress,
-    is_internal: bool,
-}
-
 /// Where a partition's leader is.
 pub(super) enum Route {
     Local,
-    Remote(Leader),
+    Remote(PeerAddress),
 }
 
 impl Call<'_> {
@@ -119,7 +110,7 @@ impl Call<'_> {
 
     async fn append_remotely(
         &self,
-        leader: &Leader,
+        leader: &PeerAddress,
         partition: TopicPartition,
         batch: Bytes,
         sent: &AtomicBool,
@@ -132,9 +123,8 @@ impl Call<'_> {
             leader_epoch: -1,
             batch,
         };
-        let response =
-            self.client_for(leader).produce(&leader.peer, request, || sent.store(true, Ordering::Relaxed));
-        let response = response.await.map_err(|error| forward_failure(&leader.peer.address, error))?;
+        let response = self.handler.leaders.produce(leader, request, || sent.store(true, Ordering::Relaxed));
+        let response = response.await.map_err(|error| forward_failure(&leader.address, error))?;
         check(response.error, &response.message)?;
         let append_time_ms = (response.append_time_ms != -1).then_some(response.append_time_ms);
         Ok(Appended { base_offset: response.base_offset, append_time_ms })
@@ -171,8 +161,8 @@ impl Call<'_> {
                 isolation: v1::Isolation::ReadCommitted.into(),
                 at: Some(at),
             };
-            let found = self.client_for(&leader).list_offset(&leader.peer, query).await;
-            let found = found.map_err(|error| forward_failure(&leader.peer.address, error))?;
+            let found = self.handler.leaders.list_offset(&leader, query).await;
+            let found = found.map_err(|error| forward_failure(&leader.address, error))?;
             check(found.error, &found.message)?;
             Ok((found.offset >= 0).then_some(found.offset))
         };
@@ -218,11 +208,11 @@ impl Call<'_> {
                         batch_bytes_max: saturating_u32(bytes_max),
                         ..v1::Subscribe::default()
                     };
-                    let response = self.client_for(&leader).fetch(&leader.peer, subscribe, wait());
+                    let response = self.handler.leaders.fetch(&leader, subscribe, wait());
                     let response = self.broker().admission().draining().run_until_cancelled(response).await;
                     response
                         .ok_or(AdmissionError::ShuttingDown)?
-                        .map_err(|error| forward_failure(&leader.peer.address, error))?
+                        .map_err(|error| forward_failure(&leader.address, error))?
                 }
             };
             if !matches!(response.error(), ErrorCode::OffsetOutOfRange | ErrorCode::Damaged) {
@@ -320,11 +310,8 @@ impl Call<'_> {
         let view = self.broker().view(&self.context)?;
         let deleted = || Failure::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
         let remote = |leader| {
-            let endpoints = &view.broker(leader)?.endpoints;
-            let is_internal = view.feature_level().allows(Feature::Security);
-            let address = if is_internal { &endpoints.internal } else { &endpoints.grpc }.clone()?;
-            let peer = PeerAddress { address, broker: leader, cluster: self.broker().cluster_id() };
-            Some(Route::Remote(Leader { peer, is_internal }))
+            let address = view.broker(leader)?.endpoints.internal.clone()?;
+            Some(Route::Remote(PeerAddress { address, broker: leader, cluster: self.broker().cluster_id() }))
         };
         Ok(match view.leader_of(partition).ok_or_else(deleted)? {
             Some(leader) if leader == self.broker().id() => Some(Route::Local),
@@ -334,10 +321,6 @@ impl Call<'_> {
 
     pub(super) fn is_leader(&self, partition: TopicPartition) -> bool {
         matches!(self.route(partition), Ok(Some(Route::Local)))
-    }
-
-    fn client_for(&self, leader: &Leader) -> &LeaderClient {
-        if leader.is_internal { &self.handler.leaders } else { &self.handler.level_1_leaders }
     }
 }
 

@@ -192,7 +192,7 @@ fn acknowledged_records_survive_a_restart_of_all_brokers() {
 }
 
 #[test]
-fn follower_goes_offline_instead_of_truncating_committed_records() {
+fn follower_disputes_the_leader_instead_of_truncating_committed_records() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
@@ -216,5 +216,6 @@ fn follower_goes_offline_instead_of_truncating_committed_records() {
     }]);
     let status = cluster.status(follower, partition);
     assert_eq!(status.log_end, Offset(2), "untouched");
-    assert!(status.problems[0].contains("committed records would be lost"), "{:?}", status.problems);
+    let disputed = cluster.member(follower).replicas.inner.shared.take_disputed();
+    assert_eq!(disputed, BTreeMap::from([(partition, record.leader_epoch)]));
 }

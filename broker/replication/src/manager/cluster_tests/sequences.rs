@@ -77,13 +77,12 @@ fn only_broker_accepts_a_producer_that_outlived_its_topic_at_once() {
 }
 
 #[test]
-fn topic_recreated_at_level_1_still_accepts_its_earlier_producers_at_level_2() {
+fn topic_recreated_at_level_1_still_accepts_its_earlier_producers_after_the_raise() {
     let mut cluster = Cluster::start(1);
+    cluster.state.feature_level = FeatureLevel::FIRST;
     let partition = recreated(&mut cluster, 1);
     let brokers = cluster.state.brokers.iter().map(|(broker, record)| (*broker, record.epoch)).collect();
-    cluster
-        .propose(Command::RaiseLevel { level: cairn_base::levels::FeatureLevel(2), brokers })
-        .expect("accepted");
+    cluster.propose(Command::RaiseLevel { level: FeatureLevel::LOWEST_SERVING, brokers }).expect("accepted");
     cluster.apply_images();
     let leader = cluster.leader(partition);
     let new_producer = cluster.produce(partition, Acks::All, sequenced(&["a"], Some((10, 0, 40))));

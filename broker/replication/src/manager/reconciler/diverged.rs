@@ -31,7 +31,6 @@ impl Reconciler {
         let id = replica.id;
         let Some(partition) = image.partition(id) else { return };
         if !self.may_start_empty(partition) {
-            // Below feature level 4, the replica is still in the ISR or the ELR.
             self.fitness_unreported.insert(id);
         } else if image.may_realign(id, self.broker)
             && self.delete(partition.log, Evidence::Unaligned(partition)) == Removal::Deleted

@@ -2,7 +2,7 @@
 //! cluster does not mistake the replacement, or an outdated copy, for the original.
 
 use super::Reconciler;
-use cairn_base::{ids::TopicPartition, levels::Feature};
+use cairn_base::ids::TopicPartition;
 use cairn_metadata::{Command, LossCause, LossEvent, PartitionRecord};
 
 impl Reconciler {
@@ -37,7 +37,6 @@ impl Reconciler {
             && partition.unfit.contains(self.broker)
             && self.own_loss(partition).is_none()
             && self.stores.log(partition.log).is_some_and(|log| log.first_damaged().is_none())
-            && self.stores.first().level().allows(Feature::UnfitLeaderElection)
     }
 
     /// Returns the command that records the loss of [`Self::has_unrecorded_loss`], once this broker is the leader.

@@ -4,10 +4,7 @@
 
 use super::Reconciler;
 use crate::{manager::table::ReplicaTable, partition::Partition};
-use cairn_base::{
-    ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
 };
@@ -142,7 +139,7 @@ impl Reconciler {
             let partition = image.partition(id)?;
             let mut end = self.log_end(id, partition, sees_all_logs)?;
             let may_lack_tail = self.suspect.contains(&partition.log);
-            let replica = self.table.get(id).filter(|_| image.feature_level.allows(Feature::ComparedLogs));
+            let replica = self.table.get(id);
             end.history =
                 replica.and_then(|replica| replica.log_history(end.last_epoch, end.end, may_lack_tail));
             Some(end)

@@ -1,6 +1,7 @@
 //! Fixture: one broker whose metadata the test changes directly, and helpers to send it requests.
 
 use super::*;
+use cairn_base::levels::FeatureLevel;
 
 pub(super) const BROKER: BrokerId = BrokerId(1);
 
@@ -35,6 +36,7 @@ impl Node {
         let mut node = Self { state, replicas, incarnations: 0 };
         if node.state.cluster.is_none() {
             node.propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) });
+            node.state.feature_level = FeatureLevel::LOWEST_SERVING;
         }
         node.register();
         node
@@ -61,7 +63,7 @@ impl Node {
             disk_epoch: known.and_then(|known| known.disk_epoch),
             boot_id: None,
             suspect_logs: Vec::new(),
-            level_max: None,
+            level_max: Some(self.state.feature_level),
         }));
         let epoch = BrokerEpoch(self.state.index.get());
         self.replicas.set_epoch(epoch);

@@ -4,7 +4,7 @@ use crate::{
     partition::{Effects, Partition, Role, leave_role},
     protocol::follower::{FollowerState, Truncation},
 };
-use cairn_base::{ids::Offset, levels::Feature};
+use cairn_base::ids::Offset;
 use cairn_storage::{Log, TruncateError, Urgency};
 use std::sync::Arc;
 
@@ -48,10 +48,7 @@ impl Partition {
                 None
             }
             // A log with an epoch that the metadata has not reached is not from this cluster's history.
-            Truncation::Forbidden(end)
-                if log.level().allows(Feature::ComparedLogs)
-                    && follower.last_epoch <= Some(follower.leader_epoch) =>
-            {
+            Truncation::Forbidden(end) if follower.last_epoch <= Some(follower.leader_epoch) => {
                 tracing::error!(topic_id = %self.id.topic, partition = self.id.partition.get(),
                     "the leader, broker {}, lacks the committed offsets {end} to {}: requesting another election",
                     follower.leader, follower.high_watermark);

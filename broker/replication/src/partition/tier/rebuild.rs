@@ -5,6 +5,7 @@ use crate::{
     Acks, FetchError, ProduceError,
     partition::{Effects, Partition, Role, leave_role},
     protocol::tiered_prefix::{ElectedLog, Reset, required_reset},
+    setup::is_planted,
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, ProducerId};
@@ -39,9 +40,10 @@ impl Partition {
         let state = self.state.lock();
         let tier = state.tier.applied.as_ref()?;
         let is_restoring = state.tier.is_restoring();
-        let pointer = tier
-            .pointer
-            .filter(|pointer| pointer.kind == TierKind::Tier || is_restoring || tier.takes_backup)?;
+        let pointer = tier.pointer?;
+        if is_planted!(self.shared, BackupIgnored) && pointer.kind != TierKind::Tier && !is_restoring {
+            return None;
+        }
         let consent = tier.consent;
         drop(state);
         let has_loss = !record.loss_events.is_empty();

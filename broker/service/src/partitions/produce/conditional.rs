@@ -2,24 +2,11 @@
 
 use crate::{Access, AdmissionError, Context, Partitions, ServiceBug};
 use bytes::Bytes;
-use cairn_base::{
-    ids::{Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
 use tokio::sync::oneshot;
 
 impl Partitions {
-    /// Whether every broker that may lead a partition checks conditions. It never waits, and is `async` as released.
-    pub async fn allows_conditional_appends(&self) -> bool {
-        self.base.newest_image().feature_level.allows(Feature::ConditionalAppends)
-    }
-
-    /// Whether every broker can recognize a stored conditional batch that has the digest of its request.
-    pub fn allows_append_digests(&self) -> bool {
-        self.base.newest_image().feature_level.allows(Feature::AppendDigests)
-    }
-
     /// Appends a batch with `acks=all` if its first record gets the offset `expected`. The caller has checked the permission.
     /// Dropping the future does not withdraw the batch.
     ///

@@ -30,12 +30,7 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// The first record gets the request's digest only if the feature level `stores_digest`.
-    pub(super) fn parse(
-        request: v1::AppendRequest,
-        topic: &Topic,
-        stores_digest: bool,
-    ) -> Result<Self, Failure> {
+    pub(super) fn parse(request: v1::AppendRequest, topic: &Topic) -> Result<Self, Failure> {
         let v1::AppendRequest { mut records, expected_offset, append_id, .. } = request;
         let expected = expected_offset.filter(|offset| *offset >= 0).ok_or_else(|| {
             invalid("set expected_offset to the offset that the first record must get: 0 or more")
@@ -61,9 +56,7 @@ impl Write {
             rejection = Some(invalid("the records are not encoded, and no earlier attempt is stored"));
         }
         let digest = passed.and_then(|header| header.value);
-        headers.extend(
-            digest.clone().filter(|_| stores_digest).map(|digest| header(APPEND_DIGEST_HEADER, digest)),
-        );
+        headers.extend(digest.clone().map(|digest| header(APPEND_DIGEST_HEADER, digest)));
         headers.push(header(APPEND_ID_HEADER, append_id.into()));
 
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(index) };

@@ -243,10 +243,12 @@ fn follower_keeps_its_records_while_the_leader_is_corrupt() {
             std::fs::write(&path, bytes).expect("written");
         }
     }
+    // The restarted leader is elected after a comparison with a second log. Nothing is replicated yet.
     scenario.cluster.boot(leader);
+    scenario.cluster.boot(absent);
     let log = scenario.cluster.member(leader).replicas.log(scenario.partition).expect("a log");
     assert!(log.read(Offset(1), log.end(), 1 << 20, Residency::MayBlock).is_err());
-    scenario.cluster.boot(absent);
+    scenario.cluster.apply_images();
     scenario.cluster.run_until_idle();
     scenario.assert_holds(&[absent], &[Some("value"), None]);
 }

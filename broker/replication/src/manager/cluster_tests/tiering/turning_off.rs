@@ -4,10 +4,9 @@ use super::*;
 use cairn_storage::DeletionCause;
 
 /// Returns a partition with six uploaded records, and a follower that has freed the first three.
-fn with_freed_follower(level: FeatureLevel) -> (Cluster, TopicPartition, u32) {
+fn with_freed_follower() -> (Cluster, TopicPartition, u32) {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create_tiered(("retention.ms", "-1"));
-    cluster.state.feature_level = level;
     cluster.write_sequences(partition, 0..6);
     cluster.upload(partition);
     cluster.apply_images();
@@ -40,16 +39,14 @@ fn assert_follower_is_refilled(cluster: &mut Cluster, partition: TopicPartition,
 
 #[test]
 fn follower_that_freed_segments_replicates_them_again() {
-    for level in [FeatureLevel(3), FeatureLevel::LATEST] {
-        let (mut cluster, partition, follower) = with_freed_follower(level);
-        set_tiering(&mut cluster, partition, "false");
-        assert_follower_is_refilled(&mut cluster, partition, follower);
-    }
+    let (mut cluster, partition, follower) = with_freed_follower();
+    set_tiering(&mut cluster, partition, "false");
+    assert_follower_is_refilled(&mut cluster, partition, follower);
 }
 
 #[test]
 fn follower_that_misses_tiering_off_and_on_still_replicates_again() {
-    let (mut cluster, partition, follower) = with_freed_follower(FeatureLevel::LATEST);
+    let (mut cluster, partition, follower) = with_freed_follower();
     cluster.hung.insert(follower);
     set_tiering(&mut cluster, partition, "false");
     set_tiering(&mut cluster, partition, "true");
