@@ -28,6 +28,18 @@ pub fn bytes(file: &[u8]) -> Result<Vec<u8>, ValueError> {
     Ok(bytes)
 }
 
+/// Removes the byte order mark from the first line of a stream of records. Records may be binary, so they are not decoded.
+///
+/// # Errors
+/// The mark is that of UTF-16, whose lines cannot be split without decoding.
+pub fn without_mark(first_line: &[u8]) -> Result<&[u8], ValueError> {
+    match Encoding::for_bom(first_line) {
+        None => Ok(first_line),
+        Some((encoding, length)) if encoding == UTF_8 => Ok(first_line.get(length..).unwrap_or_default()),
+        Some(_) => Err(ValueError::new("the input is UTF-16; save it as UTF-8")),
+    }
+}
+
 fn decode(default: &'static Encoding, file: &[u8]) -> Result<String, ValueError> {
     let (text, encoding, is_malformed) = default.decode(file);
     if is_malformed {

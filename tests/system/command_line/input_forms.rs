@@ -14,7 +14,6 @@ fn files_from_text_editors_give_the_same_records() -> Result<()> {
         ("blank", "k1:v1\n\nk2:NULL\n\n", clean),
         ("crlf", "k1:v1\r\nk2:NULL\r\n\r\n", clean),
         ("spaces", "k1:v1\n \t\nk2:NULL\n", clean),
-        ("cr", "k1:v1\rk2:NULL\r\r", clean),
         ("bom", "\u{feff}k1:v1\nk2:NULL", clean),
         ("only-bom", "\u{feff}", ""),
         ("raw", "\u{feff}k1:v1\r\nk2:NULL\r\n", "\u{feff}k1=v1\r 3\nk2=NULL\r 5\n"),
@@ -29,6 +28,8 @@ fn files_from_text_editors_give_the_same_records() -> Result<()> {
     }
     let utf16 = run_with_input(&cairn, "produce only-bom -K :", b"\xff\xfek\0:\0v\0\n\0")?.expect_code(1)?;
     ensure!(utf16.errors.contains("UTF-16") && text(&cairn, "consume only-bom -e")?.is_empty(), "{utf16:?}");
+    let cr = run_with_input(&cairn, "produce only-bom -K :", "k1:v1\rk2:NULL\r\r")?.expect_code(1)?;
+    ensure!(cr.errors.contains("end in CR") && text(&cairn, "consume only-bom -e")?.is_empty(), "{cr:?}");
     // Skipped lines count in line numbers.
     let bad = run_with_input(&cairn, "produce blank -K :", "a:1\n\n\nno key\n")?.expect_code(1)?;
     ensure!(bad.errors.contains("line 4:") && bad.errors.contains("acknowledged 1,"), "{}", bad.errors);

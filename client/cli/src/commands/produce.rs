@@ -69,7 +69,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         InputFormat::Lines | InputFormat::Json => Framing::Lines(bytes_max),
         InputFormat::Whole => Framing::Whole(bytes_max),
     };
-    let input = Input::open(args.file.as_deref(), framing, (!args.raw).then_some(session.output))?;
+    let input = Input::open(args.file.as_deref(), framing)?;
     if let Some(expected_offset) = args.expect_offset {
         let reader =
             conditional::Reader::new(args, args.parser().encoders(encoders), batch_bytes_max, session.output);
@@ -196,8 +196,8 @@ impl Run {
         let Some(text) = &mut self.text else { return Ok(Some(line)) };
         let number = self.tally.lines_sent + 1;
         let line = text.clean(line, has_newline).map_err(|error| StopReason::BadLine { number, error })?;
-        if let Some(note) = text.note_on(&line, number) {
-            self.output.print_note(&note);
+        if let Some(note) = text.note_on(number) {
+            self.output.print_note(note);
         }
         if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.tally.lines_sent = number;

@@ -2,11 +2,8 @@
 //! block. Only the incomplete line at the end of a block is ever copied.
 //!
 //! A line ends at `\n`, which is removed; `\r` is kept. Bytes after the last `\n`, if any, form a final line.
-//!
-//! A caller may also accept text whose lines end in `\r` alone. That applies only if the input has no `\n` up to its end or up to the
-//! length limit, so it never splits a line that a `\n` ends.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
 
 /// Why the input ended early.
@@ -29,21 +26,9 @@ pub(crate) enum InputError {
     Read(#[from] io::Error),
 }
 
-/// Whether the bytes have no control character other than a tab or a carriage return. Binary encodings nearly always have one.
-pub(crate) fn is_text(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| !byte.is_ascii_control() || matches!(byte, b'\t' | b'\r'))
-}
-
-/// Whether a carriage return ends a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CrEndings {
-    No,
-    /// The first line has not ended yet.
-    Possible,
-    Yes {
-        /// Whether the last byte read was a carriage return, so that a newline would belong to the same ending.
-        follows_cr: bool,
-    },
+/// Whether a line is text with a carriage return in it. Binary encodings nearly always have other control characters too.
+pub(crate) fn has_cr_endings(line: &[u8]) -> bool {
+    line.contains(&b'\r') && line.iter().all(|byte| !byte.is_ascii_control() || matches!(byte, b'\t' | b'\r'))
 }
 
 /// Reads blocks of complete lines.
@@ -55,31 +40,13 @@ pub(crate) struct LineBlocks<R> {
     read_bytes: usize,
     line_bytes_max: usize,
     ended: bool,
-    cr_endings: CrEndings,
 }
 
 impl<R: Read> LineBlocks<R> {
     /// `read_bytes` is the size of one read, and `line_bytes_max` the maximum line length.
     pub(crate) fn new(input: R, read_bytes: usize, line_bytes_max: usize) -> Self {
         assert!(read_bytes > 0, "a zero-length read would look like the end of input");
-        Self {
-            input,
-            partial: BytesMut::new(),
-            read_bytes,
-            line_bytes_max,
-            ended: false,
-            cr_endings: CrEndings::No,
-        }
-    }
-
-    /// Also accepts text whose lines end in a carriage return. The blocks have a newline in its place.
-    pub(crate) fn or_cr_endings(self) -> Self {
-        Self { cr_endings: CrEndings::Possible, ..self }
-    }
-
-    /// Whether the input has turned out to be such text.
-    pub(crate) fn has_cr_endings(&self) -> bool {
-        matches!(self.cr_endings, CrEndings::Yes { .. })
+        Self { input, partial: BytesMut::new(), read_bytes, line_bytes_max, ended: false }
     }
 
     /// Returns a block as soon as a line is complete, or `None` at the end of input. Only the last block may lack a final
@@ -88,24 +55,16 @@ impl<R: Read> LineBlocks<R> {
         while !self.ended {
             let old_length = self.partial.len();
             if old_length > self.line_bytes_max {
-                if self.detect_cr_endings() {
-                    return Ok(self.split_lines(0));
-                }
                 self.ended = true;
                 return Err(InputError::LineTooLong { line_bytes_max: self.line_bytes_max });
             }
             let count = self.fill()?;
             if count == 0 {
                 self.ended = true;
-                self.detect_cr_endings();
                 let rest = self.partial.split().freeze();
                 return Ok(Some(rest).filter(|rest| !rest.is_empty()));
             }
-            self.replace_cr_endings(old_length);
             if let Some(block) = self.split_lines(old_length) {
-                if self.cr_endings == CrEndings::Possible {
-                    self.cr_endings = CrEndings::No;
-                }
                 return Ok(Some(block));
             }
         }
@@ -116,30 +75,6 @@ impl<R: Read> LineBlocks<R> {
     fn split_lines(&mut self, from: usize) -> Option<Bytes> {
         let at = self.partial.get(from..)?.iter().rposition(|byte| *byte == b'\n')?;
         Some(self.partial.split_to(from + at + 1).freeze())
-    }
-
-    /// Returns whether a first line without a newline consists of lines that end in a carriage return, and converts those.
-    fn detect_cr_endings(&mut self) -> bool {
-        if self.cr_endings != CrEndings::Possible || !self.partial.contains(&b'\r') || !is_text(&self.partial)
-        {
-            return false;
-        }
-        self.cr_endings = CrEndings::Yes { follows_cr: false };
-        self.replace_cr_endings(0);
-        true
-    }
-
-    fn replace_cr_endings(&mut self, from: usize) {
-        let CrEndings::Yes { follows_cr } = &mut self.cr_endings else { return };
-        let fresh = self.partial.split_off(from);
-        for &byte in fresh.iter() {
-            match byte {
-                b'\n' if *follows_cr => {}
-                b'\r' => self.partial.put_u8(b'\n'),
-                _ => self.partial.put_u8(byte),
-            }
-            *follows_cr = byte == b'\r';
-        }
     }
 
     /// Returns all input as one block, which may be empty.

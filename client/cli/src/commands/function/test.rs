@@ -129,7 +129,7 @@ fn invalid_line(number: i64, problem: impl std::fmt::Display) -> Failure {
 fn read_input() -> mpsc::Receiver<Result<Bytes, InputError>> {
     let (sender, receiver) = mpsc::channel(1);
     thread::spawn(move || {
-        let mut blocks = LineBlocks::new(io::stdin(), BLOCK_BYTES, LINE_BYTES_MAX).or_cr_endings();
+        let mut blocks = LineBlocks::new(io::stdin(), BLOCK_BYTES, LINE_BYTES_MAX);
         while blocks.next_block().transpose().is_some_and(|block| sender.blocking_send(block).is_ok()) {}
     });
     receiver

@@ -91,8 +91,8 @@ impl Reader {
             Ok(line) => line,
             Err(error) => return Err(self.failure(error)),
         };
-        if let Some(note) = text.note_on(&line, self.lines + 1) {
-            self.output.print_note(&note);
+        if let Some(note) = text.note_on(self.lines + 1) {
+            self.output.print_note(note);
         }
         if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.lines += 1;

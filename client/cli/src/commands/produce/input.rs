@@ -4,7 +4,6 @@ use crate::support::{
     exit::Exit,
     failure::Failure,
     lines::{InputError, LineBlocks},
-    output::Output,
 };
 use bytes::Bytes;
 use std::{
@@ -42,20 +41,20 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Opens the file or standard input and starts the reader thread. With `text`, lines may end in CR, which a note there reports.
-    pub(super) fn open(path: Option<&Path>, framing: Framing, text: Option<Output>) -> Result<Self, Failure> {
+    /// Opens the file or standard input and starts the reader thread.
+    pub(super) fn open(path: Option<&Path>, framing: Framing) -> Result<Self, Failure> {
         match path.filter(|path| *path != Path::new("-")) {
             Some(path) => {
                 let (file, size_bytes) = open_file(path).map_err(|error| {
                     let message = format!("cannot read '{}': {error}", path.display());
                     Failure::new(Exit::Failed, message).advise("nothing was sent")
                 })?;
-                Ok(Self::start(file, framing, text, size_bytes, false))
+                Ok(Self::start(file, framing, size_bytes, false))
             }
             None => {
                 let stdin = io::stdin();
                 let is_interactive = stdin.is_terminal();
-                Ok(Self::start(stdin, framing, text, None, is_interactive))
+                Ok(Self::start(stdin, framing, None, is_interactive))
             }
         }
     }
@@ -63,13 +62,12 @@ impl Input {
     fn start(
         input: impl Read + Send + 'static,
         framing: Framing,
-        text: Option<Output>,
         size_bytes: Option<u64>,
         is_interactive: bool,
     ) -> Self {
         let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
         // A read cannot be interrupted. The thread exits with the process, or when it finds the channel closed.
-        thread::spawn(move || read_blocks(input, framing, text, &sender));
+        thread::spawn(move || read_blocks(input, framing, &sender));
         Self { blocks, is_interactive, shows_progress: !is_interactive, size_bytes }
     }
 
@@ -92,12 +90,7 @@ fn open_file(path: &Path) -> io::Result<(File, Option<u64>)> {
     Ok((file, metadata.is_file().then_some(metadata.len())))
 }
 
-fn read_blocks(
-    input: impl Read,
-    framing: Framing,
-    mut text: Option<Output>,
-    sender: &mpsc::Sender<Result<Bytes, InputError>>,
-) {
+fn read_blocks(input: impl Read, framing: Framing, sender: &mpsc::Sender<Result<Bytes, InputError>>) {
     let mut blocks = match framing {
         Framing::Lines(bytes_max) => LineBlocks::new(input, READ_BYTES, bytes_max),
         Framing::Whole(bytes_max) => {
@@ -106,13 +99,7 @@ fn read_blocks(
             return;
         }
     };
-    if text.is_some() {
-        blocks = blocks.or_cr_endings();
-    }
     while let Some(block) = blocks.next_block().transpose() {
-        if let Some(output) = text.take_if(|_| blocks.has_cr_endings()) {
-            output.print_note("note: the input has CR line endings; --input whole sends it as one record");
-        }
         if sender.blocking_send(block).is_err() {
             return;
         }
@@ -127,7 +114,7 @@ mod tests {
     async fn file_is_read_in_blocks_until_its_end() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut file, b"a\n\nb").unwrap();
-        let mut input = Input::open(Some(file.path()), Framing::Lines(100), None).unwrap();
+        let mut input = Input::open(Some(file.path()), Framing::Lines(100)).unwrap();
         assert_eq!(input.size_bytes, Some(4));
         assert_eq!(input.next_block().await.unwrap().unwrap(), "a\n\n");
         assert_eq!(input.next_block().await.unwrap().unwrap(), "b");
@@ -138,7 +125,7 @@ mod tests {
     fn unreadable_file_is_named_in_the_error() {
         let directory = tempfile::tempdir().unwrap();
         for path in [directory.path().join("missing"), directory.path().to_owned()] {
-            let failure = Input::open(Some(&path), Framing::Lines(100), None).unwrap_err();
+            let failure = Input::open(Some(&path), Framing::Lines(100)).unwrap_err();
             assert!(failure.message.contains(path.to_str().unwrap()), "{}", failure.message);
         }
     }

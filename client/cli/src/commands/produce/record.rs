@@ -18,9 +18,9 @@ pub(super) enum LineError {
         /// The delimiter, escaped for display.
         delimiter: String,
     },
-    /// The input starts with a UTF-16 byte order mark.
-    #[error("the input is UTF-16; save it as UTF-8, or use --raw to send its bytes unchanged")]
-    Utf16,
+    /// The first line shows that the input is text whose lines cannot be split at LF.
+    #[error("{0}, or use --raw to send its bytes unchanged")]
+    Text(String),
     /// With `--input json`, the line does not describe a record.
     #[error("cannot read the JSON record: {0}")]
     Json(String),

@@ -146,6 +146,9 @@ impl Tally {
                 "the limit is max.message.bytes; raise it with: cairn topic config {arguments}"
             ));
         }
+        if let StopReason::Input { error: InputError::LineTooLong { .. }, .. } = stop {
+            advice.push("a line ends at LF or CRLF, not at CR alone".into());
+        }
         if let Some((line, _)) = &self.first_unknown {
             advice.push(format!(
                 "starting at line {line}, {} may or may not be in the log: check the end of the topic before resending",

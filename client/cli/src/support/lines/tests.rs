@@ -121,23 +121,3 @@ fn read_error_is_reported_once() {
     assert!(matches!(blocks.next_block(), Err(InputError::Read(_))));
     assert!(matches!(blocks.next_block(), Ok(None)));
 }
-
-#[test]
-fn carriage_return_ends_lines_only_in_text_without_an_earlier_newline() {
-    for (input, expected) in [
-        ("a\rb\r", "a\nb\n"),
-        ("a\r\rb", "a\n\nb"),
-        ("a\rb\rc\rd\re\rf\rg\rh\r\ni\nj", "a\nb\nc\nd\ne\nf\ng\nh\ni\nj"),
-        ("a\rb\n", "a\rb\n"),
-        ("a\nb\rc", "a\nb\rc"),
-        ("\x08\rb", "\x08\rb"),
-    ] {
-        for step in 1..4 {
-            let reader = ChunkedReader { rest: input.as_bytes(), step, interrupt: false };
-            let mut blocks = LineBlocks::new(reader, 16, 8).or_cr_endings();
-            let all: Vec<Bytes> = std::iter::from_fn(|| blocks.next_block().unwrap()).collect();
-            assert_eq!(all.concat(), expected.as_bytes(), "{input:?} in steps of {step}");
-            assert_eq!(blocks.has_cr_endings(), input != expected);
-        }
-    }
-}

@@ -1,15 +1,16 @@
 //! Converts the lines that `function test` reads and prints. Does no I/O.
 
-use crate::support::encoding::Encoding;
+use crate::support::{encoding::Encoding, lines::has_cr_endings};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_client::Header;
 use cairn_sandbox::{Input, Output};
-use cairn_values::text::{is_control, printable_json};
+use cairn_values::{
+    file::without_mark,
+    text::{is_control, printable_json},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The value of `--input`.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -47,8 +48,8 @@ impl InputFormat {
     pub(super) fn parse(self, line: Bytes, number: i64) -> Result<Option<Input>, String> {
         let text = line.strip_suffix(b"\r").unwrap_or(&line);
         // The lines are payloads, which may be binary, so they follow the rule of `produce` and are not decoded.
-        let text = text.strip_prefix(BYTE_ORDER_MARK).filter(|_| number == 1).unwrap_or(text);
-        if number == 1 && text.starts_with(b"{") && text.windows(3).any(|bytes| bytes == b"}\r{") {
+        let text = if number == 1 { without_mark(text).map_err(|error| error.to_string())? } else { text };
+        if number == 1 && has_cr_endings(text) {
             return Err("the lines of the input end in CR; save it with LF or CRLF".into());
         }
         match self {
@@ -134,6 +135,7 @@ mod tests {
     fn cr_line_ends_are_named() {
         for format in [InputFormat::Lines, InputFormat::Json] {
             assert!(format.parse("{}\r{}\r".into(), 1).unwrap_err().contains("end in CR"));
+            assert!(format.parse("1\r2".into(), 1).unwrap_err().contains("end in CR"));
         }
         assert!(InputFormat::Lines.parse(Bytes::from_static(b"\0\0\0\0\x01}\r{"), 1).is_ok());
     }
