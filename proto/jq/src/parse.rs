@@ -65,6 +65,7 @@ struct Parser<'s> {
 
 impl<'s> Parser<'s> {
     fn new(source: &'s str, precedence: Precedence, arena: &'s Arena) -> Self {
+        // The APIs store an expression as they receive it, so a stored function may start with a byte order mark.
         let input = Scanner::new(source.strip_prefix('\u{feff}').unwrap_or(source));
         Self { input, precedence, arena, is_bounded: false, depth: 0, height: 0, size: 0 }
     }

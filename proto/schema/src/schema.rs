@@ -237,7 +237,8 @@ impl Schema {
             return Err(RecordError::new("only Protobuf schemas have message types: omit the message name"));
         }
         let mut out = wire::header(id).to_vec();
-        let json = without_bom(json);
+        // The JSON is a record's payload, such as the input of `produce --input whole`, and nothing has decoded it.
+        let json = json.strip_prefix('\u{feff}').unwrap_or(json);
         match (&self.parsed, origins) {
             (Parsed::Avro(schema), Some(origins)) => schema.encode_bare(json, numbers, origins, &mut out)?,
             _ => dispatch!(self.parsed, encode(json, message, numbers, &mut out))?,
@@ -252,10 +253,6 @@ impl fmt::Debug for Schema {
     }
 }
 
-fn without_bom(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
-}
-
 fn prepare(text: &str) -> Result<&str, SchemaError> {
     if text.len() > MAX_SCHEMA_BYTES {
         return Err(SchemaError::new(format!(
@@ -263,10 +260,7 @@ fn prepare(text: &str) -> Result<&str, SchemaError> {
             text.len()
         )));
     }
-    match without_bom(text) {
-        text if text.trim().is_empty() => Err(SchemaError::new("the schema is empty")),
-        text => Ok(text),
-    }
+    if text.trim().is_empty() { Err(SchemaError::new("the schema is empty")) } else { Ok(text) }
 }
 
 fn prepare_dependencies<'a>(

@@ -1,4 +1,4 @@
-//! Reads certificates and keys from PEM files. Layout is ignored: line ends, indentation, UTF-16, `#` comments and text between
+//! Reads certificates and keys from PEM files. Layout is ignored: line ends, indentation, `#` comments and text between
 //! blocks. A block that cannot be read fails the whole file, because skipping it would silently change what is trusted.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -6,6 +6,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
+/// Dashes in UTF-16 that are read as UTF-8, and the reverse. Appending one file to another can mix the two.
+const MISREAD_DASHES: [&str; 2] = ["-\0-\0-", "\u{2d2d}\u{2d2d}"];
 const DAMAGED_BOUNDARY: &str = "has a missing or damaged BEGIN or END line";
 /// The tag that starts a certificate, a key or a PKCS #12 keystore in DER.
 const SEQUENCE: u8 = 0x30;
@@ -23,6 +25,8 @@ pub enum PemError {
     EncryptedKey,
     #[error("is binary, not PEM: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`")]
     Binary,
+    #[error("is invalid: {0}")]
+    Encoding(String),
     #[error("is invalid: the PEM block at line {line} {problem}")]
     Block { line: usize, problem: &'static str },
     #[error("is invalid: its certificate number {0} is not an X.509 certificate")]
@@ -67,7 +71,9 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     if matches!(file, [SEQUENCE, 0x80..=0x84, ..]) || is_one_sequence(file) {
         return Err(PemError::Binary);
     }
-    let text = normalize(file);
+    // Text between blocks may be in any encoding, such as a subject in Latin-1.
+    let file = cairn_values::file::bytes(file).map_err(|error| PemError::Encoding(error.to_string()))?;
+    let text = normalize(&String::from_utf8_lossy(&file));
     let mut pieces = text.split(BEGIN);
     let preamble = pieces.next().unwrap_or_default();
     check_between_blocks(preamble, 1)?;
@@ -85,12 +91,10 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     Ok(blocks)
 }
 
-/// Returns the text with `\n` as its line end, and with empty lines in place of comments. PEM is ASCII, so dropping zero bytes
-/// decodes UTF-16, also where PowerShell has appended it to a UTF-8 file.
-fn normalize(file: &[u8]) -> String {
-    let text = String::from_utf8_lossy(file).replace(['\0', '\u{feff}'], "").replace("\r\n", "\n");
-    let is_comment =
-        |line: &str| line.trim_start_matches([' ', '\t', char::REPLACEMENT_CHARACTER]).starts_with('#');
+/// Returns the text with `\n` as its line end, and with empty lines in place of comments.
+fn normalize(text: &str) -> String {
+    let text = text.replace("\r\n", "\n");
+    let is_comment = |line: &str| line.chars().find(char::is_ascii_graphic) == Some('#');
     text.split(['\n', '\r']).flat_map(|line| [if is_comment(line) { "" } else { line }, "\n"]).collect()
 }
 
@@ -107,10 +111,18 @@ fn check_between_blocks(text: &str, first_line: usize) -> Result<(), PemError> {
             || line.contains("--END")
             || ["BEGIN CERTIFICATE", "END CERTIFICATE"].contains(&words)
     };
-    match text.lines().position(is_boundary) {
-        Some(index) => Err(PemError::Block { line: first_line + index, problem: DAMAGED_BOUNDARY }),
-        None => Ok(()),
+    for (line, text) in (first_line..).zip(text.lines()) {
+        if is_boundary(text) {
+            return Err(PemError::Block { line, problem: DAMAGED_BOUNDARY });
+        }
+        if MISREAD_DASHES.iter().any(|dashes| text.contains(dashes)) {
+            return Err(PemError::Block {
+                line,
+                problem: "is not in the file's encoding: save all of it as UTF-8",
+            });
+        }
     }
+    Ok(())
 }
 
 fn decode(label: &str, body: &str) -> Result<Block, &'static str> {
@@ -157,17 +169,36 @@ mod tests {
 
     const ONE: &str = "-----BEGIN CERTIFICATE-----\nMAQB\nAgME\n-----END CERTIFICATE-----\n";
 
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
     #[test]
     fn layout_does_not_change_the_certificates() {
         let two = ONE.repeat(2);
-        let utf16 = format!("\u{feff}{ONE}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let encoded =
+            [utf16(&format!("\u{feff}{two}")), [b"subject=CN = \xe9\n".as_slice(), two.as_bytes()].concat()];
         let texts = ["", " ", "\r", "\r\n", " \n\n\t"].map(|end| two.replace('\n', end)).into_iter().chain([
             format!("\u{feff}{ONE}\u{feff}{ONE}"),
             format!("subject=CN = a\n{two}{}", ONE.replace("CERTIFICATE", "DH PARAMETERS")),
             format!("{two}# {}", ONE.replace('\n', "\n# ")),
         ]);
-        for file in texts.map(String::into_bytes).chain([[ONE.as_bytes().to_vec(), utf16].concat()]) {
+        for file in texts.map(String::into_bytes).chain(encoded) {
             assert_eq!(certificates(&file), Ok(vec![vec![SEQUENCE, 4, 1, 2, 3, 4].into(); 2]), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn block_in_another_encoding_fails_the_file() {
+        let marked = utf16(&format!("\u{feff}{ONE}"));
+        for file in [
+            [ONE.as_bytes(), marked.as_slice()].concat(),
+            [marked.as_slice(), ONE.as_bytes()].concat(),
+            [marked.as_slice(), ONE.trim_end().as_bytes()].concat(),
+            utf16(ONE),
+        ] {
+            let error = certificates(&file).unwrap_err().to_string();
+            assert!(error.ends_with("as UTF-8"), "{error}");
         }
     }
 

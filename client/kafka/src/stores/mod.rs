@@ -69,7 +69,8 @@ fn read_pem(file: &[u8], key_password: Option<&str>) -> Result<Store, StoreError
 }
 
 fn encrypted_pem_key(file: &[u8]) -> Option<Vec<u8>> {
-    let text = String::from_utf8_lossy(file);
+    let file = cairn_values::file::bytes(file).ok()?;
+    let text = String::from_utf8_lossy(&file);
     let (_, rest) = text.split_once("-----BEGIN ENCRYPTED PRIVATE KEY-----")?;
     let (body, _) = rest.split_once("-----")?;
     STANDARD.decode(body.split_whitespace().collect::<String>()).ok()

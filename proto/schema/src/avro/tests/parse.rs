@@ -8,7 +8,7 @@ use crate::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES};
 fn equivalent_spellings_have_one_canonical_form() {
     let canonical = "{'type':'record','name':'R','namespace':'a','fields':[{'name':'s','type':'string','default':''},\
         {'name':'f','type':{'type':'fixed','name':'F','size':1}},{'name':'g','type':'F'}]}";
-    let saved = "\u{feff}// An order.\r\n{'name': 'x', 'name': 'a.R', 'doc': null, 'fields': [ /* three */\r\n\
+    let saved = "// An order.\r\n{'name': 'x', 'name': 'a.R', 'doc': null, 'fields': [ /* three */\r\n\
         {'default': '', 'type': {'type': 'string'}, 'name': 's', 'order': 'ascending', 'aliases': []},\r\n\
         {'name': 'f', 'type': {'size': 1, 'namespace': 'a', 'type': 'fixed', 'name': 'F'}},\r\n\
         {'name': 'g', 'type': 'a.F'}], 'type': 'record'}\r\n";

@@ -6,7 +6,7 @@ use crate::{Dependency, Format, Level, Schema};
 
 #[test]
 fn identity_ignores_layout_and_normalizing_sorts_keys() {
-    let saved = schema("\u{feff}{\r\n  'type': 'number',\r\n  'maximum': 1.50\r\n}\r\n");
+    let saved = schema("{\r\n  'type': 'number',\r\n  'maximum': 1.50\r\n}\r\n");
     assert_eq!(saved.canonical(), r#"{"type":"number","maximum":1.50}"#);
     assert_eq!(saved.normalized(), r#"{"maximum":1.50,"type":"number"}"#);
 }

@@ -46,7 +46,7 @@ service Orders {
 
 #[test]
 fn layout_comments_and_descriptor_have_one_canonical_text() {
-    let saved = format!("\u{feff}/* é /* */{}", CANONICAL.replace('\n', " // it's {\r\n"));
+    let saved = format!("/* é /* */{}", CANONICAL.replace('\n', " // it's {\r\n"));
     for text in [CANONICAL, &saved, &saved.replace('\n', ""), &parse(CANONICAL).serialized().unwrap()] {
         assert_eq!(parse(text).canonical(), CANONICAL);
     }
