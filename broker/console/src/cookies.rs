@@ -1,4 +1,6 @@
 //! Reads and writes the cookies of a login. A ticket that is too large for one cookie is split over several.
+//!
+//! The crate `cookie` is not used, because it would compile 5,500 lines and a build script to replace the five lines of `get`.
 
 use crate::Site;
 use axum::http::{HeaderMap, HeaderName, header};

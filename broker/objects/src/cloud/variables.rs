@@ -1,4 +1,6 @@
 //! Reads the providers' variables from a credentials file or the environment. Errors never quote the input.
+//!
+//! The crate `dotenvy` is not used, because it expands `$NAME` inside a secret, and cannot read the profiles of an AWS file.
 
 use std::collections::BTreeMap;
 

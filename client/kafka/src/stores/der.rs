@@ -1,4 +1,6 @@
 //! Reads the few DER types that stores use (ITU-T X.690).
+//!
+//! The crate `der` is not used, because it would only pay off with the crates that `pbes2` and `pkcs12` avoid.
 
 use super::StoreError;
 

@@ -1,4 +1,6 @@
 //! Decrypts data under a password with PBES2 (RFC 8018): PBKDF2 and AES in CBC mode.
+//!
+//! The crate `pkcs8` is not used, because its decryption adds 24 crates to the build, with a second AES and SHA-2.
 
 use super::{
     StoreError,

@@ -1,4 +1,6 @@
 //! Reads a PKCS #12 store (RFC 7292) that is encrypted with PBES2, as OpenSSL 3 and current versions of Java write it.
+//!
+//! The crate `p12-keystore` is not used, because it adds 34 crates to the build, two of them release candidates.
 
 use super::{
     Passwords, Store, StoreError,
