@@ -100,7 +100,7 @@ struct Queues<P> {
     cold_bytes: Option<TokenBucket>,
 }
 
-impl<P> Queues<P> {
+impl<P: PartitionHandle> Queues<P> {
     fn new(scheduler: SendScheduler<QueueEntry<P>>) -> Self {
         Self {
             ended: false,
