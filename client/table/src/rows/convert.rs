@@ -81,7 +81,28 @@ pub(super) fn is_rounded(number: &str, value: f64, ty: Primitive) -> bool {
     }
     let is_same = |printed: String| significant_digits(&printed).eq(significant_digits(number));
     // Next to a power of two, the shortest text is not always the nearest one of its length.
-    count > DIGITS_MAX || !(is_same(format!("{value:e}")) || is_same(format!("{value:.*e}", count - 1)))
+    let is_printed = count <= DIGITS_MAX
+        && (is_same(format!("{value:e}"))
+            || is_same(format!("{value:.*e}", count - 1))
+            || is_near_tie(number, count, value));
+    !is_printed
+}
+
+/// Returns whether `value` is so close to the middle between `number`, which has `count` digits, and a neighbor that a printer may
+/// choose either. Grisu2, which simdjson uses, computes with 64 bits: its error is up to 0.02 units of the 17th digit.
+fn is_near_tie(number: &str, count: usize, value: f64) -> bool {
+    /// Such printers need no more digits for a double.
+    const DIGITS_MAX: usize = 17;
+    /// In hundredths of the last digit.
+    const DISTANCE_MAX: u64 = 52;
+    if count > DIGITS_MAX {
+        return false;
+    }
+    let hundredths = |text: &str| {
+        let digits = significant_digits(text).chain(std::iter::repeat(b'0')).take(count + 2);
+        digits.fold(0, |sum: u64, digit| 10 * sum + u64::from(digit - b'0'))
+    };
+    hundredths(number).abs_diff(hundredths(&format!("{value:.*e}", count + 1))) <= DISTANCE_MAX
 }
 
 fn significant_digits(number: &str) -> impl Iterator<Item = u8> {
@@ -396,13 +417,24 @@ mod tests {
             "0.30000000000000004",
             "0.10000000000000001",
             "5.684341886080802e-14",
+            // simdjson prints these, although another last digit is as near or slightly nearer.
+            "95.60342407226563",
+            "134962.83216734394",
+            "-5.3690150009299296e-12",
+            "60053868603.701386",
         ] {
             assert!(!rounded(number), "{number}");
         }
         let long = format!("0.{}", "1".repeat(70_000));
-        for number in
-            ["1.000000000000000001", "12345678901234567.89", "9007199254740993.0", "1e-400", "3e-324", &long]
-        {
+        for number in [
+            "1.000000000000000001",
+            "12345678901234567.89",
+            "9007199254740993.0",
+            "123456789012345.68",
+            "1e-400",
+            "3e-324",
+            &long,
+        ] {
             assert!(rounded(number), "{number}");
         }
         assert!(!is_rounded("19.99", 19.99_f32.into(), Primitive::Float));
