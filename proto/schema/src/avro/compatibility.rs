@@ -10,6 +10,7 @@ use std::mem::discriminant;
 use super::decimal::Content;
 use super::encode::check_default;
 use super::model::{Body, Definition, Field, Model, Table, Type, list};
+use super::temporal::Annotation;
 use crate::compatibility::Check;
 use crate::error::excerpt;
 
@@ -61,11 +62,12 @@ impl<'a> Resolver<'a> {
                 (Some(&Type::Bytes(reader)), &Type::Bytes(writer)) => self.contents(reader, writer),
                 (Some(&Type::Bytes(reader)), Type::String) => self.contents(reader, Content::Raw),
                 (Some(Type::String), &Type::Bytes(writer)) => self.contents(Content::Raw, writer),
-                // A plain integer may gain or lose a logical type, because the number stays what it was.
                 (
-                    Some(&(Type::Int(Some(reader)) | Type::Long(Some(reader)))),
-                    &(Type::Int(Some(writer)) | Type::Long(Some(writer))),
-                ) if reader.temporal != writer.temporal => self.misread(reader.name, writer.name),
+                    Some(&(Type::Int(reader) | Type::Long(reader))),
+                    &(Type::Int(writer) | Type::Long(writer)),
+                ) => {
+                    self.annotations(reader, writer);
+                }
                 (Some(&Type::Named(reader)), &Type::Named(writer)) if self.seen.insert((reader, writer)) => {
                     self.queue.push_back((
                         self.reader.definition(reader),
@@ -205,6 +207,22 @@ impl<'a> Resolver<'a> {
             }
             _ if reader != writer => self.misread(&reader.to_string(), &writer.to_string()),
             _ => {}
+        }
+    }
+
+    /// A plain integer may become a date or a time. It may not become plain again, because most levels would compare the next
+    /// version only with that one, and accept any unit.
+    fn annotations(&mut self, reader: Option<Annotation>, writer: Option<Annotation>) {
+        if let (Some(old), None) = self.old_and_new(reader, writer) {
+            let old = old.name;
+            self.report(
+                format!("the type changed from {old} to a plain integer, so a later version could read it in another unit"),
+                format!("keep {old}"),
+            );
+        } else if let (Some(reader), Some(writer)) = (reader, writer)
+            && reader.temporal != writer.temporal
+        {
+            self.misread(reader.name, writer.name);
         }
     }
 

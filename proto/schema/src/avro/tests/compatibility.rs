@@ -46,6 +46,9 @@ fn logical_type_cannot_change_what_stored_data_means() {
     let fixed = |attributes: &str| format!("{{'type':'fixed','name':'F','size':8{attributes}}}");
     for (old, new) in [
         (millis.clone(), micros.clone()),
+        // Otherwise the next version could be in microseconds.
+        (millis.clone(), "'long'".to_owned()),
+        (debezium("Timestamp"), "'long'".to_owned()),
         (debezium("Timestamp"), debezium("MicroTimestamp")),
         (debezium("MicroTimestamp"), millis.clone()),
         (millis.clone(), logical("long", "local-timestamp-millis")),
