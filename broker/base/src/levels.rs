@@ -110,6 +110,8 @@ pub enum Feature {
     OffsetChecksums,
     /// A new replica receives the state of every producer.
     AllProducersSent,
+    /// The metadata adopts no configured topic default that could delete records.
+    HeldDefaults,
 }
 
 impl Feature {
@@ -157,7 +159,11 @@ impl Feature {
             | Self::KafkaBatchSize
             | Self::BackupCatchUp
             | Self::BoundedClaims => 5,
-            Self::MetadataFormat7 | Self::DeadJobs | Self::OffsetChecksums | Self::AllProducersSent => 6,
+            Self::MetadataFormat7
+            | Self::DeadJobs
+            | Self::OffsetChecksums
+            | Self::AllProducersSent
+            | Self::HeldDefaults => 6,
         })
     }
 }

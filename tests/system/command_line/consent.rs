@@ -50,3 +50,22 @@ async fn retention_without_its_unit_changes_nothing_until_it_is_confirmed() -> R
     ensure!(applied.text()?.contains("made 1 change"), "{}", applied.text()?);
     block_in_place(|| stop_cleanly(broker))
 }
+
+#[test]
+fn restart_with_a_shorter_retention_changes_nothing_until_it_is_confirmed() -> Result<()> {
+    const CONFIRM: &str = "cluster config --set retention.ms=30";
+    let (fixture, broker, cairn) = start_broker()?;
+    text(&cairn, "topic create t -p 1")?;
+    run_with_input(&cairn, "produce t", "a\nb\nc\n")?.expect_code(0)?;
+    stop_cleanly(broker)?;
+
+    let broker = fixture.broker().argument("--topic-defaults=retention.ms=30").start()?;
+    let cairn = fixture.cairn(&broker);
+    let shown = text(&cairn, "cluster config")?;
+    ensure!(shown.contains(CONFIRM), "{shown}");
+    expect_message(&cairn, CONFIRM, 1, "would delete up to 3 records of topic 't' (retention.ms)")?;
+    text(&cairn, &format!("{CONFIRM} --allow-data-loss"))?;
+    let shown = text(&cairn, "cluster config")?;
+    ensure!(!shown.contains(CONFIRM), "{shown}");
+    Ok(())
+}

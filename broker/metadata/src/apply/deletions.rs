@@ -69,7 +69,10 @@ impl ClusterState {
 }
 
 /// Returns each limit that keeps fewer records than before, with the setting that tightened it.
-fn stricter_limits(before: &TopicConfig, after: &TopicConfig) -> Vec<(&'static str, DeletionRule)> {
+pub(super) fn stricter_limits(
+    before: &TopicConfig,
+    after: &TopicConfig,
+) -> Vec<(&'static str, DeletionRule)> {
     let mut limits = Vec::new();
     if after.cleanup.delete {
         // Without `delete` in the policy, the old limits had no effect.

@@ -2,9 +2,10 @@
 //! of a partition act on the same values.
 //!
 //! A default from the brokers' configuration changes only when every registered broker reports the same value, or none.
-//! One misconfigured broker therefore cannot shorten the retention of all topics.
+//! One misconfigured broker therefore cannot shorten the retention of all topics. Nor can all of them: a broker that starts
+//! cannot ask for consent, so a value that could delete records is held back until no existing topic would take it.
 
-use super::reported_defaults::Agreed;
+use super::{deletions::stricter_limits, reported_defaults::Agreed};
 use crate::{
     ClusterState, Command, ConfigError, Outcome, Rejection, Topic, TopicConfig,
     topic_config::{self, SETTINGS, TopicDefaults, Values, check_defaults},
@@ -32,9 +33,20 @@ impl ClusterState {
         values.retain(|name, _| {
             topic_config::find(name).is_none_or(|setting| setting.exists_at(self.feature_level))
         });
+        // Older brokers adopt whatever all brokers report, and every broker must apply a command alike.
+        if !self.feature_level.allows(Feature::HeldDefaults) {
+            let mut defaults = self.defaults_with(values);
+            self.hold_back(&mut defaults);
+            values = defaults.configured;
+        }
         let is_recorded = self.reported_defaults.is_recorded(broker, &values);
         let is_due = !is_recorded || matches!(self.adoptable_defaults(), Ok(Some(_)));
         is_due.then_some(Command::ReportTopicDefaults { broker, epoch, values })
+    }
+
+    /// Explains each of a broker's configured `values`, or each omission, that is held back because it could delete records.
+    pub fn held_defaults(&self, values: &Values) -> Vec<String> {
+        self.hold_back(&mut self.defaults_with(values.clone()))
     }
 
     /// Explains each difference between the brokers' configured defaults and those in force.
@@ -67,7 +79,8 @@ impl ClusterState {
             }
             format!("topic-defaults: {error}")
         });
-        disputed.map(explain).chain(conflict).collect()
+        let held = self.hold_back(&mut self.agreed_defaults());
+        disputed.map(explain).chain(held).chain(conflict).collect()
     }
 
     pub(crate) fn alter_topic_defaults(
@@ -101,8 +114,12 @@ impl ClusterState {
         }
     }
 
-    /// Returns the defaults with every value on which the brokers agree, or `None` if those are already in force.
-    fn adoptable_defaults(&self) -> Result<Option<TopicDefaults>, ConfigError> {
+    fn defaults_with(&self, configured: Values) -> TopicDefaults {
+        TopicDefaults { cluster: self.topic_defaults.cluster.clone(), configured }
+    }
+
+    /// Returns the defaults with every value on which the brokers agree.
+    fn agreed_defaults(&self) -> TopicDefaults {
         let mut defaults = TopicDefaults::clone(&self.topic_defaults);
         for setting in SETTINGS {
             match self.reported_defaults.agreed(setting.name, &self.brokers) {
@@ -112,6 +129,46 @@ impl ClusterState {
                 Some(Agreed::Unset) => defaults.configured.remove(setting.name),
                 None => None,
             };
+        }
+        defaults
+    }
+
+    /// Puts the value in force back for each configured default that tightens a limit of an existing topic, and explains each.
+    fn hold_back(&self, defaults: &mut TopicDefaults) -> Vec<String> {
+        let mut held = Vec::new();
+        // One setting at a time, because the cleanup policy decides which limits apply.
+        for _ in SETTINGS {
+            let Some(name) = self.first_tightened(defaults) else { break };
+            held.push(format!(
+                "topic-defaults: {name} keeps its value, because the new one could delete records of existing topics; \
+                 confirm it with `cairn cluster config --set {name}={}`",
+                defaults.effective(name, &Values::new())
+            ));
+            match self.topic_defaults.configured.get(name) {
+                Some(value) => defaults.configured.insert(name.to_owned(), value.clone()),
+                None => defaults.configured.remove(name),
+            };
+        }
+        held
+    }
+
+    /// Returns a setting by which some topic would keep fewer records under `defaults`.
+    fn first_tightened(&self, defaults: &TopicDefaults) -> Option<&'static str> {
+        if *defaults == *self.topic_defaults {
+            return None;
+        }
+        self.topics.values().filter(|topic| !topic.internal).find_map(|topic| {
+            let config = |defaults| TopicConfig::with_defaults(&topic.configs, defaults).ok();
+            let limits = stricter_limits(&config(&*self.topic_defaults)?, &config(defaults)?);
+            limits.first().map(|(setting, _)| *setting)
+        })
+    }
+
+    /// Returns the agreed defaults that need no consent, or `None` if those are already in force.
+    fn adoptable_defaults(&self) -> Result<Option<TopicDefaults>, ConfigError> {
+        let mut defaults = self.agreed_defaults();
+        if self.feature_level.allows(Feature::HeldDefaults) {
+            self.hold_back(&mut defaults);
         }
         if defaults == *self.topic_defaults {
             return Ok(None);

@@ -26,18 +26,24 @@ impl DefaultsReporter {
     pub(crate) fn reconcile(&mut self, image: &ClusterState) -> Option<Command> {
         let report = image.defaults_report(self.broker, self.epoch, &self.values);
         if report.is_none() {
-            let pending = match self.values.is_empty() || image.feature_level.allows(Feature::TopicDefaults) {
-                true => image.pending_defaults(),
-                false => vec![format!(
-                    "topic-defaults applies from feature level {}",
-                    Feature::TopicDefaults.level()
-                )],
-            };
+            let mut pending =
+                match self.values.is_empty() || image.feature_level.allows(Feature::TopicDefaults) {
+                    true => image.pending_defaults(),
+                    false => vec![format!(
+                        "topic-defaults applies from feature level {}",
+                        Feature::TopicDefaults.level()
+                    )],
+                };
+            let held = image.held_defaults(&self.values);
+            for reason in held.iter().filter(|reason| !self.pending.contains(reason)) {
+                tracing::warn!("{reason}");
+            }
+            pending.retain(|reason| !held.contains(reason));
             // Not a warning: both cases are normal while a cluster forms, and during a rolling restart.
             for reason in pending.iter().filter(|reason| !self.pending.contains(reason)) {
                 tracing::info!("{reason}");
             }
-            self.pending = pending;
+            self.pending = [held, pending].concat();
         }
         report
     }

@@ -8,9 +8,13 @@ use crate::{
 use cairn_base::levels::FeatureLevel;
 
 fn upgraded(brokers: u32) -> Cluster {
+    at_level(brokers, FeatureLevel(2))
+}
+
+fn at_level(brokers: u32, level: FeatureLevel) -> Cluster {
     let mut cluster = Cluster::with_brokers(brokers);
     let brokers = cluster.state.registrations().collect();
-    cluster.apply(Command::RaiseLevel { level: FeatureLevel(2), brokers }).expect("accepted");
+    cluster.apply(Command::RaiseLevel { level, brokers }).expect("accepted");
     cluster
 }
 
@@ -89,9 +93,11 @@ fn configured_default_changes_only_when_all_brokers_agree() {
     assert!(pending.len() == 1 && pending[0].contains("broker 3 has none"), "{pending:?}");
     report(&mut cluster, 3, &unlimited);
     assert_eq!((config(&cluster, 1).retention_ms, cluster.state.pending_defaults().len()), (None, 0));
+    // No topic follows the default any more, so only the disagreement keeps it.
+    alter(&mut cluster, 1, &unlimited);
     for values in [&[][..], &[("retention.ms", "1")]] {
         report(&mut cluster, 1, values);
-        assert_eq!(config(&cluster, 1).retention_ms, None, "one broker cannot change it");
+        assert_eq!(cluster.state.topic_defaults.configured, map(&unlimited), "one broker cannot change it");
     }
     for broker in 1..=3 {
         report(&mut cluster, broker, &[]);
@@ -99,6 +105,41 @@ fn configured_default_changes_only_when_all_brokers_agree() {
     assert!(
         cluster.state.topic_defaults.is_empty() && cluster.state.reported_defaults.iter().next().is_none()
     );
+}
+
+#[test]
+fn configured_default_that_could_delete_records_waits_for_consent() {
+    const MONTH: (&str, &str) = ("retention.ms", "2592000000");
+    const OTHER: (&str, &str) = ("segment.ms", "7");
+    let cases: [(&[_], _); 5] = [
+        (&[("retention.ms", "30"), OTHER], ("retention.ms", "30")),
+        (&[OTHER], ("retention.ms", "604800000")),
+        (&[MONTH, ("retention.bytes", "5"), OTHER], ("retention.bytes", "5")),
+        (&[MONTH, ("cleanup.policy", "compact"), OTHER], ("cleanup.policy", "compact")),
+        // The retention matters only because the policy is held back.
+        (&[("retention.ms", "30"), ("cleanup.policy", "compact"), OTHER], ("cleanup.policy", "compact")),
+    ];
+    for level in [FeatureLevel(5), FeatureLevel::LATEST] {
+        for (values, (name, value)) in cases {
+            let mut cluster = at_level(2, level);
+            let restart = |cluster: &mut Cluster, values: &[(&str, &str)]| {
+                report(cluster, 1, values);
+                report(cluster, 2, values);
+            };
+            restart(&mut cluster, &[MONTH]);
+            cluster.create(1, &[], 1).expect("created");
+            restart(&mut cluster, values);
+            assert_eq!(cluster.state.topic_defaults.configured, map(&[MONTH, OTHER]), "{values:?}");
+            let held = cluster.state.held_defaults(&map(values));
+            assert!(held[0].contains(&format!("--set {name}={value}`")), "{held:?}");
+            assert!(level < FeatureLevel::LATEST || cluster.state.pending_defaults() == held);
+
+            set_defaults(&mut cluster, &[(name, value)]).expect("valid");
+            restart(&mut cluster, values);
+            assert_eq!(cluster.state.topic_defaults.configured, map(values));
+            assert_eq!(cluster.state.pending_defaults(), Vec::<String>::new());
+        }
+    }
 }
 
 #[test]
