@@ -4,13 +4,15 @@ use super::{source::Source, tokens::tokens};
 
 const SERVICE: &str = "broker/service/src/";
 const BROKER_METHODS_MAX: usize = 40;
-/// The files and directories of the service layer that the simulator runs.
+/// The files and directories of the service layer that the simulator can run.
 const SIMULATED: &[&str] = &[
     "base.rs",
     "groups/",
+    "leaders/",
     "offsets_topic.rs",
     "partitions/",
     "queues/",
+    "retry.rs",
     "routing.rs",
     "topic_patterns.rs",
     "topics/",
