@@ -4,7 +4,8 @@ use crate::{
     Admin, Admission, AdmissionError, Balancer, Base, BrokerParts, ClusterView, Context, Groups, Limits,
     Partitions, PeerRouter, Planted, Queues, Readiness, Schemas, Security, Status, TierSlot,
     TopicAccessError, Topics, Transactions, admin,
-    host::{BrokerHost, QUORUM_WAIT},
+    host::BrokerHost,
+    leaders::Leaders,
     part::part,
     queues::QueueOptions,
     status,
@@ -12,7 +13,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_base::{
-    clock::{Monotonic, SharedClock},
+    clock::SharedClock,
     ids::{BrokerId, ClusterId, TopicId},
     levels::FeatureLevel,
 };
@@ -43,6 +44,7 @@ pub struct Fields {
     queues: Queues,
     transactions: Transactions,
     groups: Groups,
+    leaders: Leaders,
     schemas: Schemas,
     admin: Admin,
     reports: Status,
@@ -67,6 +69,7 @@ impl Broker {
         let transactions =
             Transactions::new(topics.clone(), partitions.clone(), groups.clone(), parts.transactions);
         let queues = Queues::new(topics.clone(), partitions.clone(), groups.clone(), QueueOptions::default());
+        let leaders = Leaders::new(topics.clone(), partitions.clone(), queues.clone(), parts.leader_peers);
         let schemas =
             Schemas::new(topics.clone(), metadata.clone(), parts.schema_registry.clone(), parts.schema_peers);
         let lag_source = Arc::from(parts.lag_source);
@@ -109,7 +112,18 @@ impl Broker {
             partition_summary: Default::default(),
         });
         let router = parts.router;
-        Self::from(Fields { base, partitions, queues, transactions, groups, schemas, admin, reports, router })
+        Self::from(Fields {
+            base,
+            partitions,
+            queues,
+            transactions,
+            groups,
+            leaders,
+            schemas,
+            admin,
+            reports,
+            router,
+        })
     }
 
     /// Starts the loops of a broker that is about to serve clients. They run until `stop` is cancelled.
@@ -165,6 +179,11 @@ impl Broker {
     /// Serves consumer groups.
     pub fn groups(&self) -> &Groups {
         &self.groups
+    }
+
+    /// Routes calls to the leaders of partitions.
+    pub fn leaders(&self) -> &Leaders {
+        &self.leaders
     }
 
     /// Serves the schema registry.
@@ -255,12 +274,6 @@ impl Broker {
     /// Whether this broker has no contact with the quorum. Sends no request.
     pub fn is_metadata_stale(&self) -> bool {
         self.base.is_metadata_stale()
-    }
-
-    /// Whether a call that has looked for a leader since `started` should fail now. Without the quorum, this broker cannot learn
-    /// of another leader.
-    pub fn is_retry_futile(&self, started: Monotonic) -> bool {
-        self.clock().now().since(started) >= QUORUM_WAIT && self.admin.metadata.has_lost_quorum()
     }
 
     /// Returns the caller's view of the image that this broker has applied.

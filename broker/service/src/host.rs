@@ -15,6 +15,9 @@ pub trait Host: cairn_tier::Host {
     /// Whether this broker has recently heard from the quorum's leader.
     fn has_quorum_contact(&self) -> bool;
 
+    /// Whether this broker has had no contact with the quorum for longer than a failover takes.
+    fn has_lost_quorum(&self) -> bool;
+
     /// Starts a task. The host may drop it during shutdown.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 }
@@ -119,6 +122,10 @@ impl cairn_tier::Host for BrokerHost {
 impl Host for BrokerHost {
     fn has_quorum_contact(&self) -> bool {
         self.metadata.has_quorum_contact()
+    }
+
+    fn has_lost_quorum(&self) -> bool {
+        self.metadata.has_lost_quorum()
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {

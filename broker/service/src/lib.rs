@@ -1,9 +1,9 @@
 //! The service layer, which all protocols share. A listener gets its parts from [`Broker`]: [`Partitions`], [`Queues`],
-//! [`Transactions`], [`Groups`], [`Schemas`], [`Admin`] and [`Status`]. Every call takes a [`Context`] and passes [`Admission`]
-//! first. The schema registry and some reports use protobuf messages; nothing here knows Kafka's wire format.
+//! [`Transactions`], [`Groups`], [`leaders::Leaders`], [`Schemas`], [`Admin`] and [`Status`]. Every call takes a [`Context`] and
+//! passes [`Admission`] first. Forwarded calls and some reports use protobuf messages; nothing here knows Kafka's wire format.
 //!
-//! The simulator runs the first four parts. They take timers, threads and random ids from their `Host`, use only `biased`
-//! selects, and never depend on the order of a hash map, so that a seed gives one trace.
+//! The simulator runs the first four parts. They and `Leaders` take timers, threads and random ids from their `Host`, use only
+//! `biased` selects, and never depend on the order of a hash map, so that a seed gives one trace.
 //!
 //! A change that depends on the current value, such as appending to a list, blocks other topic changes until this broker
 //! has applied it.
@@ -36,6 +36,7 @@ mod fixture;
 mod groups;
 mod host;
 mod image_cache;
+pub mod leaders;
 mod maintenance;
 mod offsets_topic;
 mod part;
@@ -44,6 +45,7 @@ mod planted;
 pub mod queues;
 pub mod re2;
 pub mod response_memory;
+mod retry;
 mod routing;
 mod schemas;
 pub mod security;
@@ -147,6 +149,8 @@ pub struct BrokerParts {
     pub schema_registry: SchemaRegistry,
     /// Forwards requests to the schema registry's leader.
     pub schema_peers: Box<dyn SchemaPeers>,
+    /// Forwards clients' calls to the leaders of partitions.
+    pub leader_peers: Box<dyn leaders::LeaderPeers>,
     /// Chooses the routes of this broker's calls to other brokers.
     pub router: PeerRouter,
     /// This broker's partition replicas.

@@ -11,7 +11,7 @@ use cairn_coordinator::{
 use cairn_disk::{DataDirectory, SharedDisk, dir::ExtraDirectory};
 use cairn_grpc::{
     listener::GrpcOptions,
-    peers::{DeadLetterClient, GrpcTransport},
+    peers::{DeadLetterClient, GrpcTransport, LeaderClient},
 };
 use cairn_kafka::KafkaOptions;
 use cairn_quorum::Handle;
@@ -120,6 +120,7 @@ pub(super) fn broker(
         transactions,
         schema_registry: schemas.clone(),
         schema_peers: Box::new(queries.clone()),
+        leader_peers: Box::new(LeaderClient::new(setup.security.certificates(), &router)),
         router,
         replicas: setup.replicas,
         maintenance,

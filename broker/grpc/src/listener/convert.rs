@@ -4,7 +4,8 @@ use super::error_code::ToErrorCode;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::PartitionRecord;
 use cairn_proto::v1::{self, ErrorCode};
-use cairn_replication::{AbortedTransaction, Isolation};
+use cairn_replication::Isolation;
+use cairn_service::leaders::Failure;
 
 /// A request field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,6 +19,12 @@ pub(super) struct InvalidField {
 impl ToErrorCode for InvalidField {
     fn code(&self) -> ErrorCode {
         ErrorCode::InvalidRequest
+    }
+}
+
+impl From<InvalidField> for Failure {
+    fn from(error: InvalidField) -> Self {
+        Self::new(error.code(), error.to_string())
     }
 }
 
@@ -70,14 +77,6 @@ pub(super) fn isolation(given: i32) -> Result<Isolation, InvalidField> {
         Ok(v1::Isolation::ReadCommitted) => Ok(Isolation::ReadCommitted),
         Err(_) => Err(invalid("isolation", given, "0 (read uncommitted) or 1 (read committed)")),
     }
-}
-
-pub(super) fn aborted(aborted: &[AbortedTransaction]) -> Vec<v1::AbortedTransaction> {
-    let encode = |aborted: &AbortedTransaction| v1::AbortedTransaction {
-        producer_id: aborted.producer_id,
-        first_offset: aborted.first_offset.get(),
-    };
-    aborted.iter().map(encode).collect()
 }
 
 /// The leader's id, or -1 if there is none.

@@ -1,11 +1,14 @@
 //! Maps the broker's errors to the error codes of the gRPC API.
 
 use cairn_metadata::{ProposeError, Rejection};
-use cairn_proto::{record::BatchError, v1::ErrorCode};
-use cairn_replication::{DeleteRecordsError, FetchError, LinkRejection, ProduceError};
+use cairn_proto::v1::ErrorCode;
+use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 use cairn_service::{
     AdmissionError, ConfigChangeError, DeleteError, ImportError, InitProducerError, ListOffsetsError,
-    TopicAccessError, TopicError, admin::security::SecurityError,
+    TopicAccessError, TopicError,
+    admin::security::SecurityError,
+    leaders::{ApiError, Failure},
+    queues::QueueError,
 };
 
 /// An error code and message.
@@ -28,22 +31,22 @@ pub(super) trait ToErrorCode: std::fmt::Display {
     }
 }
 
-impl ToErrorCode for AdmissionError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::ShuttingDown => ErrorCode::ShuttingDown,
-            // The released enum cannot get a code for a denial, so the message's prefix identifies one.
-            Self::LimitExceeded { .. } | Self::Denied(_) => ErrorCode::InvalidRequest,
-        }
-    }
+/// The service layer retries by the codes of these errors, so it defines them.
+macro_rules! codes_from_service {
+    ($($error:ty),*) => {
+        $(impl ToErrorCode for $error {
+            fn code(&self) -> ErrorCode {
+                self.api_code()
+            }
+        })*
+    };
 }
 
-impl ToErrorCode for TopicAccessError {
+codes_from_service!(AdmissionError, TopicAccessError, ProduceError, FetchError, ListOffsetsError, QueueError);
+
+impl ToErrorCode for Failure {
     fn code(&self) -> ErrorCode {
-        match self {
-            Self::Unknown => ErrorCode::UnknownTopicOrPartition,
-            Self::Denied(_) => ErrorCode::InvalidRequest,
-        }
+        self.code
     }
 }
 
@@ -56,41 +59,6 @@ impl ToErrorCode for SecurityError {
     }
 }
 
-impl ToErrorCode for ProduceError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-            Self::InternalTopic | Self::Link(LinkRejection::ReadOnly { .. }) => ErrorCode::InvalidRequest,
-            Self::Link(LinkRejection::NotLinked) => ErrorCode::InvalidTopic,
-            Self::Link(LinkRejection::OpenTransaction) => ErrorCode::OffsetNotAvailable,
-            Self::NotLeader | Self::Offline(_) => ErrorCode::NotLeader,
-            Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
-            Self::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
-            Self::Corrupt(BatchError::UnknownCompression { .. })
-            | Self::Invalid(BatchError::UnknownCompression { .. }) => ErrorCode::UnsupportedCompression,
-            Self::Corrupt(_) => ErrorCode::CorruptBatch,
-            Self::Invalid(BatchError::DecompressedTooLarge { .. }) => ErrorCode::BatchTooLarge,
-            Self::Invalid(_) | Self::Schema(_) => ErrorCode::InvalidRecord,
-            Self::Transaction(rejection) => rejection.code(),
-            Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::BatchTooLarge,
-            Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::InvalidTimestamp,
-            Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
-            Self::OffsetConflict { .. } => ErrorCode::OffsetOutOfRange,
-            Self::ProducerFenced { .. } => ErrorCode::ProducerFenced,
-            Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
-            Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
-            Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
-            Self::StorageFull(_) => ErrorCode::StorageFull,
-            Self::StorageFailed(_) => ErrorCode::StorageFailed,
-            Self::Overloaded { .. }
-            | Self::SequenceUnconfirmed { .. }
-            | Self::OverBudget(_)
-            | Self::SchemasUnavailable => ErrorCode::Throttled,
-            Self::ShuttingDown => ErrorCode::ShuttingDown,
-        }
-    }
-}
-
 impl ToErrorCode for ImportError {
     fn code(&self) -> ErrorCode {
         match self {
@@ -99,24 +67,6 @@ impl ToErrorCode for ImportError {
             Self::Partition(error) => error.code(),
             // The deletion's own code could pass for a conflict.
             Self::Start(_) | Self::TimedOut => ErrorCode::OutcomeUnknown,
-        }
-    }
-}
-
-impl ToErrorCode for FetchError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-            Self::NotLeader | Self::Offline(_) => ErrorCode::NotLeader,
-            Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
-            Self::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
-            Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::NotAvailable | Self::Repairing { .. } | Self::WouldBlock => ErrorCode::OffsetNotAvailable,
-            // Clients do not retry an offset lookup after `StorageFailed`.
-            Self::Tiered | Self::Remote(_) => ErrorCode::OffsetNotAvailable,
-            Self::Truncated { .. } => ErrorCode::LogTruncated,
-            Self::Damaged { .. } => ErrorCode::Damaged,
-            Self::Storage(_) => ErrorCode::StorageFailed,
         }
     }
 }
@@ -162,15 +112,6 @@ impl ToErrorCode for TopicError {
             Self::Config(_) => ErrorCode::InvalidConfig,
             Self::DirectoryFailed(_) => ErrorCode::StorageFailed,
             Self::Propose(error) => error.code(),
-            Self::TimedOut => ErrorCode::TimedOut,
-        }
-    }
-}
-
-impl ToErrorCode for ListOffsetsError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::Rejected(rejection) => rejection.code(),
             Self::TimedOut => ErrorCode::TimedOut,
         }
     }

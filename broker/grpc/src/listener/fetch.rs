@@ -12,7 +12,9 @@ use cairn_access::{Operation, QuotaKey};
 use cairn_base::clock::Monotonic;
 use cairn_proto::v1;
 use cairn_replication::{FetchError, ReadRequest};
-use cairn_service::{Context, FetchSession, Push, Subscription, response_memory::SendProgress};
+use cairn_service::{
+    Context, FetchSession, Push, Subscription, leaders::encode_aborted, response_memory::SendProgress,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -169,7 +171,7 @@ impl FetchTask {
                     last_stable_offset: read.last_stable_offset.get(),
                     log_start_offset: read.log_start.get(),
                     leader_epoch: read.leader_epoch.get(),
-                    aborted: convert::aborted(&read.aborted),
+                    aborted: encode_aborted(&read.aborted),
                     arrival: read.arrival.map(Into::into),
                     batches: match (&self.progress, self.services.broker.tier()) {
                         (Some(progress), Some(tier)) if is_remote => {

@@ -5,7 +5,6 @@ mod acknowledge;
 mod admin;
 mod dead_jobs;
 mod deliver;
-mod forward;
 mod receive;
 mod take;
 
@@ -16,14 +15,13 @@ use super::{
     metering::record_error,
     service_macro::grpc_service,
 };
-use crate::peers::Delegator;
 use bytes::Bytes;
 use cairn_proto::v1::{
     self, ErrorCode,
     queue_starts_server::{QueueStarts, QueueStartsServer},
     queues_server::{Queues, QueuesServer},
 };
-use cairn_service::{queues::QueueError, response_memory::SendProgress};
+use cairn_service::response_memory::SendProgress;
 use http_body_util::BodyExt as _;
 use std::{
     sync::Arc,
@@ -67,26 +65,10 @@ impl<E: ToErrorCode> From<E> for Failure {
     }
 }
 
-impl ToErrorCode for QueueError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::Rejected(rejection) => rejection.code(),
-            Self::Topic(error) => error.code(),
-            Self::Unsupported(_) | Self::Invalid(_) => ErrorCode::InvalidRequest,
-            Self::OtherKind => ErrorCode::GroupOfOtherKind,
-            Self::Read(error) => error.code(),
-            Self::Unavailable(_) => ErrorCode::CoordinatorNotReady,
-            Self::NotLocked(_) => ErrorCode::NotAssigned,
-            Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
-        }
-    }
-}
-
 /// State shared by all calls.
 #[derive(Clone, Debug)]
 pub(super) struct Handler {
     services: Services,
-    peers: Arc<Delegator>,
     conversions: Arc<Semaphore>,
 }
 
@@ -100,11 +82,8 @@ pub(super) struct QueuesService {
 
 impl QueuesService {
     pub(super) fn new(services: Services) -> Self {
-        let handler = Handler {
-            services: services.clone(),
-            peers: Arc::new(Delegator::new(&services.broker)),
-            conversions: Arc::new(Semaphore::new(CONVERSIONS_MAX)),
-        };
+        let handler =
+            Handler { services: services.clone(), conversions: Arc::new(Semaphore::new(CONVERSIONS_MAX)) };
         Self {
             services,
             server: QueuesServer::new(handler.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),

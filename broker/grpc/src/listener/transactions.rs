@@ -15,7 +15,7 @@ use cairn_coordinator::{
     transaction::{self, Identity, TransactionDescription, TransactionError},
 };
 use cairn_proto::v1::{self, ErrorCode, transactions_server::Transactions};
-use cairn_replication::{OpenTransactions, TransactionRejection};
+use cairn_replication::OpenTransactions;
 use cairn_service::{Access, AdmissionError, Context, GroupCallError, TransactionCallError, TransactionRef};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -342,17 +342,6 @@ impl ToErrorCode for TransactionCallError {
             | Self::Coordinator(
                 Error::InvalidId | Error::InvalidTimeout | Error::NothingOpen | Error::TooManyPartitions,
             ) => ErrorCode::InvalidRequest,
-        }
-    }
-}
-
-impl ToErrorCode for TransactionRejection {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::NoTransactionalId | Self::PlainBatch => ErrorCode::InvalidRecord,
-            Self::NotRegistered => ErrorCode::InvalidRequest,
-            Self::Fenced => ErrorCode::ProducerFenced,
-            Self::Unavailable => ErrorCode::NotEnoughReplicas,
         }
     }
 }

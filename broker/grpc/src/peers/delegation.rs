@@ -1,4 +1,4 @@
-//! Sends calls to other brokers on behalf of clients of the HTTP API.
+//! Sends calls to other brokers on behalf of clients, with their permissions and quotas.
 
 use super::{channels::Purpose, routed::RoutedChannels};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// One connection to each other broker, opened on first use.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Delegator(RoutedChannels);
+pub struct Delegator(pub(super) RoutedChannels);
 
 impl Delegator {
     pub fn new(broker: &Broker) -> Self {
@@ -31,7 +31,7 @@ impl Delegator {
         Box::pin(self.send_call(peer, call))
     }
 
-    async fn send_call(&self, peer: &PeerAddress, call: DelegatedCall) -> Result<Bytes, Status> {
+    pub(super) async fn send_call(&self, peer: &PeerAddress, call: DelegatedCall) -> Result<Bytes, Status> {
         let address = &peer.address;
         let channel = self.0.get(peer, Purpose::Records).map_err(Status::unavailable)?;
         let mut client = DelegationClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);

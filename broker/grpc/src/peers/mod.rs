@@ -27,7 +27,7 @@ mod waker;
 pub(crate) use convert::{decode_report, encode_push};
 pub use dead_letters::DeadLetterClient;
 pub use delegation::Delegator;
-pub(crate) use leaders::{ForwardError, LeaderClient};
+pub use leaders::LeaderClient;
 pub(crate) use messages::Messages;
 pub use ranges::GrpcRangeSource;
 pub(crate) use ranges::decode_range_request;

@@ -1,24 +1,29 @@
 //! Sends a request to the registry's leader, which may be this broker, and follows changes of leadership.
 
 use super::{Result, leader::Leader, rejected, unreachable};
-use crate::{Principal, Schemas, Session, with_timeout};
+use crate::{
+    Principal, Schemas, Session,
+    retry::{Cutoff, Retry},
+    with_timeout,
+};
 use bytes::Bytes;
 use cairn_base::{
+    clock::Monotonic,
     ids::{BrokerId, PartitionIndex},
     levels::Feature,
 };
 use cairn_coordinator::schemas::RegistryError;
 use cairn_metadata::{ClusterState, SCHEMAS_TOPIC};
+use cairn_pacing::Backoff;
 use cairn_proto::{
     internal_v1::{SchemaCall, SchemaMethod, SchemaResult},
     schemas::code,
 };
 use cairn_quorum::{PeerAddress, TransportError};
 use futures_util::future::BoxFuture;
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// Carries the registry's requests to other brokers.
 pub trait SchemaPeers: Send + Sync {
@@ -74,6 +79,13 @@ impl Schemas {
     }
 }
 
+/// An attempt that may be repeated.
+struct Failed {
+    leader: Option<BrokerId>,
+    /// The last unknown outcome of any attempt, or else this attempt's error.
+    reported: RegistryError,
+}
+
 struct Forwarding<'a> {
     schemas: &'a Schemas,
     principal: &'a Principal,
@@ -88,40 +100,46 @@ impl Forwarding<'_> {
     }
 
     async fn run(self) -> Result<Bytes> {
+        let base = &self.schemas.base;
+        // Without the quorum, this broker cannot learn of another leader.
+        let is_futile = || base.is_metadata_stale() || base.admission.draining().is_cancelled();
+        let deadline = Monotonic(self.deadline);
+        let retry = Retry { base, backoff: BACKOFF, deadline, cutoff: Cutoff::BeforeDeadline };
+        let attempt = |previous| self.try_current_leader(previous);
+        let result = retry.run(attempt, is_futile, |failed| self.leader_replaced(failed.leader)).await;
+        result.unwrap_or_else(|gave_up| Err(gave_up.error.reported))
+    }
+
+    /// Makes one attempt, and decides whether another may follow.
+    async fn try_current_leader(&self, previous: Option<Failed>) -> ControlFlow<Result<Bytes>, Failed> {
         // A repeat could delete a second version, report the new settings as the previous ones, or hide a repair's loss.
         let is_repeatable =
             !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings | SchemaMethod::Repair);
         let schemas = self.schemas;
-        let mut backoff = BACKOFF_MIN;
-        let mut unknown_outcome = None;
-        loop {
-            let leader = schemas.registry_leader(&schemas.metadata.image());
-            let result = match leader {
-                Some(id) => tokio::select! {
-                    biased;
-                    result = self.attempt(id) => result,
-                    () = self.leader_replaced(leader), if is_repeatable => Err(no_response(id)),
-                    () = tokio::time::sleep(self.time_left()) => Err(no_response(id)),
-                },
-                None => Err(unreachable(&format!("the topic {SCHEMAS_TOPIC} has no leader"))),
-            };
-            let error = match result {
-                Err(error) if error.code() >= code::STORE_FAILED => error,
-                result => return result,
-            };
-            let is_unknown = error.code() == code::TIMED_OUT;
-            if is_unknown {
-                unknown_outcome = Some(error.clone());
-            }
-            let may_retry = error.code() == code::FORWARDING_FAILED || (is_unknown && is_repeatable);
-            // Without the quorum, this broker cannot learn of another leader.
-            let is_futile =
-                schemas.base.is_metadata_stale() || schemas.base.admission.draining().is_cancelled();
-            if !may_retry || is_futile || self.time_left() <= backoff * 2 {
-                return Err(unknown_outcome.unwrap_or(error));
-            }
-            with_timeout(backoff, self.leader_replaced(leader)).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+        let leader = schemas.registry_leader(&schemas.metadata.image());
+        let result = match leader {
+            Some(id) => tokio::select! {
+                biased;
+                result = self.attempt(id) => result,
+                () = self.leader_replaced(leader), if is_repeatable => Err(no_response(id)),
+                () = schemas.base.sleep(self.time_left()) => Err(no_response(id)),
+            },
+            None => Err(unreachable(&format!("the topic {SCHEMAS_TOPIC} has no leader"))),
+        };
+        let error = match result {
+            Err(error) if error.code() >= code::STORE_FAILED => error,
+            result => return ControlFlow::Break(result),
+        };
+        let is_unknown = error.code() == code::TIMED_OUT;
+        let may_retry = error.code() == code::FORWARDING_FAILED || (is_unknown && is_repeatable);
+        let reported = match previous {
+            Some(Failed { reported, .. }) if !is_unknown && reported.code() == code::TIMED_OUT => reported,
+            _ => error,
+        };
+        if may_retry {
+            ControlFlow::Continue(Failed { leader, reported })
+        } else {
+            ControlFlow::Break(Err(reported))
         }
     }
 

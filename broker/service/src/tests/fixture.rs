@@ -1,6 +1,9 @@
 //! Runs the real parts of a single broker in a temporary directory, with ACLs enforced.
 
-use super::requests::{OPEN, SECRET, new_topic};
+use super::{
+    requests::{OPEN, SECRET, new_topic},
+    scripted_leaders::ScriptedLeaders,
+};
 use crate::{
     Admission, Applier, BalancerPeers, BalancerProgress, Broker, BrokerParts, Context, DefaultsReporter,
     Directories, DirectoryInfo, Exchanged, LagSource, LevelRecorder, Limits, ListenerKind, LoadReport,
@@ -217,6 +220,7 @@ impl Stores {
             transactions,
             schema_registry: schema_registry.clone(),
             schema_peers: Box::new(NoPeers),
+            leader_peers: Box::new(ScriptedLeaders::default()),
             router,
             replicas,
             maintenance,

@@ -3,6 +3,7 @@
 mod admin;
 mod fixture;
 mod groups;
+mod leaders;
 mod links;
 mod partitions;
 mod permissions;
@@ -10,6 +11,7 @@ mod private_texts;
 mod queues;
 mod requests;
 mod schemas;
+mod scripted_leaders;
 mod status;
 mod subject_acls;
 mod transactions;

@@ -94,6 +94,10 @@ impl cairn_service::Host for SimulatedHost {
         self.0.lock().has_quorum_contact
     }
 
+    fn has_lost_quorum(&self) -> bool {
+        !self.has_quorum_contact()
+    }
+
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.0.lock().spawned.push(task);
     }

@@ -1,17 +1,17 @@
 //! Applies acknowledgements by receipt, for the stream and for the `Acknowledge` call.
 
-use super::{Failure, Handler, RECORDS_MAX, forward::Call};
+use super::{Failure, Handler, RECORDS_MAX};
 use crate::listener::convert::{self, invalid};
 use cairn_access::Operation;
-use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
+use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode};
 use cairn_replication::FetchError;
 use cairn_service::{
-    ClusterView, Context, NotLeader as _,
+    AdmissionError, ClusterView, Context, NotLeader as _,
     queues::{Ack, AckKind, DELAY_MAX, Durable, Locks, QueueError, QueueSession},
 };
 use futures_util::future::{BoxFuture, join_all};
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 pub(super) type Results = Vec<v1::AcknowledgementResult>;
 
@@ -21,7 +21,7 @@ pub(super) fn apply(
     context: &Context,
     session: &QueueSession,
     acknowledgements: &[v1::Acknowledgement],
-) -> Result<BoxFuture<'static, Results>, Failure> {
+) -> Result<BoxFuture<'static, Results>, AdmissionError> {
     let view = handler.broker().view(context)?;
     let apply_one = |acknowledgement| {
         let (partition, lock_set, ack) = parse(&view, acknowledgement)?;
@@ -99,57 +99,17 @@ fn result(outcome: Result<(), Failure>) -> v1::AcknowledgementResult {
     v1::AcknowledgementResult { error, message }
 }
 
-/// Serves `Acknowledge`: passes each acknowledgement to its partition's leader.
+/// Serves `Acknowledge`.
 pub(super) async fn run(
     handler: &Handler,
     context: &Context,
-    v1::AcknowledgeRequest { group, acknowledgements, only_local }: v1::AcknowledgeRequest,
-) -> Result<v1::AcknowledgeResponse, Failure> {
-    let call = Call::start(handler, context)?;
-    let broker = handler.broker();
-    let session = broker.queues().queue_session(context, &group, Locks::Detached)?;
-    check_count(&acknowledgements)?;
-    let mut by_leader: BTreeMap<BrokerId, (Vec<usize>, Vec<v1::Acknowledgement>)> = BTreeMap::new();
-    let view = broker.view(context)?;
-    for (index, acknowledgement) in acknowledgements.into_iter().enumerate() {
-        let leader_of = |receipt: &v1::Receipt| {
-            let topic = view.visible_topic(&receipt.topic)?.id;
-            view.leader_of(TopicPartition { topic, partition: PartitionIndex(receipt.partition) })?
-        };
-        // This broker reports the error of a receipt without a leader.
-        let leader = acknowledgement.receipt.as_ref().filter(|_| !only_local).and_then(leader_of);
-        let (indexes, part) = by_leader.entry(leader.unwrap_or(broker.id())).or_default();
-        indexes.push(index);
-        part.push(acknowledgement);
-    }
-    drop(view);
-    let parts = by_leader.into_iter().map(|(leader, (indexes, acknowledgements))| {
-        let request = v1::AcknowledgeRequest { group: group.clone(), acknowledgements, only_local: true };
-        let results = at_leader(&call, &session, leader, request);
-        async move {
-            let results = results.await.unwrap_or_else(|failure| vec![result(Err(failure)); indexes.len()]);
-            indexes.into_iter().zip(results)
-        }
-    });
-    let results: BTreeMap<_, _> = join_all(parts).await.into_iter().flatten().collect();
-    Ok(v1::AcknowledgeResponse { results: results.into_values().collect(), ..Default::default() })
-}
-
-async fn at_leader(
-    call: &Call<'_>,
-    session: &QueueSession,
-    leader: BrokerId,
     request: v1::AcknowledgeRequest,
-) -> Result<Results, Failure> {
-    if leader == call.handler.broker().id() {
-        let results = apply(call.handler, call.context, session, &request.acknowledgements)?;
-        let late = Failure::new(ErrorCode::OutcomeUnknown, "the change was not durable before the deadline");
-        return tokio::time::timeout(call.time_left(), results).await.or(Err(late));
-    }
-    let response: v1::AcknowledgeResponse =
-        call.forward(leader, "Acknowledge", request, call.time_left()).await?;
-    match response.error() {
-        ErrorCode::None => Ok(response.results),
-        code => Err(Failure::new(code, response.message)),
-    }
+) -> Result<v1::AcknowledgeResponse, Failure> {
+    let broker = handler.broker();
+    let call = broker.leaders().start_call(context)?;
+    let session = broker.queues().queue_session(context, &request.group, Locks::Detached)?;
+    check_count(&request.acknowledgements)?;
+    let apply_here = |part: &[v1::Acknowledgement]| apply(handler, context, &session, part);
+    let results = call.acknowledge(request, &apply_here, |failure| result(Err(failure.into()))).await?;
+    Ok(v1::AcknowledgeResponse { results, ..Default::default() })
 }

@@ -184,7 +184,7 @@ async fn requested_offsets(
     broker.admission().admit(context, Access::group(Operation::Read, &request.group))?;
     broker.admission().check_item_count(request.offsets.len())?;
     for entry in &request.offsets {
-        let topic = super::take::topic(handler, context, &entry.topic).await?;
+        let topic = broker.leaders().topic(context, Operation::Read, &entry.topic).await?;
         if entry.partition >= saturating_u32(topic.partitions.len()) {
             let message = format!("{} has no partition {}", topic.name, entry.partition);
             return Err(Failure::new(ErrorCode::UnknownTopicOrPartition, message));

@@ -3,15 +3,13 @@
 //! Invariant: each acquired offset is either sent to the client or acknowledged here, so no lock is left without a holder.
 
 use super::{Handler, RECORDS_MAX};
-use crate::listener::records::{
-    decode::{self, Bounds},
-    leader::Position,
-};
+use crate::listener::records::decode::{self, Bounds};
 use cairn_access::QuotaKey;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_proto::v1;
 use cairn_service::{
     Context,
+    leaders::Position,
     queues::{Ack, AckKind, AcquiredRange, Delivered, FetchLimits, QueueSession},
 };
 use prost::Message as _;

@@ -189,7 +189,7 @@ impl Stream<'_> {
         if !request.acknowledgements.is_empty() {
             let results =
                 acknowledge::apply(self.handler, self.context, &self.session, &request.acknowledgements);
-            self.pending.push_back(results.map_err(|failure| Status::unavailable(failure.message))?);
+            self.pending.push_back(results.map_err(|error| Status::unavailable(error.to_string()))?);
             self.pending_count += request.acknowledgements.len();
         }
         self.respond(response).await;

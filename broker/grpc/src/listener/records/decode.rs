@@ -3,12 +3,13 @@
 //! Invariant: the page holds every record between the requested position and the page's next position. A page ends
 //! before an unreadable record, so the next read reports it.
 
-use super::{HEADERS_MAX, leader::Position};
+use super::HEADERS_MAX;
 use bytes::Bytes;
 use cairn_proto::{
     record::{Batch, BatchError, DecompressLimit, Header, Record},
     v1,
 };
+use cairn_service::leaders::Position;
 use prost::Message as _;
 use std::collections::BTreeSet;
 

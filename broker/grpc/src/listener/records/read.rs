@@ -3,16 +3,21 @@
 use super::{
     Call, Failure, RECORDS_MAX,
     decode::{self, Bounds},
-    leader::{Lookup, Position},
     partition_count, unknown_partition,
 };
 use crate::listener::{connection::no_memory_for, convert};
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
-use cairn_service::{Access, AdmissionError, response_memory::ResponsePermit};
+use cairn_replication::Isolation;
+use cairn_service::{
+    Access, AdmissionError,
+    leaders::{Lookup, Position},
+    response_memory::ResponsePermit,
+};
 use std::time::Duration;
 
+const ISOLATION: Isolation = Isolation::ReadCommitted;
 /// A read that waits for memory keeps batches from another broker up to this size. It fetches larger ones again.
 const KEPT_BYTES_MAX: usize = 16 << 10;
 
@@ -21,28 +26,24 @@ impl Call<'_> {
         &self,
         request: &v1::ReadRecordsRequest,
     ) -> Result<v1::ReadRecordsResponse, Failure> {
-        // Leave time to return an empty response before the deadline.
-        let time_left = self.time_left();
-        let wait = Duration::from_millis(request.wait_ms.into()).min(time_left - time_left / 10);
-        let wait = self.broker().security().wait_within_session(&self.context, wait);
-        let wait_left = || self.time_left().saturating_sub(time_left - wait);
-
+        let wait_left = self.leaders.start_wait(Duration::from_millis(request.wait_ms.into()));
         let mut permissions = self.broker().security().permissions(&self.context.principal);
         let topic = self.topic(Operation::Read, &request.topic).await?;
-        self.await_quota(QuotaKey::ConsumerByteRate).await?;
+        self.leaders.await_quota(QuotaKey::ConsumerByteRate).await?;
         if request.partition >= partition_count(&topic) {
             return Err(unknown_partition(request.partition, partition_count(&topic)));
         }
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(request.partition) };
         let position = self.start_position(partition, request).await?;
         let bounds = self.bounds(request);
-        let fetched = self.fetch(partition, position, bounds.bytes_max, &wait_left).await?;
+        let fetched =
+            self.leaders.fetch(ISOLATION, partition, position, bounds.bytes_max, &wait_left).await?;
         let (fetched, _memory) = self.reserve_response(fetched, partition, position, bounds).await?;
         if permissions.refresh() {
             permissions.check(Access::topic(Operation::Read, &topic.name)).map_err(AdmissionError::Denied)?;
         }
         self.broker().security().charge_bytes(
-            &self.context,
+            self.context,
             QuotaKey::ConsumerByteRate,
             fetched.batches.len(),
         );
@@ -95,16 +96,21 @@ impl Call<'_> {
             return Ok((fetched, Some(permit)));
         }
         // Local batches are in the page cache, or count against the remote cache.
-        let kept = (fetched.batches.len() <= KEPT_BYTES_MAX || self.is_leader(partition)).then_some(fetched);
+        let kept =
+            (fetched.batches.len() <= KEPT_BYTES_MAX || self.leaders.is_leader(partition)).then_some(fetched);
         let reserve = admission.draining().run_until_cancelled(memory.reserve(bytes));
-        let permit = tokio::time::timeout(self.time_left(), reserve).await.map_err(|_elapsed| {
+        let permit = tokio::time::timeout(self.leaders.time_left(), reserve).await.map_err(|_elapsed| {
             let message = format!("{}: retry later", no_memory_for("response"));
             Failure::new(ErrorCode::Throttled, message)
         })?;
         let permit = permit.ok_or(AdmissionError::ShuttingDown)?;
         let fetched = match kept {
             Some(fetched) => fetched,
-            None => self.fetch(partition, position, bounds.bytes_max, &|| Duration::ZERO).await?,
+            None => {
+                self.leaders
+                    .fetch(ISOLATION, partition, position, bounds.bytes_max, &|| Duration::ZERO)
+                    .await?
+            }
         };
         Ok((fetched, Some(permit)))
     }
@@ -120,12 +126,12 @@ impl Call<'_> {
                 let offset = convert::offset("offset", offset)?.get();
                 return Ok(Position { offset, last_epoch: last_epoch.map(|epoch| epoch.get()) });
             }
-            None | Some(Start::Earliest(true)) => self.look_up(partition, Lookup::Earliest).await?,
-            Some(Start::Latest(true)) => self.look_up(partition, Lookup::Latest).await?,
+            None | Some(Start::Earliest(true)) => self.leaders.look_up(partition, Lookup::Earliest).await?,
+            Some(Start::Latest(true)) => self.leaders.look_up(partition, Lookup::Latest).await?,
             Some(Start::TimestampMs(timestamp_ms @ 0..)) => {
                 // Look up the end first. The other order would skip a record that arrives between the two lookups.
-                let end = self.look_up(partition, Lookup::Latest).await?;
-                self.look_up(partition, Lookup::Timestamp(timestamp_ms)).await?.or(end)
+                let end = self.leaders.look_up(partition, Lookup::Latest).await?;
+                self.leaders.look_up(partition, Lookup::Timestamp(timestamp_ms)).await?.or(end)
             }
             Some(Start::TimestampMs(negative)) => {
                 return Err(convert::invalid("timestamp_ms", negative, "0 or greater").into());
@@ -147,7 +153,7 @@ impl Call<'_> {
             records_max: requested(request.max_records).unwrap_or(RECORDS_MAX).min(RECORDS_MAX),
             bytes_max: bytes_max
                 .min(limits.fetch_response_bytes_max)
-                .min(self.broker().security().fetch_bytes_max(&self.context)),
+                .min(self.broker().security().fetch_bytes_max(self.context)),
         }
     }
 }

@@ -3,13 +3,13 @@
 use super::{
     Call, Failure,
     batches::{self, Defaults, PartitionBatch},
-    leader::Appended,
     partition_count,
 };
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_metadata::Topic;
 use cairn_proto::v1::{self, ErrorCode};
+use cairn_service::leaders::Appended;
 use futures_util::{StreamExt as _, stream};
 use std::sync::atomic::Ordering;
 
@@ -30,7 +30,7 @@ impl Call<'_> {
             ));
         }
         let topic = self.topic(Operation::Write, &topic).await?;
-        self.await_quota(QuotaKey::ProducerByteRate).await?;
+        self.leaders.await_quota(QuotaKey::ProducerByteRate).await?;
         let defaults = Defaults {
             partitions: partition_count(&topic),
             keyless_partition: keyless_partition(&topic, self.handler.sends.fetch_add(1, Ordering::Relaxed)),
@@ -39,11 +39,13 @@ impl Call<'_> {
         let mut results = vec![v1::SendResult::default(); records.len()];
         let batches = self.convert(move || batches::encode(&records, defaults)).await?;
         let bytes = batches.iter().map(|entry| entry.batch.len()).sum();
-        self.broker().security().charge_bytes(&self.context, QuotaKey::ProducerByteRate, bytes);
+        self.broker().security().charge_bytes(self.context, QuotaKey::ProducerByteRate, bytes);
         let topic = topic.id;
         let append = |PartitionBatch { partition, batch, records }| async move {
-            let outcome =
-                self.append(TopicPartition { topic, partition: PartitionIndex(partition) }, batch).await;
+            let outcome = self
+                .leaders
+                .append(TopicPartition { topic, partition: PartitionIndex(partition) }, batch)
+                .await;
             (partition, records, outcome)
         };
         let mut outcomes = stream::iter(batches).map(append).buffer_unordered(PARTITIONS_IN_FLIGHT_MAX);
