@@ -59,10 +59,7 @@ def check(run: Run, framework: type[Framework], tools: Path) -> None:
     workload.stop()
     run.wait_for("the rest of the output", lambda: len(committed.values) >= len(workload.expected))
     killer.stop()
-    run.wait_for(
-        "the last stable offsets to reach the high watermarks",
-        lambda: cluster.end_offsets("output", "read_committed") == cluster.end_offsets("output", "read_uncommitted"),
-    )
+    run.wait_for("the last stable offsets to reach the high watermarks", lambda: cluster.is_stable("output"))
     check_output(run.read_committed("output"), workload.expected, complete=True)
     check_output(committed.values, workload.expected, complete=True)
     cluster.check_running()

@@ -153,6 +153,15 @@ class Cluster:
         with closing(self.consumer(isolation)) as consumer:
             return [consumer.get_watermark_offsets(TopicPartition(topic, n), TIMEOUT_SECONDS)[1] for n in range(PARTITIONS)]
 
+    def is_stable(self, topic: str) -> bool:
+        """Whether the last stable offsets have reached the high watermarks. False while a leadership moves."""
+        try:
+            return self.end_offsets(topic, "read_committed") == self.end_offsets(topic, "read_uncommitted")
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+                raise
+            return False
+
     def close(self) -> None:
         for broker in self.brokers.values():
             broker.kill()
