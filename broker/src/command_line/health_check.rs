@@ -3,21 +3,19 @@
 
 use crate::{config::Config, service::ListenerKind};
 use cairn_security::rustls::{
-    self, ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme, StreamOwned,
+    self, ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{
-    io::{self, Read, Write},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
+use tokio::{runtime, time::timeout};
 
-/// Timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(4);
-const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// The probe to request: `/readyz` or `/livez`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -38,69 +36,38 @@ pub(super) fn run(config: &Config, probe: Probe) -> Result<String, String> {
         Probe::Live => "/livez",
     };
     let address = &policy.address;
-    let response = request(address, policy.tls, path).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-            format!("no response from {address} within {TIMEOUT:?}")
+    let target = reachable(address);
+    let tls = policy.tls.then(tls_config).transpose().map_err(|error| error.to_string())?;
+    let runtime =
+        runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    match runtime.block_on(async { timeout(TIMEOUT, cairn_https::probe(&target, path, tls)).await }) {
+        Ok(Ok((status, body))) if status == 200 => Ok(body),
+        Ok(Ok((status, body))) => {
+            Err(format!("{path} at {address} returned {}: {}", status.as_u16(), body.trim_end()))
         }
-        _ => format!(
-            "no response from {address}: {error}; if the broker is running, give --health-check the broker's configuration"
-        ),
-    })?;
-    let parts = response.split_once("\r\n\r\n").filter(|(head, _)| head.starts_with("HTTP/1."));
-    match parts.map(|(head, body)| (head.split(' ').nth(1).unwrap_or_default(), body)) {
-        Some(("200", body)) => Ok(body.to_owned()),
-        Some((status, body)) => Err(format!("{path} at {address} returned {status}: {}", body.trim_end())),
-        None => Err(format!(
-            "no HTTP response from {address}: give --health-check the broker's configuration, including its TLS settings"
+        Ok(Err(error)) => Err(format!(
+            "no response from {address}: {error}; if the broker is running, give --health-check the broker's configuration, including its TLS settings"
         )),
+        Err(_) => Err(format!("no response from {address} within {TIMEOUT:?}")),
     }
 }
 
-fn request(address: &str, tls: bool, path: &str) -> io::Result<String> {
-    let stream = connect(address)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    if !tls {
-        return exchange(stream, path);
-    }
-    let connection = tls_connection(stream.peer_addr()?.ip()).map_err(io::Error::other)?;
-    exchange(StreamOwned::new(connection, stream), path)
-}
-
-/// Connects to the first address of a listener that accepts. A wildcard address is reached through IPv4 loopback, because
-/// the machine may lack IPv6.
-fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
-    for address in address.to_socket_addrs()? {
-        let ip = if address.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { address.ip() };
-        result =
-            result.or_else(|_| TcpStream::connect_timeout(&SocketAddr::new(ip, address.port()), TIMEOUT));
-    }
-    result
-}
-
-fn exchange(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
-    let agent = cairn_telemetry::https::USER_AGENT;
-    let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nUser-Agent: {agent}\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    stream.flush()?;
-    let mut response = Vec::new();
-    match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response) {
-        // The server may close a TLS connection without an alert.
-        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-        _ => Ok(String::from_utf8_lossy(&response).into_owned()),
+/// A wildcard address is reached through IPv4 loopback, because the machine may lack IPv6.
+fn reachable(listener: &str) -> String {
+    match listener.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_unspecified() => format!("{}:{}", Ipv4Addr::LOCALHOST, address.port()),
+        _ => listener.to_owned(),
     }
 }
 
-fn tls_connection(server: IpAddr) -> Result<ClientConnection, rustls::Error> {
+fn tls_config() -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = AnyCertificate(provider.signature_verification_algorithms.supported_schemes());
-    let config = ClientConfig::builder_with_provider(provider)
+    Ok(ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
-    ClientConnection::new(Arc::new(config), ServerName::from(server))
+        .with_no_client_auth())
 }
 
 /// Accepts every server. The probe stays on this host and sends no credentials, and the broker's configuration does not

@@ -29,11 +29,7 @@ use process::{Process, RESTART_DELAY};
 use secure::Secured;
 use serde_json::json;
 use std::{fmt::Write as _, path::PathBuf, time::Duration};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
-    net::TcpStream,
-    signal::unix::{Signal, SignalKind, signal},
-};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -277,27 +273,14 @@ pub(crate) async fn wait_until_ready(
 
 async fn all_pass_readyz(brokers: &[Broker], ports: &Ports, secured: Option<&Secured>) -> bool {
     for broker in brokers {
-        let probe = async {
-            let connection = TcpStream::connect(ports.http(broker.number)).await?;
-            match secured {
-                Some(secured) => is_ready(secured.handshake(connection).await?).await,
-                None => is_ready(connection).await,
-            }
-        };
-        if !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true))) {
+        let address = ports.http(broker.number);
+        let probe =
+            Box::pin(cairn_https::probe(&address, "/readyz", secured.map(|secured| secured.tls.clone())));
+        if !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok((status, _))) if status == 200) {
             return false;
         }
     }
     true
-}
-
-async fn is_ready(mut connection: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<bool> {
-    let request =
-        concat!("GET /readyz HTTP/1.0\r\nUser-Agent: cairn/", env!("CARGO_PKG_VERSION"), "\r\n\r\n");
-    connection.write_all(request.as_bytes()).await?;
-    let mut status = [0; 12];
-    connection.read_exact(&mut status).await?;
-    Ok(status.ends_with(b" 200"))
 }
 
 fn console_url(ports: &Ports, secured: Option<&Secured>) -> String {

@@ -9,15 +9,11 @@ use crate::{
     },
 };
 use cairn_client::{AclMode, Security};
-use cairn_security::{rustls::pki_types::ServerName, tls};
+use cairn_security::{rustls::ClientConfig, tls};
 use std::{
     ffi::OsString,
-    io,
     path::{Path, PathBuf},
-    sync::Arc,
 };
-use tokio::net::TcpStream;
-use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// The most brokers that `cluster up` starts. Each gets a folder, so that a later run may start more of them.
 const BROKERS_MAX: usize = 9;
@@ -28,7 +24,7 @@ const PASSWORD_FILE: &str = "clients/admin.password";
 pub(crate) struct Secured {
     pub(super) directory: PathBuf,
     pub(super) admin: Security,
-    connector: TlsConnector,
+    pub(super) tls: ClientConfig,
 }
 
 impl Secured {
@@ -53,7 +49,7 @@ impl Secured {
             password_file: Some(password),
             ..CredentialArgs::default()
         };
-        Ok(Self { directory, admin: login.load()?, connector: Arc::new(config).into() })
+        Ok(Self { directory, admin: login.load()?, tls: config })
     }
 
     pub(super) fn path(data: &Path) -> PathBuf {
@@ -71,9 +67,5 @@ impl Secured {
 
     pub(super) fn flag(&self, broker: u16) -> String {
         format!("--security-dir={}/broker-{broker}", self.directory.display())
-    }
-
-    pub(super) async fn handshake(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        self.connector.connect(ServerName::from(stream.peer_addr()?.ip()), stream).await
     }
 }
