@@ -153,6 +153,9 @@ pub struct StoreOptions {
     pub reserve_for_appends: bool,
     /// The state of an idempotent producer expires after it has written nothing for this long.
     pub producer_expiry_ms: i64,
+    /// How long the log start may lie inside a segment before that segment is rewritten without its deleted records. A log
+    /// therefore copies at most one segment in this time, and none if it deletes them faster. `None` rewrites nothing.
+    pub erase_segment_after: Option<Duration>,
     /// Compaction options.
     pub compaction: CompactorOptions,
     /// Scrubber options.
@@ -180,6 +183,7 @@ impl Default for StoreOptions {
             reserve_for_appends: false,
             feature_level: FeatureLevel::FIRST,
             producer_expiry_ms: 24 * 60 * 60 * 1000,
+            erase_segment_after: Some(Duration::from_hours(1)),
             compaction: CompactorOptions::default(),
             scrub: ScrubOptions::default(),
             #[cfg(feature = "planted-bugs")]

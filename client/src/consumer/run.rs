@@ -67,9 +67,9 @@ impl RecordRun {
         let mut leader_epochs = Vec::new();
         let mut compacted_from = None;
         let mut expected = position;
-        for header in batches.iter().map(Batch::header) {
-            let offsets = header.next_offset().saturating_sub(header.base_offset);
-            if header.base_offset > expected || i64::from(header.record_count) < offsets {
+        for batch in &batches {
+            let header = batch.header();
+            if lacks_records_from(batch, expected) {
                 compacted_from.get_or_insert(expected);
             }
             expected = header.next_offset();
@@ -175,6 +175,22 @@ impl RecordRun {
     }
 }
 
+/// Returns whether an offset from `from` to the end of the batch has no record. Earlier records may have been deleted and erased.
+fn lacks_records_from(batch: &Batch, from: i64) -> bool {
+    let header = batch.header();
+    let wanted = header.next_offset().saturating_sub(from);
+    if i64::from(header.record_count) < wanted {
+        return true;
+    }
+    if header.record_count > header.last_offset_delta {
+        return false;
+    }
+    let limit = DecompressLimit { bytes_max: DECOMPRESSED_BATCH_BYTES_MAX };
+    let mut found = 0;
+    let visited = batch.visit_records(limit, |record| found += i64::from(record.offset >= from));
+    visited.is_err() || found < wanted
+}
+
 impl Iterator for RecordRun {
     type Item = Result<ConsumedRecord, ConsumeError>;
 
@@ -190,6 +206,28 @@ impl Iterator for RecordRun {
                     None => return None,
                 },
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_proto::record::{BatchBuilder, BatchOptions, Retained};
+
+    #[test]
+    fn records_missing_before_the_position_are_no_sign_of_compaction() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for _ in 0..4 {
+            builder.append(1_000, None, None, &[]).expect("it fits");
+        }
+        let batch = Batch::parse(builder.finish().expect("a batch")).expect("it parses");
+        for (removed, position, expected) in [(0, 0, Some(0)), (0, 1, None), (0, 2, None), (2, 1, Some(1))] {
+            let limit = DecompressLimit { bytes_max: 1 << 20 };
+            let retained = batch.retain(limit, None, |record| record.offset != removed);
+            let Ok(Retained::Rewritten(batch)) = retained else { panic!("{retained:?}") };
+            let run = RecordRun::new("t".into(), 0, 0, 0, vec![batch], Vec::new(), (position, 4));
+            assert_eq!(run.compacted_from(), expected, "without {removed}, from {position}");
         }
     }
 }

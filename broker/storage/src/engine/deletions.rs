@@ -5,6 +5,7 @@ use super::Engine;
 use crate::{
     DeletionCause,
     segment::{Segment, layout::LogFile},
+    state::LogState,
 };
 use cairn_base::ids::LogId;
 
@@ -23,6 +24,14 @@ impl Engine {
         let below = segments.iter().map(|segment| segment.journaled_below).max();
         if self.journal.request_erasure(below.unwrap_or(0)) {
             self.work.wake();
+        }
+    }
+
+    /// Hands a log to the compactor if its start lies inside its first segment.
+    pub(crate) fn schedule_segment_erasure(&self, log: LogId, state: &LogState) {
+        let is_partly_deleted = state.segments.first().is_some_and(|first| first.base < state.start);
+        if is_partly_deleted && self.options.erase_segment_after.is_some() {
+            self.work.schedule_compaction(log);
         }
     }
 

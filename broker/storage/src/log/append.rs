@@ -304,6 +304,8 @@ impl Log {
         state.segments.push(segment);
         state.roll_due = false;
         engine.work.record_data_to_scrub(false);
+        // A follower's first batch may begin below the log start.
+        engine.schedule_segment_erasure(log, state);
         if state.options.compaction.is_some() {
             engine.work.schedule_compaction(log);
         }

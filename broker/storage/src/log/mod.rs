@@ -120,6 +120,7 @@ impl Log {
         let is_compacted = options.compaction.is_some();
         self.core.journaled.set_sync_immediately(options.syncs_immediately);
         state.options = options;
+        self.engine.schedule_segment_erasure(self.core.id, &state);
         if is_compacted {
             self.engine.work.schedule_compaction(self.core.id);
         }

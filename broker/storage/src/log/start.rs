@@ -145,12 +145,13 @@ impl Log {
         let log = self.core.id;
         let sequence = self.engine.enqueue(log, state, FrameBody::LogStart { start, cause })?;
         let removed = state.raise_start(start);
-        // Deleted records stay in their file until all of its records are deleted, so later appends must not prolong that.
+        // A closed segment does not grow, and the next deletion may remove it before it needs a rewrite.
         if cause == DeletionCause::DeleteRecords
             && state.segments.last().is_some_and(|active| active.base < start)
         {
             state.roll_due = true;
         }
+        self.engine.schedule_segment_erasure(log, state);
         self.engine.publish(&self.core, state);
         tracing::debug!(%log, %start, ?cause, segments = removed.len(), "log start moved");
         self.engine.schedule_deletion(log, &removed, sequence);

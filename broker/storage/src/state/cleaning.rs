@@ -7,7 +7,8 @@
 //! * Compaction drops a tombstone only below both the floor and `compacted_to`. The floor is 0 until the caller sets it.
 
 use super::{LogState, load, tombstones::Tombstones};
-use cairn_base::ids::Offset;
+use crate::segment::Segment;
+use cairn_base::{clock::Monotonic, ids::Offset};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The offsets that a partition's leader sets for the compaction of every replica. All are exclusive; 0 means none.
@@ -35,6 +36,10 @@ pub(crate) struct CleaningState {
     pub(crate) rewinds: u32,
     /// The tombstones in the compacted part. `None` until a round or a survey has read it.
     pub(crate) tombstones: Option<Tombstones>,
+    /// The log start at the last erasure of the first segment.
+    pub(crate) erased_below: Offset,
+    /// The base offset of the partly deleted segment, and since when it has waited for its erasure.
+    pub(crate) unerased_since: Option<(Offset, Monotonic)>,
 }
 
 impl LogState {
@@ -46,6 +51,12 @@ impl LogState {
     /// Returns whether the log has records that no compaction round has reached.
     pub(crate) fn has_uncompacted(&self) -> bool {
         self.end > self.compacted_to.max(self.round_to).max(self.start)
+    }
+
+    /// Returns the first segment if its file may hold deleted records.
+    pub(crate) fn partly_deleted(&self) -> Option<&Segment> {
+        let has_start = |first: &&Segment| first.base < self.start && self.start < first.end;
+        self.segments.first().filter(has_start).filter(|_| self.cleaning.erased_below < self.start)
     }
 
     /// Records that a checkpoint with the present `compacted_to` is being written.
@@ -66,6 +77,8 @@ impl LogState {
             cleaning.tombstones = None;
         }
         cleaning.rewinds = cleaning.rewinds.wrapping_add(1);
+        // Another replica's batch may bring deleted records back.
+        cleaning.erased_below = Offset::ZERO;
         let CleaningState { planned, checkpointed, resume_at, .. } = cleaning;
         for offset in [&mut self.compacted_to, &mut self.round_to, planned, checkpointed, resume_at] {
             *offset = to.min(*offset);

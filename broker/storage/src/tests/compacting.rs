@@ -26,7 +26,8 @@ fn compacted() -> LogOptions {
 
 fn options() -> StoreOptions {
     let compaction = CompactorOptions { interval: Duration::ZERO, ..CompactorOptions::default() };
-    StoreOptions { compaction, ..small_options() }
+    // A partly deleted segment would keep its log among the waiting ones.
+    StoreOptions { compaction, erase_segment_after: None, ..small_options() }
 }
 
 fn start(path: &Path) -> (Store, Log) {

@@ -1,4 +1,4 @@
-//! Deleted records leave the journal's files too, and an idle store then writes nothing.
+//! Deleted records leave the journal's files and partly deleted segments too, and an idle store then writes nothing.
 
 use super::*;
 use crate::{engine::checkpointer::APPEND_AGE_MAX, journal::erase::DELAY};
@@ -15,6 +15,7 @@ use std::{
 const SECRET: &[u8] = b"ada.lovelace@example.com";
 const OTHER: LogId = LogId(8);
 const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Counts the bytes written to any file, and the zeros written over journal files.
 #[derive(Clone, Default)]
@@ -179,6 +180,121 @@ fn later_appends_do_not_keep_a_partly_deleted_segment() {
     fill(&log, 1);
     log.advance_start(Offset(2), DeletionCause::Retention).expect("advanced");
     fixture.assert_erased(store);
+}
+
+/// Returns a batch at `base` whose first record is the secret. The second is one that [`check_all`] accepts.
+fn secret_and_number(base: i64) -> Batch {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for value in [SECRET, (base + 1).to_string().as_bytes()] {
+        builder.append(1_000, Some(b"key"), Some(value), &[]).expect("fits");
+    }
+    let stamped =
+        Batch::parse(builder.finish().expect("a batch")).expect("parses").stamp(base, EPOCH.get(), None);
+    Batch::parse([stamped.header_bytes().as_slice(), stamped.body()].concat().into()).expect("parses")
+}
+
+impl Fixture {
+    /// Opens a store whose log has the secret at offsets 0 and 2, a producer's batch between them, and live records from 3 to 9.
+    fn open_partly_deleted(&self) -> (Store, Log) {
+        let (store, log) = self.open_with_secret(small_log());
+        log.append(&idempotent(1, 100, Some((5, 0, 0))), EPOCH).expect("appended");
+        log.append_as_follower(&secret_and_number(2)).expect("appended");
+        fill(&log, 6);
+        commit(&store, &log);
+        log.advance_start(Offset(3), DeletionCause::Retention).expect("advanced");
+        (store, log)
+    }
+
+    /// Opens the store again, as a broker does.
+    fn reopen(&self) -> (Store, Log) {
+        let store = self.open();
+        let log = store.log(LOG).expect("there");
+        log.set_options(small_log());
+        commit(&store, &log);
+        (store, log)
+    }
+
+    /// Lets the compactor find the partly deleted segment, and then waits for its erasure.
+    fn wait_an_hour(&self, store: &Store) {
+        for _ in 0..2 {
+            self.run(store, Duration::from_secs(1));
+        }
+        self.clock.advance(HOUR);
+        for _ in 0..2 {
+            self.run(store, MINUTE);
+        }
+    }
+}
+
+fn commit(store: &Store, log: &Log) {
+    store.sync().expect("synced");
+    log.record_high_watermark(log.durable());
+}
+
+#[test]
+fn partly_deleted_segment_is_erased_once_and_keeps_its_live_records() {
+    let fixture = Fixture::new();
+    let (store, log) = fixture.open_partly_deleted();
+    let pause = log.pause_compaction();
+    fixture.run(&store, Duration::from_secs(1));
+    assert_eq!(store.status().compaction.bytes_read, 0, "the segment may be deleted within the hour");
+    fixture.wait_an_hour(&store);
+    assert!(store.status().compaction.bytes_written > 0, "a pause of compaction does not delay it");
+    drop(pause);
+    assert_eq!(check_all(&log), 10);
+    fill(&log, 1);
+    commit(&store, &log);
+    drop(log);
+    fixture.assert_erased(store);
+
+    let (store, log) = fixture.reopen();
+    fixture.wait_an_hour(&store);
+    let status = store.status().compaction;
+    assert_eq!((status.bytes_written, status.logs_waiting, check_all(&log)), (0, 0, 11));
+    let retry = log.append(&idempotent(1, 100, Some((5, 0, 0))), EPOCH).expect("a duplicate");
+    assert!(retry.duplicate && retry.base_offset == Offset(1));
+}
+
+#[test]
+fn segment_that_an_earlier_process_partly_deleted_is_erased() {
+    let fixture = Fixture::new();
+    fixture.open_partly_deleted().0.close().expect("closed");
+    let (store, log) = fixture.reopen();
+    fixture.wait_an_hour(&store);
+    assert_eq!((fixture.holders(), check_all(&log)), (Vec::new(), 10));
+}
+
+#[test]
+fn follower_erases_the_deleted_records_of_its_first_batch() {
+    let fixture = Fixture::new();
+    let store = fixture.open();
+    let log = store.create_log(LOG, Offset(3), small_log()).expect("created");
+    log.append_as_follower(&secret_and_number(2)).expect("appended");
+    commit(&store, &log);
+    fixture.wait_an_hour(&store);
+    assert_eq!((fixture.holders(), check_all(&log)), (Vec::new(), 4));
+}
+
+#[test]
+fn corrupt_segment_is_erased_after_its_repair() {
+    let source = Fixture::new();
+    let (_source_store, replica) = source.open_partly_deleted();
+    let fixture = Fixture::new();
+    fixture.open_partly_deleted().0.close().expect("closed");
+    let file = &damage::segments(fixture.directory.path())[0];
+    let bytes = std::fs::read(file).expect("read");
+    // The batch that contains the log start.
+    let position = bytes.windows(SECRET.len()).rposition(|window| window == SECRET).expect("there");
+    damage::flip(file, position);
+    let (store, log) = fixture.reopen();
+    fixture.wait_an_hour(&store);
+    let status = store.status().compaction;
+    assert_eq!((status.bytes_written, status.segments_left_alone), (0, 1));
+
+    log.read(log.start(), log.end(), 1 << 20, Residency::MayBlock).expect_err("corrupt");
+    repair::repair_from(&log, &replica);
+    fixture.wait_an_hour(&store);
+    assert_eq!((fixture.holders(), check_all(&log)), (Vec::new(), 10));
 }
 
 #[test]

@@ -28,7 +28,13 @@ impl LogModel {
             Coverage::From(offset) => offset,
         };
         let expected = self.batches.iter().filter(|batch| batch.end > from);
-        let uncompacted: Vec<u8> = expected.clone().flat_map(|batch| batch.bytes.iter().copied()).collect();
+        let mut uncompacted: Vec<u8> =
+            expected.clone().flat_map(|batch| batch.bytes.iter().copied()).collect();
+        if let Some(first) = expected.clone().next().filter(|first| first.base < self.start)
+            && let Some(erased) = erased_form(first, observed, self.start)
+        {
+            uncompacted.splice(..first.bytes.len(), erased.bytes().iter().copied());
+        }
         let same = match part {
             Coverage::Everything => uncompacted == observed,
             Coverage::From(_) => uncompacted.starts_with(observed),
@@ -107,6 +113,14 @@ impl LogModel {
         }
         Ok(())
     }
+}
+
+/// Returns the first batch of `observed` if it is `original` with all of its records from `start` on.
+fn erased_form(original: &ModelBatch, observed: &[u8], start: i64) -> Option<Batch> {
+    let first = Batch::split_first(&mut bytes::Bytes::copy_from_slice(observed)).ok()??;
+    let offsets = surviving_offsets(original, &first).ok()?;
+    let mut live = original_records(original).ok()?.iter().filter(|record| record.offset >= start);
+    live.all(|record| offsets.contains(&record.offset)).then_some(first)
 }
 
 /// Returns the offsets of a batch's remaining records, and checks that each is unchanged.

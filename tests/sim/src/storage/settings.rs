@@ -23,7 +23,9 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { actions: 120, logs: 3, async_share: 0.4, store: small_store_options() }
+        let erase_segment_after = Some(Duration::from_millis(200));
+        let store = StoreOptions { erase_segment_after, ..small_store_options() };
+        Self { actions: 120, logs: 3, async_share: 0.4, store }
     }
 }
 

@@ -24,6 +24,7 @@ fn store_options(scrub: ScrubOptions) -> StoreOptions {
         open_segments_max: 16,
         reserve_bytes: 1 << 20,
         reserve_for_appends: true,
+        erase_segment_after: None,
         scrub,
         ..StoreOptions::default()
     }

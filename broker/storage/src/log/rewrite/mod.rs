@@ -1,4 +1,4 @@
-//! Rewrites segments for compaction and repair. A file is never modified: the new file has its own name and replaces
+//! Rewrites segments for compaction, erasure and repair. A file is never modified: the new file has its own name and replaces
 //! the old ones in the log atomically, and the old files stay until a checkpoint lists the new one.
 //!
 //! A rewrite changes nothing that journal replay needs, so it has no frame. A crash before the checkpoint discards it. A

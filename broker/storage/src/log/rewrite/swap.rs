@@ -12,11 +12,19 @@ use std::ops::Range;
 
 impl Engine {
     /// Replaces `group` with `segment`. Returns `false`, without modifying the log, if the log has changed
-    /// concurrently.
-    pub(crate) fn install_segment(&self, core: &LogCore, group: &[Source], mut segment: Segment) -> bool {
+    /// concurrently or `is_allowed` rejects its state.
+    pub(crate) fn install_segment(
+        &self,
+        core: &LogCore,
+        group: &[Source],
+        mut segment: Segment,
+        is_allowed: impl Fn(&LogState) -> bool,
+    ) -> bool {
         let _write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
-        let Some(indexes) = replaceable_indexes(self, &state, group).filter(|_| !self.is_closed()) else {
+        let Some(indexes) =
+            replaceable_indexes(self, &state, group).filter(|_| is_allowed(&state) && !self.is_closed())
+        else {
             return false;
         };
         // The new segment covers the same offsets as the group, wherever its last batch ends.
@@ -53,7 +61,7 @@ fn replaceable_indexes(engine: &Engine, state: &LogState, group: &[Source]) -> O
     });
     // A round checks the log's state before every batch, but other threads may change it while a batch is being
     // processed.
-    let may_change = !state.closed && state.truncating.is_none() && state.options.compaction.is_some();
+    let may_change = !state.closed && state.truncating.is_none();
     let is_intact = group.iter().all(|source| state.damage_within(source.id.base..source.end).is_none());
     (same && is_intact && indexes.end <= closed && may_change).then_some(indexes)
 }

@@ -14,14 +14,29 @@ pub(super) struct Candidate {
     dirty_millionths: u32,
     /// Everything below this offset, the end of a segment, may be compacted.
     pub(super) end: Offset,
-    /// The job only reads, to find the tombstones below `end`.
-    pub(super) is_survey: bool,
+    pub(super) task: Task,
+}
+
+/// What a job does with the segments below [`Candidate::end`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Task {
+    /// Compacts them.
+    Round,
+    /// Only reads, to find the tombstones.
+    Survey,
+    /// Removes the records below this log start from the first segment.
+    Erase(Offset),
 }
 
 impl Candidate {
     /// Returns work of the lowest priority.
-    fn lowest_priority(end: Offset, is_survey: bool) -> Self {
-        Self { is_overdue: false, dirty_millionths: 0, end, is_survey }
+    fn lowest_priority(end: Offset, task: Task) -> Self {
+        Self { is_overdue: false, dirty_millionths: 0, end, task }
+    }
+
+    /// Returns work that has reached a time limit.
+    pub(super) fn overdue(end: Offset, task: Task) -> Self {
+        Self { is_overdue: true, ..Self::lowest_priority(end, task) }
     }
 }
 
@@ -77,11 +92,11 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>, 
     let expired = tombstones.and_then(|tombstones| tombstones.first_expired(now_ms));
     let can_drop = expired.is_some_and(|first| first < drop_limit(state, cleaning).min(ready_to));
     if can_drop || compacted_to < cleaning.target.min(ready_to) {
-        return Decision::Due(Candidate::lowest_priority(ready_to, false));
+        return Decision::Due(Candidate::lowest_priority(ready_to, Task::Round));
     }
     match tombstones {
         None if state.compacted_to > state.start => {
-            Decision::Due(Candidate::lowest_priority(state.compacted_to, true))
+            Decision::Due(Candidate::lowest_priority(state.compacted_to, Task::Survey))
         }
         Some(tombstones) if tombstones.has_pending_expiry(now_ms) => Decision::Later,
         _ if lag_max_ms.is_some() => Decision::Later,
@@ -144,7 +159,7 @@ fn decide_by_ratio_and_lag(
         .lag_max_ms
         .is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, Some(wall_ms)));
     if is_overdue || dirty_millionths > options.dirty_ratio_min_millionths {
-        Decision::Due(Candidate { is_overdue, dirty_millionths, end: last.end, is_survey: false })
+        Decision::Due(Candidate { is_overdue, dirty_millionths, end: last.end, task: Task::Round })
     } else if is_blocked || options.lag_max_ms.is_some() {
         Decision::Later
     } else {

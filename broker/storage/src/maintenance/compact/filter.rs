@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A stored batch that decompresses to more than this is corrupt. No broker accepts a larger one from a producer.
 pub(super) const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 /// A rewritten batch may grow up to this size, the largest that a producer may send. Followers cannot receive much more.
-const REWRITTEN_BYTES_MAX: usize = 56 << 20;
+pub(super) const REWRITTEN_BYTES_MAX: usize = 56 << 20;
 
 /// How a round recognizes a superseded record.
 pub(super) enum Superseded {

@@ -4,12 +4,13 @@
 
 mod bounds;
 mod collect;
+mod erase;
 mod reader;
 mod survey;
 
 use super::{
     Counters,
-    choose::can_merge,
+    choose::{Task, can_merge},
     filter::{DECOMPRESS_LIMIT, Round, Superseded},
     recent::RecentBatches,
     spill::Spill,
@@ -19,7 +20,7 @@ use crate::{
     engine::{Engine, LogCore},
     log::rewrite::{Output, Source},
     options::StoreBug,
-    state::{tail_readers::TailPin, tombstones::Tombstones},
+    state::{LogState, tail_readers::TailPin, tombstones::Tombstones},
 };
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskError, DiskErrorKind};
@@ -39,6 +40,8 @@ pub(super) enum Progress {
     Finished,
     /// A survey has found the log's tombstones.
     Surveyed,
+    /// An erasure has ended.
+    Erased,
     /// The round stopped early: the log changed or was deleted, or a read failed.
     Aborted,
     /// The round stopped early for lack of space, and has released the space it used.
@@ -66,7 +69,7 @@ struct RewriteGroup {
     output: Option<Output>,
 }
 
-/// One compaction round or survey.
+/// One compaction round, survey or erasure.
 pub(super) struct Job {
     core: Arc<LogCore>,
     counters: Arc<Counters>,
@@ -80,7 +83,7 @@ pub(super) struct Job {
     spill: Option<Spill>,
     /// It continues a round that skipped a segment and filled its key map, so it does not know all uncompacted keys.
     is_resumed: bool,
-    is_survey: bool,
+    task: Task,
     /// The log's count of truncations and repairs when the job began.
     rewinds: u32,
     /// The tombstones that stay, and that a later round may drop.
@@ -120,18 +123,16 @@ impl Job {
         let mut used_bytes = 0;
         let mut progress = Progress::Working;
         while used_bytes < budget_bytes && progress == Progress::Working {
-            let is_cancelled = {
-                let state = self.core.state.lock();
-                state.closed || state.options.compaction.is_none() || self.core.is_compaction_paused()
-            };
-            let result = if is_cancelled {
-                Err(Interruption::Stale)
-            } else if self.is_survey {
-                self.survey(engine, &mut used_bytes)
-            } else if self.is_collecting {
-                self.collect(engine, &mut used_bytes).map(|()| Progress::Working)
-            } else {
-                self.rewrite(engine, &mut used_bytes)
+            let is_allowed = self.is_allowed(&self.core.state.lock());
+            let result = match self.task {
+                _ if !is_allowed => Err(Interruption::Stale),
+                Task::Erase(start) => self.erase(engine, start, &mut used_bytes),
+                _ if self.core.is_compaction_paused() => Err(Interruption::Stale),
+                Task::Survey => self.survey(engine, &mut used_bytes),
+                Task::Round if self.is_collecting => {
+                    self.collect(engine, &mut used_bytes).map(|()| Progress::Working)
+                }
+                Task::Round => self.rewrite(engine, &mut used_bytes),
             };
             used_bytes += self.spill.as_mut().map_or(0, Spill::take_used_bytes);
             progress = match result {
@@ -140,6 +141,15 @@ impl Job {
             };
         }
         Ok((used_bytes, progress))
+    }
+
+    /// Returns whether the log still lets this job remove records.
+    fn is_allowed(&self, state: &LogState) -> bool {
+        !state.closed
+            && match self.task {
+                Task::Round | Task::Survey => state.options.compaction.is_some(),
+                Task::Erase(start) => start <= state.start,
+            }
     }
 
     /// Handles an interruption. Corruption skips one segment and discards the current group's output. Anything else
@@ -153,6 +163,11 @@ impl Job {
         self.discard_output(engine)?;
         let log = self.core.id;
         match interruption {
+            Interruption::Damaged(detail) if let Task::Erase(start) = self.task => {
+                tracing::error!(%log, detail, "cannot erase the deleted records of a corrupt segment");
+                self.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
+                Ok(self.end_erasure(start))
+            }
             Interruption::Damaged(detail) => {
                 let at = if self.is_collecting { self.collection.at } else { self.rewriting.at };
                 if self.skipped_sources.insert(at) {
@@ -351,7 +366,9 @@ impl Job {
         let finished = output.finish(engine, first_append_ms, append_ms);
         let installed = finished.map(|segment| {
             let after = segment.bytes;
-            engine.install_segment(&self.core, members, segment).then_some(after)
+            engine
+                .install_segment(&self.core, members, segment, |state| self.is_allowed(state))
+                .then_some(after)
         });
         if !matches!(installed, Ok(Some(_))) {
             let name = crate::segment::layout::LogFile::Segment(id);

@@ -6,6 +6,8 @@
 //! 2. Rewrite each group of segments that changes into a new file without the superseded records, and sync it.
 //! 3. Swap the new file into the log. The next checkpoint records it, and then the old files are removed.
 //!
+//! The same jobs [erase] the deleted records of any log's first segment.
+//!
 //! Invariants:
 //! * The checkpoint is the commit point. Until a checkpoint lists a new file, recovery uses the old files, which still
 //!   exist; afterwards nothing refers to them. Both give the same value for every key, and the journal records neither.
@@ -28,6 +30,7 @@
 mod backoff;
 mod choose;
 mod classes;
+mod erase;
 mod filter;
 mod job;
 mod offset_map;
@@ -44,6 +47,7 @@ use backoff::Backoff;
 use cairn_base::{clock::Monotonic, ids::LogId};
 use choose::{Candidate, Decision, decide, floor_wanted};
 use classes::{CLASSES, SizeClass, available_memory, class_of};
+use erase::decide_erasure;
 use job::{Job, Progress};
 use parking_lot::Mutex;
 use std::{
@@ -191,7 +195,7 @@ impl Compactor {
                 self.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 self.enqueue_if_due(engine, state, job.log());
             }
-            Progress::Surveyed => self.enqueue_if_due(engine, state, job.log()),
+            Progress::Surveyed | Progress::Erased => self.enqueue_if_due(engine, state, job.log()),
             Progress::OutOfSpace => self.start_backoff(engine, job.log()),
             Progress::Aborted => {}
         }
@@ -253,7 +257,7 @@ impl Compactor {
             self.backoffs.lock().remove(&log);
             return None;
         };
-        if core.is_compaction_paused() || self.is_backing_off(engine, log) {
+        if self.is_backing_off(engine, log) {
             return None;
         }
         let Decision::Due(due) = Self::examine(engine, &core, now_ms) else { return None };
@@ -263,11 +267,18 @@ impl Compactor {
     /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.
     fn examine(engine: &Engine, core: &LogCore, now_ms: Option<i64>) -> Decision {
         let wall_ms = engine.clock.wall_ms();
-        let state = core.state.lock();
+        let now = engine.clock.now();
+        let mut state = core.state.lock();
+        let delay = engine.options.erase_segment_after;
+        let erasure = delay.map_or(Decision::Idle, |delay| decide_erasure(&mut state, now, delay));
+        // A pause protects live records, which an erasure keeps.
+        if matches!(erasure, Decision::Due(_)) || core.is_compaction_paused() {
+            return erasure;
+        }
         // The cleaning offsets change without the log's lock. Holding this one, no concurrent `schedule_compaction` is lost.
         let mut waiting = engine.work.compaction_candidates();
         let decision = decide(&state, core.cleaning.get(), now_ms, wall_ms);
-        if decision == Decision::Idle {
+        if decision == Decision::Idle && erasure == Decision::Idle {
             waiting.remove(&core.id);
         }
         let is_changed = core.cleaning.set_wanted(floor_wanted(&state, now_ms));

@@ -1,4 +1,4 @@
-//! A power failure at any call of the journal's erasure loses no record, and the next process completes the erasure.
+//! A power failure at any call of an erasure loses no record, and the next process completes the erasure.
 
 use super::full_ring::{NoopListener, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -39,6 +39,7 @@ fn open(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Result<Store> {
     let mut options = small_store_options();
     // Every batch is copied into the journal.
     options.journal.random_plans = false;
+    options.erase_segment_after = Some(Duration::from_secs(5));
     let (store, report) = Store::open(StoreSetup {
         disk: disk.shared(),
         path: PathBuf::from("/store"),
@@ -107,6 +108,55 @@ fn erasure_survives_a_power_failure_at_any_call() -> Result<()> {
         let read = log.read(Offset::ZERO, log.end(), 1 << 20, Residency::MayBlock)?;
         ensure!(read.next_offset >= durable, "state {number} ends at {}, before {durable}", read.next_offset);
         assert_eq!(holders(&disk, secret)?, Vec::<PathBuf>::new(), "state {number}");
+    }
+    Ok(())
+}
+
+#[test]
+fn erasure_of_a_segment_survives_a_power_failure_at_any_call() -> Result<()> {
+    let secret = [7; 200];
+    let start = Offset(3);
+    let disk = FaultyDisk::new(1);
+    let clock = Arc::<ManualClock>::default();
+    let run = |store: &Store, log: &Log, rounds| {
+        for _ in 0..rounds {
+            log.record_high_watermark(log.durable());
+            clock.advance(Duration::from_secs(3));
+            store.maintain();
+        }
+    };
+    let store = open(&disk, &clock)?;
+    let log = store.create_log(KEPT, Offset::ZERO, LogOptions::default())?;
+    for value_bytes in [200, 200, 200, 100, 100] {
+        log.append(&batch(value_bytes)?, LeaderEpoch(1))?;
+    }
+    log.advance_start(start, DeletionCause::DeleteRecords)?;
+    store.sync()?;
+    let live = log.read(start, Offset(5), 1 << 20, Residency::MayBlock)?.bytes.to_vec();
+
+    let interruptions = Arc::new(Interruptions { log: log.clone(), disks: Mutex::default() });
+    disk.set_observer(Some(Arc::clone(&interruptions) as Arc<dyn Observer>));
+    for _ in 0..4 {
+        run(&store, &log, 8);
+        log.append(&batch(100)?, LeaderEpoch(1))?;
+        store.sync()?;
+    }
+    disk.set_observer(None);
+    // It makes the removal of the old file durable.
+    store.checkpoint()?;
+    assert_eq!(holders(&disk, &secret)?, Vec::<PathBuf>::new());
+
+    for (number, (disk, durable)) in std::mem::take(&mut *interruptions.disks.lock()).into_iter().enumerate()
+    {
+        let store = open(&disk, &clock).with_context(|| format!("state {number}"))?;
+        let log = store.log(KEPT).context("the log is gone")?;
+        log.set_options(LogOptions::default());
+        run(&store, &log, 32);
+        store.checkpoint()?;
+        ensure!(log.start() == start && log.end() >= durable, "state {number} ends at {}", log.end());
+        let read = log.read(start, Offset(5), 1 << 20, Residency::MayBlock)?;
+        ensure!(read.bytes == live, "state {number} has other records");
+        assert_eq!(holders(&disk, &secret)?, Vec::<PathBuf>::new(), "state {number}");
     }
     Ok(())
 }

@@ -90,7 +90,7 @@ fn overdue_log_goes_first_then_highest_dirty_ratio() {
         is_overdue: is_late,
         dirty_millionths,
         end: Offset(1),
-        is_survey: false,
+        task: Task::Round,
     };
     assert!(due(true, 1) > due(false, 900_000) && due(false, 3) > due(false, 2));
 }

@@ -6,7 +6,7 @@ use crate::{
     log::rewrite::Source,
     maintenance::compact::{
         Counters,
-        choose::{Candidate, drop_limit},
+        choose::{Candidate, Task, drop_limit},
         filter::{Round, Superseded},
         offset_map::{KeyHasher, OffsetMap},
         recent::RecentBatches,
@@ -27,20 +27,27 @@ impl Job {
         now_ms: Option<i64>,
         memory_bytes_max: usize,
     ) -> Option<Self> {
-        let Candidate { end, is_survey, .. } = due;
+        let Candidate { end, task, .. } = due;
+        let is_survey = task == Task::Survey;
         // No append is in flight while a round closes the active segment.
         let write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
         // A delete horizon is a timestamp, so it counts from the wall time, which `now_ms` may lag.
         let lag_ms = now_ms.map_or(0, |now_ms| engine.clock.wall_ms().saturating_sub(now_ms).max(0));
-        let delete_retention_ms =
-            state.options.compaction.as_ref()?.delete_retention_ms.saturating_add(lag_ms);
+        let delete_retention_ms = match task {
+            Task::Erase(_) => 0,
+            _ => state.options.compaction.as_ref()?.delete_retention_ms.saturating_add(lag_ms),
+        };
         let is_covered = |segment: &&Segment| segment.base < end && (is_survey || segment.end <= end);
         let sources: Vec<Source> = state.segments.iter().take_while(is_covered).map(Source::of).collect();
         let mapped_to = sources.last()?.end;
         state.roll_due |= !is_survey && sources.len() == state.segments.len();
         let compacted_to = state.compacted_to.max(state.start);
-        let keys_from = if is_survey { compacted_to } else { compacted_to.max(state.cleaning.resume_at) };
+        let keys_from = match task {
+            Task::Round => compacted_to.max(state.cleaning.resume_at),
+            Task::Survey => compacted_to,
+            Task::Erase(_) => mapped_to,
+        };
         let segment_bytes_max = state.options.segment_bytes;
         let rewinds = state.cleaning.rewinds;
         let floor = drop_limit(&state, core.cleaning.get());
@@ -49,7 +56,7 @@ impl Job {
         drop((state, write_guard));
         let log = core.id;
         let segments = sources.len();
-        tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, is_survey, "compaction begins");
+        tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, ?task, "compaction begins");
         let keys_max = u64::try_from(mapped_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
         let memory_bytes = OffsetMap::bytes_for(keys_max).min(memory_bytes_max);
         Some(Self {
@@ -60,7 +67,7 @@ impl Job {
             memory_bytes,
             spill: None,
             is_resumed: keys_from > compacted_to,
-            is_survey,
+            task,
             rewinds,
             tombstones: Tombstones::default(),
             counters: Arc::clone(counters),
