@@ -41,6 +41,7 @@ mod transactions;
 /// * Messages in one direction arrive in order or not at all. A connection that loses one is ended and replaced.
 /// * An end costs nothing while no partition has anything to send.
 pub mod stream {
+    pub(crate) mod attention;
     pub(crate) mod handles;
     pub(crate) mod proof_schedule;
     pub(crate) mod receiver;

@@ -4,7 +4,11 @@
 use crate::partition::Partition;
 use cairn_base::{clock::Monotonic, ids::LogId};
 use cairn_storage::Log;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// The interval between two journal frames for one log's high watermark.
 const JOURNAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -22,7 +26,7 @@ impl HighWatermarks {
         for partition in advanced {
             partition.store_high_watermark();
             if let Some(log) =
-                partition.log.as_ref().filter(|_| partition.high_watermark_flags.is_journaled())
+                partition.log.as_ref().filter(|_| partition.journals_high_watermark.load(Ordering::Relaxed))
             {
                 self.unjournaled.insert(partition.log_id, log.clone());
             }

@@ -2,7 +2,7 @@
 
 use super::{
     Replicas,
-    produce::{Job, import::ImportJob},
+    produce::{ImportJob, Job},
 };
 use crate::{ImportRequest, OnImported, ProduceError};
 use std::sync::atomic::Ordering;

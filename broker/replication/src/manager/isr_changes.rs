@@ -4,6 +4,7 @@ use crate::{
     Replicas,
     partition::Effects,
     protocol::{links::keepalive_interval, messages::IsrChange},
+    stream::attention::Reason,
 };
 use cairn_metadata::{Committed, ProposeError};
 use tokio::sync::watch;
@@ -14,12 +15,14 @@ impl Replicas {
     pub fn isr_changes(&self) -> Vec<IsrChange> {
         let shared = &self.inner.shared;
         let now = shared.clock.now();
-        shared.pending_isr().iter().filter_map(|partition| partition.isr_change(now)).collect()
+        let Some(broker_epoch) = shared.registered_epoch(shared.broker) else { return Vec::new() };
+        let partitions = self.inner.table.take_queued(Reason::IsrChange);
+        partitions.iter().filter_map(|partition| partition.isr_change(broker_epoch, now)).collect()
     }
 
     /// A counter that increases when [`Replicas::isr_changes`] may have a change to return.
     pub fn isr_events(&self) -> watch::Receiver<u64> {
-        self.inner.shared.isr_events.subscribe()
+        self.inner.shared.attention.isr_events.subscribe()
     }
 
     /// Delivers the outcome of a proposal.
@@ -39,7 +42,7 @@ impl Replicas {
         self.check_links(now);
         let keepalive = keepalive_interval(shared.links.read().timeout);
         let mut effects = Effects::default();
-        for partition in shared.take_watched().values() {
+        for partition in self.inner.table.take_queued(Reason::Tick) {
             partition.on_tick(now, &mut effects);
         }
         shared.senders().iter().for_each(|sender| sender.on_tick(now));
@@ -52,6 +55,9 @@ impl Replicas {
             }
         }
         effects.run();
-        shared.signal_isr_changes();
+        // A change that had to wait may now be due.
+        if shared.attention.has_any(Reason::IsrChange) {
+            shared.attention.wake(Reason::IsrChange);
+        }
     }
 }

@@ -191,7 +191,7 @@ impl Replicas {
     /// A counter that increases when [`Replicas::apply_image`] has commands that no new image triggered. The caller
     /// then applies the same image again.
     pub fn report_events(&self) -> watch::Receiver<u64> {
-        self.inner.shared.report_events.subscribe()
+        self.inner.shared.attention.report_events.subscribe()
     }
 
     /// Queues a batch on its partition's append worker. Never blocks, except with [`AppendWorkers::Inline`]. Reports errors

@@ -1,17 +1,15 @@
 //! Processes requests on an append worker. A batch is validated before the partition's lock is taken and before
 //! anything is appended.
 
-pub(crate) mod import;
-
 use super::{
     schema_cache::{QueueKey, SchemaCache, Waiting},
     table::ReplicaTable,
     transactions::TransactionJob,
 };
 use crate::{
-    Acks, DeleteRecordsError, OnDeleted, OnProduced, ProduceError, ProduceObserver, ProduceRequest,
-    TransactionRejection, TransactionalWriter,
-    partition::{Accepted, Partition, Settings},
+    Acks, DeleteRecordsError, ImportRequest, OnDeleted, OnImported, OnProduced, ProduceError,
+    ProduceObserver, ProduceRequest, TransactionRejection, TransactionalWriter,
+    partition::{Accepted, Partition, Settings, link::import::Import},
     protocol::{append_queue::Room, fair_queue::Scheduled, schema_check::SchemaCheck},
 };
 use bytes::Bytes;
@@ -24,7 +22,6 @@ use cairn_record::{
     RawRecordVisitor,
 };
 use cairn_storage::Log;
-use import::ImportJob;
 use std::sync::Arc;
 
 /// Maximum number of records listed in a rejection.
@@ -50,6 +47,13 @@ pub(crate) enum Job {
         link: Option<String>,
         done: OnDeleted,
     },
+}
+
+/// An import that is not verified yet.
+pub(crate) struct ImportJob {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) request: ImportRequest,
+    pub(crate) done: OnImported,
 }
 
 /// A batch that is not validated yet.
@@ -148,9 +152,11 @@ impl JobRunner {
     pub(crate) fn run(&self, job: Job) {
         match job {
             Job::Produce(job) => self.produce(job),
-            Job::Import(job) => {
-                let partition = Arc::clone(&job.partition);
-                job.run(self.limit);
+            Job::Import(ImportJob { partition, request, done }) => {
+                match Import::prepare(&partition, &request, self.limit) {
+                    Ok(import) => import.append(done),
+                    Err(error) => done(Err(error)),
+                }
                 self.table.track_retention(&partition);
             }
             Job::RecheckSchemas { key, .. } => self.recheck_schemas(key),
@@ -171,7 +177,7 @@ impl JobRunner {
         if let Some(observer) = &job.observer {
             observer.dequeued();
         }
-        job.partition.abort_foreign();
+        job.partition.foreign_transactions.retry_abort(&job.partition);
         if job.expected.is_some_and(|expected| job.partition.is_offset_taken(expected)) {
             // The writer gets this error only if a change of leader has truncated the log meanwhile.
             return job.reject_unvalidated(ProduceError::NotLeader);
@@ -218,7 +224,7 @@ impl JobRunner {
         let accepted =
             Accepted { batch, sent: request.leader_epoch, acks, is_decision: false, observer, done };
         match (writer, expected) {
-            (Some(writer), _) => partition.append_transactional(accepted, writer),
+            (Some(writer), _) => partition.lock_appends().append(&partition, accepted, writer),
             (None, Some(expected)) => partition.append_at(accepted, expected),
             (None, None) => partition.append(accepted),
         }

@@ -8,6 +8,7 @@ use crate::{
         proof::{OnCutOff, QuorumProof},
         waiters::{OnProved, ProofWaiter},
     },
+    stream::attention::Reason,
 };
 use cairn_base::ids::{LeaderEpoch, TopicPartition};
 use cairn_metadata::ClusterState;
@@ -64,9 +65,9 @@ impl Replicas {
                 _ => {}
             }
         }
-        let watched = shared.proofs.take_watched();
+        let waiting = self.inner.table.take_queued(Reason::Proofs);
         let mut needs_quorum = false;
-        for partition in watched.values() {
+        for partition in &waiting {
             needs_quorum |= partition.tick_proofs(now, &mut effects);
         }
         effects.run();
@@ -76,7 +77,7 @@ impl Replicas {
         {
             return None;
         }
-        let partitions = watched.values().map(|partition| partition.id).collect();
+        let partitions = waiting.iter().map(|partition| partition.id).collect();
         Some(QuorumProof { partitions, probe: shared.next_number() })
     }
 

@@ -29,7 +29,7 @@ use cairn_storage::{AppendError, Log, LogOptions, StoreSet};
 use imbl::ordmap::DiffItem;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 /// The reconciler's state: what has been applied, and what awaits a metadata update.
@@ -208,11 +208,7 @@ impl Reconciler {
         let Some(replica) = replica.or_else(|| self.open_log(id, partition, settings, record)) else {
             return;
         };
-        // Update these before the role. A new leader compares its log with the pointer, which applies only
-        // under the new settings, and a follower must not report an unaligned log as replicated.
-        replica.configure(settings);
-        replica.update_tier(image);
-        replica.update_alignment(image);
+        replica.configure(settings, image);
         if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {
@@ -237,7 +233,7 @@ impl Reconciler {
     }
 
     fn take_role(&self, replica: &Arc<Partition>, partition: &PartitionRecord) {
-        replica.high_watermark_flags.update_journaling(partition);
+        replica.journals_high_watermark.store(partition.needs_durable_high_watermark(), Ordering::Relaxed);
         match partition.leader {
             Some(leader) if leader == self.broker => replica.lead(partition),
             Some(_) => replica.follow(partition),

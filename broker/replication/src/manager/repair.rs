@@ -69,7 +69,7 @@ impl Replicas {
         for partition in &partitions {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else {
-                partition.set_unrepairable_from(None);
+                partition.tier().set_unrepairable_from(None);
                 continue;
             };
             let job = RepairJob { replicas: self, partition: partition.id, record, log, source };
@@ -84,7 +84,7 @@ impl Replicas {
             // Start again, because the store may be compacted further than the pieces that replicas have supplied.
             let result = result.unwrap_or_else(|| job.repair(true));
             let is_final = may_use_store && result.as_ref().is_err_and(|error| !error.awaits_store());
-            partition.set_unrepairable_from(job.log.first_damaged().filter(|_| is_final));
+            partition.tier().set_unrepairable_from(job.log.first_damaged().filter(|_| is_final));
             if let Err(error) = result {
                 tracing::warn!(event = "repair_postponed", topic_id = %partition.id.topic,
                     partition = partition.id.partition.get(), %error, "cannot repair the corrupt replica yet");

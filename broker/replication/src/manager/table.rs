@@ -2,7 +2,10 @@
 //! takes the table's read lock and one partition's state lock at a time.
 
 use super::high_watermarks::HighWatermarks;
-use crate::partition::{Effects, Partition, SharedState};
+use crate::{
+    partition::{Effects, Partition, SharedState},
+    stream::attention::Reason,
+};
 use cairn_base::ids::{LogId, Offset, TopicPartition};
 use cairn_storage::{DamagedRange, StoreFailure, StoreListener};
 use parking_lot::{Mutex, RwLock};
@@ -84,6 +87,11 @@ impl ReplicaTable {
         self.maps.read().by_log.values().cloned().collect()
     }
 
+    /// Takes the partitions that need attention for this reason, ordered by log id.
+    pub(crate) fn take_queued(&self, reason: Reason) -> Vec<Arc<Partition>> {
+        self.shared.attention.take(reason, |log| self.by_log(log))
+    }
+
     /// Visits all partitions under the table's read lock, and collects the results.
     pub(crate) fn filter_map<T>(&self, visit: impl Fn(&Partition) -> Option<T>) -> Vec<T> {
         self.maps.read().by_log.values().filter_map(|partition| visit(partition)).collect()
@@ -111,7 +119,10 @@ impl ReplicaTable {
     /// Passes the new high watermarks to the logs. Returns the longest delay before the next call: with several brokers, a high
     /// watermark can advance without a local write.
     pub(crate) fn store_high_watermarks(&self) -> Option<Duration> {
-        let wait = self.high_watermarks.lock().store(&self.shared.take_advanced(), self.shared.clock.now());
+        let wait = self
+            .high_watermarks
+            .lock()
+            .store(&self.take_queued(Reason::HighWatermark), self.shared.clock.now());
         (self.has_records() && !self.shared.is_only_broker()).then_some(wait)
     }
 
@@ -154,12 +165,12 @@ impl StoreListener for ReplicaTable {
     }
 
     fn damage_found(&self, log: LogId, _range: &DamagedRange) {
-        self.shared.mark_damage_changed(log);
+        self.shared.attention.push_log(log, Reason::Fitness);
         self.damage_events.send_modify(|found| *found += 1);
     }
 
     fn damage_cleared(&self, log: LogId) {
-        self.shared.mark_damage_changed(log);
+        self.shared.attention.push_log(log, Reason::Fitness);
         // Repairs run in the order of the offsets, so that of a later range may succeed now.
         self.damage_events.send_modify(|_| {});
     }
@@ -176,7 +187,7 @@ impl StoreListener for ReplicaTable {
             let Some(failure) = partition.failure() else { continue };
             partition.on_failure(&failure, &mut effects);
             if self.has_several_stores {
-                self.shared.mark_damage_changed(partition.log_id);
+                self.shared.attention.push_log(partition.log_id, Reason::Fitness);
             }
         }
         effects.run();

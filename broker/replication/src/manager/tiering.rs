@@ -2,7 +2,12 @@
 
 use super::Replicas;
 use crate::{
-    Backlog, FetchError, ProduceError, partition::read::fetch_error, stream::tier_schedule::ProofRequest,
+    Backlog, FetchError, ProduceError,
+    partition::tier::{
+        rebuild::{self, PendingReset, Rebuild},
+        upload::Uploadable,
+    },
+    stream::tier_schedule::ProofRequest,
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -16,7 +21,9 @@ use std::{ops::Range, sync::atomic::Ordering};
 impl Replicas {
     /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
     pub fn starts(&self, partition: TopicPartition) -> Option<(Offset, Offset)> {
-        self.inner.table.get(partition)?.starts()
+        let partition = self.inner.table.get(partition)?;
+        let log = partition.log.as_ref()?;
+        Some(partition.tier().starts(log))
     }
 
     /// Returns the tiered and backed-up partitions that this broker leads, in a fixed order. Never blocks.
@@ -30,7 +37,8 @@ impl Replicas {
     /// # Errors
     /// This broker cannot upload the partition now, or its log is blocked on disk I/O (`WouldBlock`).
     pub fn backlog(&self, partition: TopicPartition, from: Offset) -> Result<Backlog, FetchError> {
-        self.partition(partition)?.backlog(from)
+        let partition = self.partition(partition)?;
+        Uploadable::of(&partition, None)?.backlog(from)
     }
 
     /// Reads `offsets`, up to [`Backlog::end`]: at most `bytes_max`, but at least one batch. Blocking.
@@ -45,11 +53,7 @@ impl Replicas {
         bytes_max: usize,
     ) -> Result<UploadRange, FetchError> {
         let partition = self.partition(partition)?;
-        let (log, _, end) = partition.upload_view(Some(leader_epoch))?;
-        let range = log.read_upload(offsets.start..offsets.end.min(end), bytes_max).map_err(fetch_error)?;
-        // After a loss, a later epoch may have replaced the records during the read.
-        partition.read_view(Some(leader_epoch), false)?;
-        Ok(range)
+        Uploadable::of(&partition, Some(leader_epoch))?.read(offsets, bytes_max)
     }
 
     /// Sets whether this broker may delete the uploaded segments that it has a proof for. Until the first call it keeps them.
@@ -74,7 +78,7 @@ impl Replicas {
     /// Lets a replica delete the offsets of `proven` until `expires`. They may end before those of its request. Never blocks.
     pub fn grant_proof(&self, proven: &ProofRequest, expires: Monotonic) {
         if let Some(partition) = self.inner.table.get(proven.partition) {
-            partition.grant_proof(proven, expires);
+            partition.tier().grant_proof(&partition, proven, expires);
             self.inner.table.request_maintenance();
         }
     }
@@ -88,7 +92,10 @@ impl Replicas {
     /// Returns the partitions that serve nothing until [`Replicas::reset_to_tier`], with their leader epochs. Never blocks.
     pub fn pending_resets(&self) -> Vec<(TopicPartition, LeaderEpoch)> {
         let partitions = self.inner.shared.tiers.partitions();
-        partitions.iter().filter_map(|partition| Some((partition.id, partition.pending_reset()?))).collect()
+        partitions
+            .iter()
+            .filter_map(|partition| Some((partition.id, PendingReset::epoch_of(partition)?)))
+            .collect()
     }
 
     /// Starts to lead after a wait for the store. A backed-up log must continue its pointer by now. A tiered log is discarded,
@@ -104,7 +111,8 @@ impl Replicas {
         end: Offset,
         producers: Option<Bytes>,
     ) -> Result<(), FetchError> {
-        self.partition(partition)?.reset_to_tier(leader_epoch, end, producers)?;
+        let partition = self.partition(partition)?;
+        Rebuild::lock(&partition, leader_epoch)?.finish(end, producers)?;
         self.inner.table.request_maintenance();
         Ok(())
     }
@@ -121,7 +129,8 @@ impl Replicas {
         end: Offset,
         backup_start: Offset,
     ) -> Result<(), FetchError> {
-        self.partition(partition)?.truncate_for_backup(leader_epoch, end, backup_start)
+        let partition = self.partition(partition)?;
+        Rebuild::lock(&partition, leader_epoch)?.truncate(end, backup_start)
     }
 
     /// Appends batches of a backup at their own offsets, with their age. The caller has verified them. Blocking.
@@ -138,7 +147,7 @@ impl Replicas {
     ) -> Result<(), ProduceError> {
         let table = &self.inner.table;
         let partition = table.get(partition).ok_or(ProduceError::UnknownPartition)?;
-        let appended = partition.append_restored(leader_epoch, batches, arrival);
+        let appended = rebuild::append_restored(&partition, leader_epoch, batches, arrival);
         table.track_retention(&partition);
         table.request_maintenance();
         appended

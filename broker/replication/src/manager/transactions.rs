@@ -4,7 +4,7 @@ use super::{Replicas, produce::Job};
 use crate::{
     Mark, MarkerWatcher, OnProduced, OpenTransactions, PeerCall, PeerResult, ProduceError, ProduceRequest,
     RequestGrant,
-    partition::{Accepted, Partition},
+    partition::{Accepted, Partition, transactions::open_transactions},
 };
 use cairn_base::ids::{ProducerId, TopicPartition};
 use cairn_record::Batch;
@@ -22,9 +22,13 @@ pub(crate) enum TransactionJob {
 impl TransactionJob {
     pub(crate) fn run(self, partition: &Arc<Partition>) {
         match self {
-            Self::Grant { producer_id, ticket, result } => partition.on_grant(producer_id, ticket, result),
-            Self::Mark { producer_id, marks, done } => partition.mark(producer_id, &marks, done),
-            Self::AbortHanging(open) => partition.abort_hanging(&open),
+            Self::Grant { producer_id, ticket, result } => {
+                partition.lock_appends().on_result(partition, producer_id, ticket, result)
+            }
+            Self::Mark { producer_id, marks, done } => {
+                partition.lock_appends().mark(partition, producer_id, &marks, done)
+            }
+            Self::AbortHanging(open) => partition.lock_appends().abort_hanging(partition, &open),
             Self::Decide { request: ProduceRequest { batch, leader_epoch: sent, acks, .. }, done } => {
                 match Batch::parse(batch) {
                     Ok(batch) => partition.append(Accepted {
@@ -45,7 +49,7 @@ impl TransactionJob {
     pub(crate) fn reject(self, partition: &Arc<Partition>) {
         match self {
             Self::Grant { producer_id, ticket, .. } => {
-                partition.on_grant(producer_id, ticket, PeerResult::Unavailable);
+                partition.lock_appends().on_result(partition, producer_id, ticket, PeerResult::Unavailable);
             }
             Self::Mark { done, .. } | Self::Decide { done, .. } => done(Err(ProduceError::ShuttingDown)),
             Self::AbortHanging(_) => {}
@@ -105,11 +109,11 @@ impl Replicas {
 
     /// Replaces the partition's marker watcher. Returns `false` if the partition has no replica here.
     pub fn watch_markers(&self, partition: TopicPartition, watcher: MarkerWatcher) -> bool {
-        self.inner.table.get(partition).map(|partition| partition.watch_markers(watcher)).is_some()
+        self.inner.table.get(partition).map(|partition| partition.marker_watch.replace(watcher)).is_some()
     }
 
     /// Returns the open transactions of the partitions that this broker leads.
     pub fn open_transactions(&self) -> Vec<OpenTransactions> {
-        self.inner.table.filter_map(Partition::open_transactions)
+        self.inner.table.filter_map(open_transactions)
     }
 }

@@ -2,7 +2,8 @@
 
 use super::{
     Effects, Partition, Role,
-    tier::{RESETTING, RESTORING},
+    link::EpochLink,
+    tier::{RESETTING, RESTORING, retention::free_space_for_append},
     waiters::{Completion, Parked, ProofWaiter},
 };
 use crate::{
@@ -10,7 +11,6 @@ use crate::{
     protocol::append_queue::Room,
 };
 use cairn_base::ids::{LeaderEpoch, ProducerId};
-use cairn_metadata::TopicLink;
 use cairn_record::{Batch, BatchHeader};
 use cairn_storage::{AppendError, Appended, Log};
 use std::sync::Arc;
@@ -51,7 +51,9 @@ impl Partition {
     /// Appends a batch under `appending`. Unless it `may_resume`, a producer that the log does not know must start at sequence 0.
     pub(super) fn append_accepted(self: &Arc<Self>, accepted: Accepted, may_resume: bool) {
         let mut result = self.try_append(&accepted, may_resume);
-        if matches!(result, Err(ProduceError::StorageFull(_))) && self.free_space_for_append() {
+        if matches!(result, Err(ProduceError::StorageFull(_)))
+            && free_space_for_append(&self.shared, self.log_id)
+        {
             result = self.try_append(&accepted, may_resume);
         }
         match result {
@@ -115,15 +117,30 @@ impl Partition {
 
     /// Checks that a producer's batch may be appended now, and returns the leader epoch to append it in.
     pub(crate) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
-        self.admit_if(sent, acks, |link| self.check_writable(link))
+        self.admit_if(sent, acks, |link| link.check_writable(&self.foreign_transactions))
+    }
+
+    /// Returns the log and the leader epoch if this broker may append with `acks=all`, even if the topic is linked.
+    pub(super) fn leader_log(&self, sent: Option<LeaderEpoch>) -> Result<(&Log, LeaderEpoch), ProduceError> {
+        let epoch = self.admit_if(sent, Acks::All, |_| Ok(()))?;
+        Ok((self.log.as_ref().ok_or(ProduceError::NotLeader)?, epoch))
+    }
+
+    /// Like [`Self::leader_log`], for a producer's batch.
+    pub(super) fn producer_log(
+        &self,
+        sent: Option<LeaderEpoch>,
+    ) -> Result<(&Log, LeaderEpoch), ProduceError> {
+        let epoch = self.admit(sent, Acks::All)?;
+        Ok((self.log.as_ref().ok_or(ProduceError::NotLeader)?, epoch))
     }
 
     /// Like [`Self::admit`], with another rule for the topic's link.
-    pub(super) fn admit_if(
+    fn admit_if(
         &self,
         sent: Option<LeaderEpoch>,
         acks: Acks,
-        check_link: impl FnOnce(Option<&TopicLink>) -> Result<(), ProduceError>,
+        check_link: impl FnOnce(&EpochLink) -> Result<(), ProduceError>,
     ) -> Result<LeaderEpoch, ProduceError> {
         if let Some(failure) = self.failure() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
@@ -134,7 +151,7 @@ impl Partition {
             Role::Leader(_) if state.tier.is_restoring() => Err(ProduceError::Offline(RESTORING.into())),
             Role::Leader(leading) => {
                 let epoch = leading.state.admit(sent, acks)?;
-                check_link(leading.link.as_ref()).map(|()| epoch)
+                check_link(&leading.link).map(|()| epoch)
             }
             Role::Resetting(_) => Err(ProduceError::Offline(RESETTING.into())),
             Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),

@@ -8,6 +8,7 @@
 
 use super::{
     Accepted, Partition,
+    link::EpochLink,
     waiters::{Completion, ProofWaiter},
 };
 use crate::{Acks, OnProduced, ProduceError, setup::is_planted};
@@ -38,7 +39,8 @@ impl Partition {
         sent: Option<LeaderEpoch>,
         expected: Offset,
     ) -> Result<(&Log, LeaderEpoch), ProduceError> {
-        let may_repeat = || self.log.as_ref().is_some_and(|log| expected < self.link_offset(log));
+        let may_repeat =
+            || self.log.as_ref().is_some_and(|log| expected < EpochLink::of(self).start_offset(log));
         match self.producer_log(sent) {
             Err(ProduceError::Link(_)) if may_repeat() => self.leader_log(sent),
             result => result,

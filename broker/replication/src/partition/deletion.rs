@@ -7,24 +7,14 @@
 //!
 //! Deleting past an undecided transaction would let a producer commit records that are gone.
 
-use super::{Partition, Role};
-use crate::{DeleteRecordsError, FetchError, setup::is_planted};
+use super::{Partition, Role, link::EpochLink};
+use crate::{DeleteRecordsError, FetchError, setup::is_planted, stream::attention::Reason};
 use cairn_base::ids::Offset;
 use cairn_metadata::{Command, TierStart};
-use cairn_storage::{DeletionCause, Log, OpenTransaction, TruncateError};
-use std::{collections::BTreeMap, sync::Arc};
-
-/// The decided transactions whose markers a leader could not append, by producer id.
-pub(super) type RejectedMarkers = BTreeMap<i64, OpenTransaction>;
+use cairn_storage::{DeletionCause, Log, TruncateError};
+use std::sync::Arc;
 
 impl Partition {
-    /// Records that a transaction is decided, and that its marker could not be appended.
-    pub(super) fn on_marker_rejected(&self, decided: OpenTransaction) {
-        if let Role::Leader(leading) = &mut self.state.lock().role {
-            leading.rejected_markers.insert(decided.producer_id, decided);
-        }
-    }
-
     /// Returns the offset below which records may be deleted. May block.
     pub(super) fn deletable_end(&self, log: &Log, high_watermark: Offset) -> Offset {
         let stable = log.stable_offset(high_watermark);
@@ -33,20 +23,17 @@ impl Partition {
         }
         let open = log.open_transactions_blocking();
         let Role::Leader(leading) = &mut self.state.lock().role else { return stable };
-        let rejected = &mut leading.rejected_markers;
-        rejected.retain(|_, decided| open.contains(decided));
-        if rejected.is_empty() && !leading.state.is_below_min_isr() {
+        if !leading.rejected_markers.retain_open(&open) && !leading.state.is_below_min_isr() {
             return stable;
         }
-        let undecided = open.iter().filter(|open| !rejected.contains_key(&open.producer_id));
-        undecided.map(|open| open.first_offset).fold(high_watermark, Offset::min).max(stable)
+        leading.rejected_markers.first_undecided(&open, high_watermark).max(stable)
     }
 
     /// Deletes old segments, unless the partition is tiered. Time-based retention is suspended while the wall clock is not trusted.
     pub(crate) fn apply_retention(self: &Arc<Self>) {
-        self.abort_foreign();
+        self.foreign_transactions.retry_abort(self);
         let Ok((log, leader)) = self.read_view(None, false) else { return };
-        if self.is_tiered() {
+        if self.tier().is_tiered() {
             return;
         }
         match log.apply_retention(self.deletable_end(log, leader.high_watermark)) {
@@ -73,7 +60,7 @@ impl Partition {
             FetchError::UnknownPartition => DeleteRecordsError::UnknownPartition,
             _ => DeleteRecordsError::NotLeader,
         })?;
-        if link.is_some() && self.active_link().as_deref() != link {
+        if link.is_some() && EpochLink::of(self).active_name() != link {
             // The import was accepted in an earlier epoch.
             return Err(DeleteRecordsError::NotLeader);
         }
@@ -86,7 +73,7 @@ impl Partition {
             if link.is_some() { high_watermark } else { self.deletable_end(log, high_watermark) };
         let raised =
             Some(before.unwrap_or(deletable_end)).filter(|end| start < *end && *end <= deletable_end);
-        if let Some(start) = raised.filter(|_| self.is_tiered()) {
+        if let Some(start) = raised.filter(|_| self.tier().is_tiered()) {
             let starts = vec![TierStart { partition: self.id, leader_epoch: leader.leader_epoch, start }];
             let command = Box::new(Command::RaiseTierStarts { broker: self.shared.broker, starts });
             return Err(DeleteRecordsError::Tiered {
@@ -110,7 +97,7 @@ impl Partition {
         if offset > deletable_end {
             return Err(DeleteRecordsError::OpenTransaction { offset, first_offset: deletable_end });
         }
-        Ok(self.state.lock().tier.starts(log).0)
+        Ok(self.tier().starts(log).0)
     }
 
     /// Returns why a new leader does not know yet what its predecessor has committed.
@@ -129,8 +116,9 @@ impl Partition {
 
     /// Sends the new log start to the followers, even if no append follows to carry it.
     pub(super) fn notify_followers(self: &Arc<Self>) {
-        if let Role::Leader(leading) = &mut self.state.lock().role {
-            leading.watch(self);
+        let state = self.state.lock();
+        if matches!(state.role, Role::Leader(_)) {
+            self.shared.attention.push(self, Reason::Tick);
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::{
         messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     },
     setup::is_planted,
+    stream::attention::Reason,
 };
 use append::AppendFailure;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -238,6 +239,31 @@ impl Partition {
         false
     }
 
+    /// Compares the log's `start` with the leader's, if that is required. Returns whether the follower may apply the push.
+    fn align(self: &Arc<Self>, start: Offset, pushed: &PushedRecords, effects: &mut Effects) -> bool {
+        let State { role: Role::Follower(followed), alignment, .. } = &mut *self.state.lock() else {
+            return false;
+        };
+        let Some(is_complete) = alignment.compare(followed.state.leader_epoch, start, pushed.log_start)
+        else {
+            return true;
+        };
+        if is_complete {
+            followed.queue_report(self, effects);
+        } else {
+            // The retry repeats this until the reconciler may recreate the log.
+            self.shared.attention.push_log(self.log_id, Reason::Diverged);
+            followed.pause(self, effects);
+        }
+        is_complete
+    }
+
+    /// Whether this follower has found that its log starts after the leader's.
+    pub(crate) fn lacks_oldest_records(&self) -> bool {
+        let state = self.state.lock();
+        matches!(state.role, Role::Follower(_)) && state.alignment.is_incomplete()
+    }
+
     fn apply_records(
         self: &Arc<Self>,
         log: &Log,
@@ -273,7 +299,7 @@ impl Partition {
             }
         }
         if followed.state.on_high_watermark(pushed.high_watermark, log.start(), log.end()) {
-            self.mark_advanced();
+            self.shared.attention.push(self, Reason::HighWatermark);
         }
         let start = followed.state.start_to_adopt(&pushed, log.start());
         followed.leader_start = start.unwrap_or(followed.leader_start);
@@ -283,7 +309,7 @@ impl Partition {
         state.fetches.take_readable(high_watermark, log.stable_offset(high_watermark), &mut effects.wakes);
         drop(state);
         // Adopt at once only what needs no proof. Local retention adopts the rest.
-        let start = start.map(|start| self.state.lock().tier.deleted_below(start));
+        let start = start.map(|start| self.tier().deleted_below(start));
         let start = start.filter(|start| *start > log.start());
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
@@ -319,7 +345,7 @@ impl Partition {
             }
             // The reset also discards a log that reaches past the leader's start, if it diverges before there.
             PositionRejection::OutOfRange { log_start, .. }
-                if log_start > log.start() && !self.may_discard(log) =>
+                if log_start > log.start() && !self.tier().may_discard(self, log) =>
             {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     followed.retry_later(self);

@@ -4,8 +4,9 @@
 mod positions;
 
 use super::{
-    Effects, Partition, Role, State, complete_waiters, deletion::RejectedMarkers, fail_all, leave_role,
-    proof::OnCutOff, streams::Streams, transactions::Grants, waiters::ProofWaiter,
+    Effects, Partition, Role, State, complete_waiters, fail_all, leave_role, link::EpochLink,
+    markers::RejectedMarkers, proof::OnCutOff, streams::Streams, tier::rebuild::continue_tiered_prefix,
+    transactions::Grants, waiters::ProofWaiter,
 };
 use crate::{
     DeleteRecordsError, OnDeleted,
@@ -15,9 +16,13 @@ use crate::{
         messages::IsrChange,
         proof::Proofs,
     },
+    stream::attention::Reason,
 };
-use cairn_base::{clock::Monotonic, ids::Offset};
-use cairn_metadata::{Committed, Durability, PartitionRecord, ProposeError, TopicLink};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, Offset},
+};
+use cairn_metadata::{Committed, Durability, PartitionRecord, ProposeError};
 use std::sync::Arc;
 
 /// A partition that this broker leads.
@@ -27,27 +32,17 @@ pub(super) struct LeaderRole {
     pub(super) on_cut_off: Option<OnCutOff>,
     pub(super) streams: Streams,
     pub(super) rejected_markers: RejectedMarkers,
-    /// The topic's link when this epoch began. Every change of it begins an epoch.
-    pub(super) link: Option<TopicLink>,
+    pub(super) link: EpochLink,
     /// Deletions that wait for every in-sync replica to apply them.
     deletes: Vec<(Offset, OnDeleted)>,
-    /// Whether the partition is scheduled for the next tick.
-    watched: bool,
 }
 
 impl LeaderRole {
-    /// Schedules the partition for the next tick.
-    pub(super) fn watch(&mut self, partition: &Arc<Partition>) {
-        if !std::mem::replace(&mut self.watched, true) {
-            partition.shared.watch(partition);
-        }
-    }
-
     /// Schedules a check for followers that may now join. A follower with the whole log has already reported that and
     /// may send nothing more.
-    fn watch_for_joiners(&mut self, partition: &Arc<Partition>) {
+    fn watch_for_joiners(&self, partition: &Arc<Partition>) {
         if self.state.metadata.isr.len() < self.state.metadata.replicas.len() {
-            self.watch(partition);
+            partition.shared.attention.push(partition, Reason::Tick);
         }
     }
 
@@ -102,9 +97,9 @@ impl Partition {
             return;
         }
         if update == MetadataUpdate::NewEpoch {
-            self.drop_grants(appending);
+            appending.revoke_all(self);
             // Before the epoch begins at the log end, because a reset moves that end.
-            if !self.continue_tiered_prefix(log, record) {
+            if !continue_tiered_prefix(self, log, record) {
                 return;
             }
             // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
@@ -138,7 +133,7 @@ impl Partition {
                 leading.fail_deletes(&DeleteRecordsError::NotLeader, &mut effects);
             }
             fail_all(&mut state, &mut effects, "another leader epoch began before the batch was committed");
-            let link = state.settings.link.clone();
+            let link = EpochLink::new(state.settings.link.clone());
             if let Role::Leader(leading) = &mut state.role {
                 leading.proofs = Proofs::new();
                 leading.link = link;
@@ -149,7 +144,7 @@ impl Partition {
         self.retry_deferred(&mut effects);
         effects.run();
         if update == MetadataUpdate::NewEpoch {
-            self.abort_foreign_locked();
+            self.foreign_transactions.abort(self);
         }
     }
 
@@ -174,9 +169,8 @@ impl Partition {
             on_cut_off: None,
             streams: Streams::default(),
             rejected_markers: RejectedMarkers::default(),
-            link: None,
+            link: EpochLink::default(),
             deletes: Vec::new(),
-            watched: false,
         };
         state.role = Role::Leader(leading);
     }
@@ -199,10 +193,10 @@ impl Partition {
         self.update_floor(state);
         let Role::Leader(leading) = &mut state.role else { return };
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
-            self.shared.queue_isr_change(self);
+            self.shared.attention.push(self, Reason::IsrChange);
         }
         if leading.state.needs_tick(log.end()) {
-            leading.watch(self);
+            self.shared.attention.push(self, Reason::Tick);
         }
     }
 
@@ -212,45 +206,41 @@ impl Partition {
         let Some(log) = &self.log else { return };
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return };
-        leading.watched = false;
         let log_end = log.end();
         self.shared.with_context(now, |context| leading.state.observe(log_end, context));
         if leading.state.advance(log_end).is_some() {
-            self.mark_advanced();
+            self.shared.attention.push(self, Reason::HighWatermark);
         }
         let high_watermark = leading.state.high_watermark();
         if leading.push_marks(self, high_watermark, log.start(), effects) {
-            leading.watch(self);
+            self.shared.attention.push(self, Reason::Tick);
         }
         self.after_change(&mut state, effects);
     }
 
     /// Called when brokers have come or gone, which may allow a follower to join the ISR.
     pub(crate) fn on_brokers(self: &Arc<Self>) {
-        if let Role::Leader(leading) = &mut self.state.lock().role {
+        if let Role::Leader(leading) = &self.state.lock().role {
             leading.watch_for_joiners(self);
         }
     }
 
     /// Returns the ISR change or resignation to send to the controller now.
-    pub(crate) fn isr_change(&self, now: Monotonic) -> Option<IsrChange> {
+    pub(crate) fn isr_change(
+        self: &Arc<Self>,
+        broker_epoch: BrokerEpoch,
+        now: Monotonic,
+    ) -> Option<IsrChange> {
         let broker = self.shared.broker;
-        let broker_epoch = self.shared.registered_epoch(broker)?;
         let mut state = self.state.lock();
-        let leader = match &mut state.role {
-            Role::Leader(leading) => &mut leading.state,
-            _ => {
-                self.shared.clear_isr_change(self.log_id);
-                return None;
-            }
-        };
+        let Role::Leader(LeaderRole { state: leader, .. }) = &mut state.role else { return None };
         let (leader_epoch, partition_epoch) = leader.epochs();
         let resigns = leader.take_resignation();
         let isr =
             if resigns { Some(Vec::new()) } else { leader.take_change(now).map(|change| change.isr.clone()) };
-        if !leader.is_change_due() {
-            // The result queues the partition again if it needs another proposal.
-            self.shared.clear_isr_change(self.log_id);
+        // A change that is sent now needs no entry: its result queues the partition again if it needs another proposal.
+        if leader.is_change_due() {
+            self.shared.attention.put_back(self, Reason::IsrChange);
         }
         let isr = isr?;
         let partition = self.id;

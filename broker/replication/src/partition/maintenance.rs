@@ -1,7 +1,7 @@
 //! Partition maintenance and status: the cleaning floor and the report for operators.
 
 use super::{Effects, Partition, Role, State, tier::RESETTING};
-use crate::{FollowerLag, PartitionStatus};
+use crate::{FollowerLag, PartitionStatus, stream::attention::Reason};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, LeaderEpoch, Offset},
@@ -39,7 +39,7 @@ impl Partition {
         let floor = state.tier.limit_floor(floor);
         let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
         if log.set_cleaning(cleaning) && !leading.streams.is_empty() {
-            leading.watch(self);
+            self.shared.attention.push(self, Reason::Tick);
         }
     }
 

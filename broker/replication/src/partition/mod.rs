@@ -1,6 +1,11 @@
 //! One partition on this broker: its log, its role and the requests that wait on it. There are two main locks. `appending`
 //! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
 //! briefly, so that the journal thread can always take it.
+//!
+//! `Partition` itself appends, reads and replicates. Transactions (`transactions`, `markers`), links (`link`) and tiered
+//! storage (`tier`) have their own types, whose fields are private to those modules.
+//!
+//! The lock order is `appending`, `freeing`, `state`, and then any lock of [`SharedState`].
 
 mod alignment;
 mod append;
@@ -8,10 +13,10 @@ mod conditional;
 mod deletion;
 mod evidence;
 mod follower_role;
-mod high_watermark;
 mod leader_role;
-mod link;
+pub(crate) mod link;
 mod maintenance;
+mod markers;
 pub(crate) mod proof;
 pub(crate) mod ranges;
 pub(crate) mod read;
@@ -19,7 +24,7 @@ mod resume;
 mod settings;
 mod streams;
 pub(crate) mod tier;
-mod transactions;
+pub(crate) mod transactions;
 mod view;
 pub(crate) mod waiters;
 
@@ -28,20 +33,25 @@ pub(crate) use settings::Settings;
 pub(crate) use streams::SendOutcome;
 
 use crate::{
-    DeleteRecordsError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
-    stream::{handles::PartitionHandle, receiver, registry, sender},
+    DeleteRecordsError, FetchWaker, Isolation, OnDeleted, ProduceError,
+    stream::{
+        attention::{QueuedReasons, Reason},
+        handles::PartitionHandle,
+        receiver, registry, sender,
+    },
     traffic::PartitionTraffic,
 };
 use alignment::Alignment;
-use cairn_base::ids::{BrokerId, LogId, Offset, ProducerId, TopicPartition};
-use cairn_metadata::PartitionRecord;
+use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
+use cairn_metadata::ClusterState;
 use cairn_storage::{Cleaning, Log, LogOptions, StoreFailure};
 use follower_role::FollowerRole;
-use high_watermark::HighWatermarkFlags;
 use leader_role::LeaderRole;
-use parking_lot::{Mutex, MutexGuard};
+use link::ForeignTransactions;
+use markers::MarkerWatch;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::{Arc, atomic::AtomicBool};
-use tier::ReplicaTier;
+use tier::{ReplicaTier, rebuild::PendingReset, retention::Freeing};
 use transactions::Grants;
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 
@@ -56,8 +66,8 @@ pub(crate) type QueueEntry = sender::QueueEntry<Arc<Partition>>;
 enum Role {
     /// This broker is the leader.
     Leader(LeaderRole),
-    /// This broker was elected under this record, but must first reset its log to the end of the tiered prefix.
-    Resetting(Box<PartitionRecord>),
+    /// This broker was elected, but must first reset its log to the end of the tiered prefix.
+    Resetting(PendingReset),
     /// Another broker is the leader.
     Follower(FollowerRole),
     /// There is no leader, or the log is not confirmed yet.
@@ -76,6 +86,8 @@ struct State {
     settings: Arc<Settings>,
     tier: ReplicaTier,
     alignment: Alignment,
+    /// The epoch of a leader that lacks committed records, until the reconciler has taken it for its report.
+    disputed_epoch: Option<LeaderEpoch>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
@@ -111,17 +123,17 @@ pub(crate) struct Partition {
     /// `None` only for a partition that is offline because its log is gone.
     pub(crate) log: Option<Log>,
     pub(crate) traffic: PartitionTraffic,
-    pub(crate) high_watermark_flags: HighWatermarkFlags,
+    /// See [`PartitionRecord::needs_durable_high_watermark`](cairn_metadata::PartitionRecord::needs_durable_high_watermark).
+    pub(crate) journals_high_watermark: AtomicBool,
+    pub(crate) foreign_transactions: ForeignTransactions,
+    pub(crate) marker_watch: MarkerWatch,
     shared: Arc<SharedState>,
     /// Whether the log has been registered for retention.
     in_retention: AtomicBool,
-    /// Whether the leader of a promoted partition has failed to abort its foreign transactions.
-    must_abort_foreign: AtomicBool,
+    queued_reasons: QueuedReasons,
     appending: Mutex<Grants>,
-    /// Held while tiered records are deleted locally, so that no such deletion outlasts the tiering (R7).
-    freeing: Mutex<()>,
+    freeing: Freeing,
     state: Mutex<State>,
-    marker_watcher: Mutex<Option<MarkerWatcher>>,
 }
 
 impl PartitionHandle for Arc<Partition> {
@@ -131,6 +143,10 @@ impl PartitionHandle for Arc<Partition> {
 
     fn log_id(&self) -> LogId {
         self.log_id
+    }
+
+    fn queued_reasons(&self) -> &QueuedReasons {
+        &self.queued_reasons
     }
 }
 
@@ -190,28 +206,28 @@ impl Partition {
             settings,
             tier: ReplicaTier::default(),
             alignment,
+            disputed_epoch: None,
             acks,
             outbox,
             fetches,
         };
         let appending = Mutex::default();
         let state = Mutex::new(state);
-        let marker_watcher = Mutex::default();
         let traffic = shared.traffic.for_partition(id.topic);
-        let freeing = Mutex::default();
         Self {
             id,
             log_id,
             log,
             traffic,
-            high_watermark_flags: HighWatermarkFlags::default(),
+            journals_high_watermark: AtomicBool::new(false),
+            foreign_transactions: ForeignTransactions::default(),
+            marker_watch: MarkerWatch::default(),
             shared,
             in_retention: AtomicBool::new(false),
-            must_abort_foreign: AtomicBool::new(false),
+            queued_reasons: QueuedReasons::default(),
             appending,
-            freeing,
+            freeing: Freeing::default(),
             state,
-            marker_watcher,
         }
     }
 
@@ -220,24 +236,28 @@ impl Partition {
         Arc::clone(&self.state.lock().settings)
     }
 
-    /// Applies new settings.
-    pub(crate) fn configure(&self, settings: &Arc<Settings>) {
-        let mut state = self.state.lock();
-        if state.settings == *settings {
-            state.settings = Arc::clone(settings);
-            return;
-        }
-        state.settings = Arc::clone(settings);
-        drop(state);
-        if let Some(log) = &self.log {
+    /// Takes the state lock, for the replica's state in tiered storage. The lock is not reentrant, so drop the guard before
+    /// calling another method of the partition.
+    pub(crate) fn tier(&self) -> MappedMutexGuard<'_, ReplicaTier> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.tier)
+    }
+
+    /// Applies the topic's settings, and what `image` says about tiering. Call it before the role changes: a new leader
+    /// compares its log with the pointer, which applies only under the new settings, and a follower must not report an
+    /// unaligned log as replicated.
+    pub(crate) fn configure(self: &Arc<Self>, settings: &Arc<Settings>, image: &ClusterState) {
+        let earlier = std::mem::replace(&mut self.state.lock().settings, Arc::clone(settings));
+        if let Some(log) = self.log.as_ref().filter(|_| earlier != *settings) {
             log.set_options(settings.log.clone());
         }
+        tier::apply_image(self, image);
+        self.state.lock().alignment.apply_image(image, self.id, self.shared.broker);
     }
 
     /// Stops leading or following. With `is_deleted`, also marks the partition as deleted.
     pub(crate) fn stop(&self, is_deleted: bool) {
         let mut appending = self.appending.lock();
-        self.drop_grants(&mut appending);
+        appending.revoke_all(self);
         let mut effects = Effects::default();
         let mut state = self.state.lock();
         let reason = if is_deleted { "the topic was deleted" } else { "the partition has no leader now" };
@@ -274,7 +294,7 @@ impl Partition {
                     return;
                 }
                 if leading.on_own_offset(own, log.end()) {
-                    self.mark_advanced();
+                    self.shared.attention.push(self, Reason::HighWatermark);
                 }
                 complete_waiters(&mut state, log, effects);
             }
@@ -283,21 +303,13 @@ impl Partition {
         }
     }
 
-    /// Records that the high watermark advanced, so that the log receives it before the next checkpoint.
-    fn mark_advanced(self: &Arc<Self>) {
-        if self.high_watermark_flags.mark_advanced() {
-            self.shared.mark_advanced(self);
-        }
-    }
-
     /// Passes the high watermark to the log, for the next checkpoint. A blocked log receives it in a later round.
     pub(crate) fn store_high_watermark(self: &Arc<Self>) {
-        self.high_watermark_flags.clear_advanced();
         let high_watermark = self.state.lock().high_watermark();
         if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark)
             && !log.record_high_watermark(high_watermark)
         {
-            self.mark_advanced();
+            self.shared.attention.put_back(self, Reason::HighWatermark);
         }
     }
 
@@ -313,7 +325,7 @@ impl Partition {
 
     /// Fails all waiters at shutdown, because this process will commit nothing more.
     pub(crate) fn abandon(&self, effects: &mut Effects) {
-        self.drop_grants(&mut self.appending.lock());
+        self.appending.lock().revoke_all(self);
         fail_all(&mut self.state.lock(), effects, "the broker stopped before the batch was committed");
     }
 
@@ -344,7 +356,7 @@ impl Partition {
         self.state.lock().fetches.remove(waker, token);
     }
 
-    /// Blocks appends while the caller changes the log start.
+    /// Blocks other appends and changes of role, and gives access to the transactions' grants.
     pub(crate) fn lock_appends(&self) -> MutexGuard<'_, Grants> {
         self.appending.lock()
     }

@@ -6,7 +6,7 @@ use super::{
     leader_role::LeaderRole,
     waiters::{Completion, Outbox, ProofWaiter},
 };
-use crate::{ProduceError, setup::is_planted};
+use crate::{ProduceError, setup::is_planted, stream::attention::Reason};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, LeaderEpoch, TopicPartition},
@@ -69,7 +69,7 @@ impl Partition {
                 leading.complete_proofs(outbox, &mut effects);
                 if leading.proofs.has_pending() {
                     leading.push_records(self, &mut effects);
-                    self.shared.proofs.watch(self);
+                    self.shared.attention.push(self, Reason::Proofs);
                 }
             }
             _ => waiter.complete(false, outbox, &mut effects),
@@ -92,7 +92,7 @@ impl Partition {
         if !leading.proofs.has_pending() {
             return false;
         }
-        self.shared.proofs.watch(self);
+        self.shared.attention.push(self, Reason::Proofs);
         leading.proofs.needs_quorum(&leading.state, now, |peer| self.is_connected(peer))
     }
 

@@ -14,6 +14,7 @@ use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_record::Arrival;
 use cairn_storage::{AbortedTransaction, Log, ReadError, Residency};
 use records::read_with_aborted;
+use std::sync::atomic::Ordering;
 
 /// A read of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +139,7 @@ impl Partition {
             (Bytes::new(), None, offset, Vec::new())
         } else {
             let run = read_with_aborted(log, request, bound, residency);
-            let (run, aborted) = run.map_err(|error| match self.client_read_error(error) {
+            let (run, aborted) = run.map_err(|error| match self.client_read_error(log, error) {
                 // The local start has advanced in the meantime.
                 FetchError::OutOfRange { offset, .. } => self.below_local_start(log, offset, high_watermark),
                 error => error,
@@ -176,13 +177,13 @@ impl Partition {
             OffsetQuery::Earliest => return Ok(current(leader.start)),
             OffsetQuery::EarliestLocal => return Ok(current(leader.local_start.max(leader.start))),
             OffsetQuery::LatestTiered => {
-                let pointer = self.state.lock().tier.prefix();
+                let pointer = self.tier().prefix();
                 let offset = pointer.map(|pointer| Offset(pointer.end.get() - 1));
                 let leader_epoch = pointer.and_then(|pointer| pointer.last_epoch);
                 return Ok(OffsetLookup { offset, timestamp_ms: None, leader_epoch });
             }
             OffsetQuery::EarliestPendingUpload => {
-                let pointer = self.state.lock().tier.prefix();
+                let pointer = self.tier().prefix();
                 match pointer {
                     Some(pointer) => return Ok(current(pointer.end)),
                     None => Ok(None),
@@ -198,12 +199,22 @@ impl Partition {
                 return Ok(OffsetLookup { leader_epoch: Some(epoch), ..current(end) });
             }
         };
-        let found = found.map_err(|error| self.client_read_error(error))?;
+        let found = found.map_err(|error| self.client_read_error(log, error))?;
         Ok(OffsetLookup {
             offset: found.map(|found| found.offset),
             timestamp_ms: found.map(|found| found.timestamp_ms),
             leader_epoch: found.map(|found| found.leader_epoch),
         })
+    }
+
+    /// Returns the error for a read below one of the two starts.
+    fn below_local_start(&self, log: &Log, offset: Offset, high_watermark: Offset) -> FetchError {
+        let state = self.state.lock();
+        // A follower may adopt its leader's local start before it learns of the pointer, or even of the policy.
+        if !matches!(state.role, Role::Leader(_)) && self.shared.tiers.has_store.load(Ordering::Relaxed) {
+            return FetchError::NotLeader;
+        }
+        state.tier.below_start(log, offset, high_watermark)
     }
 
     /// Checks that the log still has `last_epoch` directly before `offset`, where the client stopped reading.
@@ -236,12 +247,14 @@ impl Partition {
     /// Reports corruption as final only if every other assigned replica and the remote store lack the records (I48), because
     /// mirrors, tables and the group coordinator then skip them. Otherwise the error is retriable. Records other failures for
     /// the broker's status.
-    fn client_read_error(&self, error: ReadError) -> FetchError {
+    fn client_read_error(&self, log: &Log, error: ReadError) -> FetchError {
         match fetch_error(error) {
             FetchError::Damaged { from, to, .. } if self.may_peer_have(from, to) => {
                 FetchError::Repairing { from, to, is_from_store: false }
             }
-            FetchError::Damaged { from, to, .. } if self.awaits_store_repair(from..to) => {
+            FetchError::Damaged { from, to, .. }
+                if self.tier().awaits_store_repair(&self.shared, log, from..to) =>
+            {
                 FetchError::Repairing { from, to, is_from_store: true }
             }
             FetchError::Storage(cause) => {

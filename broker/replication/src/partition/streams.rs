@@ -3,11 +3,14 @@
 //! meantime.
 
 use super::{Effects, Partition, QueueEntry, Role, SenderQueue, leader_role::LeaderRole};
-use crate::protocol::{
-    leader::LeaderState,
-    log_growth::LogGrowth,
-    messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
-    scheduler::Priority,
+use crate::{
+    protocol::{
+        leader::LeaderState,
+        log_growth::LogGrowth,
+        messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
+        scheduler::Priority,
+    },
+    stream::attention::Reason,
 };
 use cairn_base::ids::{BrokerId, Offset};
 use cairn_storage::{Cleaning, DeletionCause, Log, ReadError, ReadRun, Residency};
@@ -175,7 +178,7 @@ impl LeaderRole {
     pub(super) fn push_records(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
         self.streams.queue_all(partition, &self.state, effects);
         if !self.state.followers.is_empty() {
-            self.watch(partition);
+            partition.shared.attention.push(partition, Reason::Tick);
         }
     }
 

@@ -8,17 +8,17 @@
 //! * A compacted log keeps its tombstones and markers until its backup has them.
 
 mod proof;
-mod rebuild;
+pub(crate) mod rebuild;
 mod repair;
 pub(crate) mod retention;
-mod upload;
+pub(crate) mod upload;
 
-use super::{Partition, Role};
+use super::Partition;
 use crate::FetchError;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{ClusterState, LossConsent, OffsetSet, TierKind, TierPointer, TierPolicy};
 use cairn_storage::{CompactionPause, Log};
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 pub(super) const RESETTING: &str = "the leader's log lacks uploaded records, and it is waiting for the remote store: \
      retry, and run `cairn tier status` if this continues";
@@ -49,10 +49,10 @@ impl TierState {
 
 /// A replica's state in tiered storage. The partition's state lock guards it.
 #[derive(Default)]
-pub(super) struct ReplicaTier {
+pub(crate) struct ReplicaTier {
     /// `None` unless the topic is tiered or backed up.
     applied: Option<Box<TierState>>,
-    /// See [`Partition::set_unrepairable_from`].
+    /// See [`Self::set_unrepairable_from`].
     unrepairable_from: Option<Offset>,
 }
 
@@ -72,8 +72,13 @@ impl ReplicaTier {
         self.applied.as_deref().filter(|tier| tier.policy.kind == TierKind::Tier)
     }
 
+    /// Whether the partition's start is in its pointer.
+    pub(super) fn is_tiered(&self) -> bool {
+        self.tiered().is_some()
+    }
+
     /// Returns the start that clients see, and the local start. The state lock keeps the two consistent.
-    pub(super) fn starts(&self, log: &Log) -> (Offset, Offset) {
+    pub(crate) fn starts(&self, log: &Log) -> (Offset, Offset) {
         let local_start = log.start();
         match self.tiered() {
             Some(TierState { pointer: Some(pointer), .. }) => (pointer.start, local_start),
@@ -124,58 +129,11 @@ impl ReplicaTier {
             Some(_) => Err(FetchError::Truncated { epoch, end: offset }),
         }
     }
-}
-
-impl Partition {
-    /// Applies the partition's pointer in `image` and the policy in its settings. Call it before the role changes.
-    pub(crate) fn update_tier(self: &Arc<Self>, image: &ClusterState) {
-        let Some(log) = &self.log else { return };
-        let Some(policy) = self.settings().tier else {
-            let _freeing = self.freeing.lock();
-            if self.state.lock().tier.applied.take().is_some() {
-                self.shared.tiers.remove(self.log_id);
-            }
-            return;
-        };
-        let tier = Box::new(TierState {
-            policy,
-            pointer: image.tiering.pointer(self.id).copied(),
-            leader_epoch: image.partition(self.id).map(|record| record.leader_epoch).unwrap_or_default(),
-            lost: image.tiering.lost_offsets(self.id),
-            proof: None,
-            is_recovered: image.tiering.is_recovered,
-            has_loss: image.partition(self.id).is_some_and(|record| !record.loss_events.is_empty()),
-            consent: image.tiering.loss_consent(self.id),
-            restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
-        });
-        // A deletion that bypasses the pointer must finish first, or an upload could bring its records back.
-        let becomes_tiered = policy.kind == TierKind::Tier && !self.is_tiered();
-        let _appending = becomes_tiered.then(|| self.appending.lock());
-        let mut state = self.state.lock();
-        state.tier.apply(tier);
-        self.update_floor(&mut state);
-        self.shared.tiers.on_change(self);
-    }
-
-    /// Whether the partition's start is in its pointer.
-    pub(super) fn is_tiered(&self) -> bool {
-        self.state.lock().tier.tiered().is_some()
-    }
-
-    /// See [`Replicas::starts`](crate::Replicas::starts).
-    pub(crate) fn starts(&self) -> Option<(Offset, Offset)> {
-        Some(self.state.lock().tier.starts(self.log.as_ref()?))
-    }
 
     /// Returns the error for a read below one of the two starts.
-    pub(super) fn below_local_start(&self, log: &Log, offset: Offset, high_watermark: Offset) -> FetchError {
-        let state = self.state.lock();
-        // A follower may adopt its leader's local start before it learns of the pointer, or even of the policy.
-        if !matches!(state.role, Role::Leader(_)) && self.shared.tiers.has_store.load(Ordering::Relaxed) {
-            return FetchError::NotLeader;
-        }
-        let (start, local_start) = state.tier.starts(log);
-        match state.tier.tiered().filter(|_| offset >= start).map(TierState::uploaded_end) {
+    pub(super) fn below_start(&self, log: &Log, offset: Offset, high_watermark: Offset) -> FetchError {
+        let (start, local_start) = self.starts(log);
+        match self.tiered().filter(|_| offset >= start).map(TierState::uploaded_end) {
             None => FetchError::OutOfRange { offset, start, end: high_watermark },
             Some(end) if offset < end => FetchError::Tiered,
             Some(end) => FetchError::Remote(format!(
@@ -185,4 +143,30 @@ impl Partition {
             )),
         }
     }
+}
+
+/// Applies the partition's pointer in `image` and the policy in its settings. Call it before the role changes.
+pub(crate) fn apply_image(partition: &Arc<Partition>, image: &ClusterState) {
+    let Some(log) = &partition.log else { return };
+    let Some(policy) = partition.settings().tier else {
+        return partition.freeing.end_tiering(partition);
+    };
+    let tier = Box::new(TierState {
+        policy,
+        pointer: image.tiering.pointer(partition.id).copied(),
+        leader_epoch: image.partition(partition.id).map(|record| record.leader_epoch).unwrap_or_default(),
+        lost: image.tiering.lost_offsets(partition.id),
+        proof: None,
+        is_recovered: image.tiering.is_recovered,
+        has_loss: image.partition(partition.id).is_some_and(|record| !record.loss_events.is_empty()),
+        consent: image.tiering.loss_consent(partition.id),
+        restoring: image.tiering.is_downloading(partition.id).then(|| log.pause_compaction()),
+    });
+    // A deletion that bypasses the pointer must finish first, or an upload could bring its records back.
+    let becomes_tiered = policy.kind == TierKind::Tier && !partition.tier().is_tiered();
+    let _appending = becomes_tiered.then(|| partition.appending.lock());
+    let mut state = partition.state.lock();
+    state.tier.apply(tier);
+    partition.update_floor(&mut state);
+    partition.shared.tiers.on_change(partition);
 }

@@ -1,10 +1,8 @@
-//! The broker-wide state of leadership proofs: the partitions with pending proofs, and the contact with the quorum.
+//! The broker-wide state of leadership proofs: the contact with the quorum, and when replicas must be checked.
 
-use super::handles::PartitionHandle;
-use cairn_base::{clock::Monotonic, ids::LogId};
+use cairn_base::clock::Monotonic;
 use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -13,8 +11,8 @@ use std::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Schedules the periodic work of all partitions' proofs.
-pub(crate) struct ProofSchedule<P> {
-    watched: Mutex<BTreeMap<LogId, P>>,
+#[derive(Default)]
+pub(crate) struct ProofSchedule {
     lacks_quorum: AtomicBool,
     /// A broker has at most one [`QuorumProof`](crate::QuorumProof) in flight.
     pub(crate) is_quorum_in_flight: AtomicBool,
@@ -23,26 +21,7 @@ pub(crate) struct ProofSchedule<P> {
     pub(crate) is_broker_cut_off: AtomicBool,
 }
 
-impl<P: PartitionHandle> ProofSchedule<P> {
-    pub(crate) fn new() -> Self {
-        Self {
-            watched: Mutex::default(),
-            lacks_quorum: AtomicBool::new(false),
-            is_quorum_in_flight: AtomicBool::new(false),
-            checked_at: Mutex::default(),
-            is_broker_cut_off: AtomicBool::new(false),
-        }
-    }
-
-    /// Schedules a partition with pending proofs for the next tick.
-    pub(crate) fn watch(&self, partition: &P) {
-        self.watched.lock().insert(partition.log_id(), partition.clone());
-    }
-
-    pub(crate) fn take_watched(&self) -> BTreeMap<LogId, P> {
-        std::mem::take(&mut *self.watched.lock())
-    }
-
+impl ProofSchedule {
     /// Whether the broker had no contact with the quorum at the last tick.
     pub(crate) fn lacks_quorum(&self) -> bool {
         self.lacks_quorum.load(Ordering::Relaxed)

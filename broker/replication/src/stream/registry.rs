@@ -1,10 +1,10 @@
 //! State shared by partitions and connections: the connection ends by broker, the brokers of the last applied image,
-//! and the partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in
+//! and the partitions that need attention. Every lock here is held briefly, and comes after a partition's lock in
 //! the lock order.
 
 use super::{
-    handles::PartitionHandle, proof_schedule::ProofSchedule, receiver::ReceiverQueue, sender::SenderQueue,
-    tier_schedule::TierSchedule,
+    attention::AttentionQueue, handles::PartitionHandle, proof_schedule::ProofSchedule,
+    receiver::ReceiverQueue, sender::SenderQueue, tier_schedule::TierSchedule,
 };
 use crate::{
     ReplicasOptions, RequestGrant,
@@ -16,7 +16,7 @@ use crate::{
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
-    ids::{BrokerEpoch, BrokerId, LeaderEpoch, LogId, TopicPartition},
+    ids::{BrokerEpoch, BrokerId, TopicPartition},
 };
 use cairn_metadata::{BrokerRecord, ClusterState, DiskCondition, InboundLinks};
 use cairn_record::BatchHeader;
@@ -52,7 +52,8 @@ pub(crate) struct SharedState<P> {
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
-    pub(crate) proofs: ProofSchedule<P>,
+    pub(crate) attention: AttentionQueue,
+    pub(crate) proofs: ProofSchedule,
     pub(crate) tiers: TierSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) read_failures: Mutex<ReadFailures>,
@@ -67,21 +68,6 @@ pub(crate) struct SharedState<P> {
     pub(crate) inbound_links: watch::Sender<InboundLinks>,
     /// Source of increasing stream and connection numbers.
     numbers: AtomicU64,
-    /// Partitions that the next tick must check.
-    watched: Mutex<BTreeMap<LogId, P>>,
-    /// Logs in which corruption was found or repaired.
-    damage_changed: Mutex<Vec<LogId>>,
-    /// Logs that have diverged completely from their leaders' logs.
-    diverged: Mutex<Vec<LogId>>,
-    /// Partitions whose leader, in this leader epoch, lacks committed records.
-    disputed: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
-    /// Partitions whose new high watermark has not yet been passed to the log.
-    advanced: Mutex<Vec<P>>,
-    /// Partitions whose ISR should change.
-    pending_isr: Mutex<BTreeMap<LogId, P>>,
-    pub(crate) isr_events: watch::Sender<u64>,
-    /// A counter that increases when there is something to report to the metadata that no image triggered.
-    pub(crate) report_events: watch::Sender<u64>,
 }
 
 impl<P: PartitionHandle> SharedState<P> {
@@ -99,7 +85,8 @@ impl<P: PartitionHandle> SharedState<P> {
             #[cfg(feature = "planted-bugs")]
             plant: options.plant,
             traffic: BrokerTraffic::default(),
-            proofs: ProofSchedule::new(),
+            attention: AttentionQueue::default(),
+            proofs: ProofSchedule::default(),
             tiers: TierSchedule::new(),
             rejections: Mutex::default(),
             read_failures: Mutex::default(),
@@ -111,14 +98,6 @@ impl<P: PartitionHandle> SharedState<P> {
             links: RwLock::new(LinkMonitor::new(options.link_timeout)),
             inbound_links: watch::Sender::default(),
             numbers: AtomicU64::new(0),
-            watched: Mutex::default(),
-            damage_changed: Mutex::default(),
-            diverged: Mutex::default(),
-            disputed: Mutex::default(),
-            advanced: Mutex::default(),
-            pending_isr: Mutex::default(),
-            isr_events: watch::Sender::new(0),
-            report_events: watch::Sender::new(0),
         }
     }
 
@@ -253,84 +232,12 @@ impl<P: PartitionHandle> SharedState<P> {
         recent.map(|(leader, (epoch, _))| (*leader, *epoch)).collect()
     }
 
-    /// Schedules the partition for the next tick.
-    pub(crate) fn watch(&self, partition: &P) {
-        self.watched.lock().insert(partition.log_id(), partition.clone());
-    }
-
-    pub(crate) fn take_watched(&self) -> BTreeMap<LogId, P> {
-        std::mem::take(&mut *self.watched.lock())
-    }
-
-    /// Records that corruption was found or repaired in a log, which must be reported to the metadata.
-    pub(crate) fn mark_damage_changed(&self, log: LogId) {
-        self.damage_changed.lock().push(log);
-        self.report_events.send_modify(|count| *count += 1);
-    }
-
-    pub(crate) fn take_damage_changed(&self) -> Vec<LogId> {
-        std::mem::take(&mut *self.damage_changed.lock())
-    }
-
-    /// Marks a log to be recreated. The metadata reconciler does that.
-    pub(crate) fn mark_diverged(&self, log: LogId) {
-        self.diverged.lock().push(log);
-        self.report_events.send_modify(|count| *count += 1);
-    }
-
-    pub(crate) fn take_diverged(&self) -> Vec<LogId> {
-        std::mem::take(&mut *self.diverged.lock())
-    }
-
-    /// Records that the partition's leader lacks committed records. The metadata reconciler reports that.
-    pub(crate) fn mark_disputed(&self, partition: TopicPartition, leader_epoch: LeaderEpoch) {
-        self.disputed.lock().insert(partition, leader_epoch);
-        self.report_events.send_modify(|count| *count += 1);
-    }
-
-    pub(crate) fn take_disputed(&self) -> BTreeMap<TopicPartition, LeaderEpoch> {
-        std::mem::take(&mut *self.disputed.lock())
-    }
-
-    /// Records that the partition has a new high watermark to pass to its log.
-    pub(crate) fn mark_advanced(&self, partition: &P) {
-        self.advanced.lock().push(partition.clone());
-    }
-
-    pub(crate) fn take_advanced(&self) -> Vec<P> {
-        std::mem::take(&mut *self.advanced.lock())
-    }
-
-    /// Records that the partition has an ISR change or a resignation to propose.
-    pub(crate) fn queue_isr_change(&self, partition: &P) {
-        if self.pending_isr.lock().insert(partition.log_id(), partition.clone()).is_none() {
-            self.isr_events.send_modify(|count| *count += 1);
-        }
-    }
-
-    /// Signals the pending changes again, because some may now be due.
-    pub(crate) fn signal_isr_changes(&self) {
-        if !self.pending_isr.lock().is_empty() {
-            self.isr_events.send_modify(|count| *count += 1);
-        }
-    }
-
-    pub(crate) fn pending_isr(&self) -> Vec<P> {
-        self.pending_isr.lock().values().cloned().collect()
-    }
-
-    pub(crate) fn clear_isr_change(&self, log: LogId) {
-        self.pending_isr.lock().remove(&log);
-    }
-
     /// Ends all connections and drops all references to partitions.
     pub(crate) fn clear(&self) {
         let senders = std::mem::take(&mut *self.senders.write());
         senders.values().for_each(|sender| sender.end());
         let receivers = std::mem::take(&mut *self.receivers.write());
         receivers.values().for_each(|receiver| receiver.end());
-        drop((self.take_watched(), self.take_advanced(), self.proofs.take_watched()));
-        self.pending_isr.lock().clear();
         self.tiers.clear();
     }
 }

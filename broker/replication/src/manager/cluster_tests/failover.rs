@@ -1,6 +1,7 @@
 //! After a failover, committed records stay, uncommitted ones are truncated, and no client is told otherwise.
 
 use super::*;
+use crate::stream::attention::Reason;
 use std::sync::atomic::AtomicU64;
 
 /// Three replicas with one committed record. The leader is isolated with two more records that only it has, and is then
@@ -216,6 +217,7 @@ fn follower_disputes_the_leader_instead_of_truncating_committed_records() {
     }]);
     let status = cluster.status(follower, partition);
     assert_eq!(status.log_end, Offset(2), "untouched");
-    let disputed = cluster.member(follower).replicas.inner.shared.take_disputed();
-    assert_eq!(disputed, BTreeMap::from([(partition, record.leader_epoch)]));
+    let queued = cluster.member(follower).replicas.inner.table.take_queued(Reason::Disputed);
+    let disputed: Vec<_> = queued.iter().map(|replica| (replica.id, replica.take_dispute())).collect();
+    assert_eq!(disputed, [(partition, Some(record.leader_epoch))]);
 }

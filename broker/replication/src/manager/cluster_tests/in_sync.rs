@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::stream::Report;
+use crate::stream::attention::Reason;
 use cairn_metadata::{DiskCondition, ReplicaHealth};
 
 #[test]
@@ -120,9 +121,9 @@ fn proposed_isr_change_is_no_longer_polled() {
     let response = cluster.propose(change.command());
     assert_eq!(cluster.record(partition).isr.len(), 3);
     let replicas = &cluster.member(leader).replicas;
-    assert!(replicas.inner.shared.pending_isr().is_empty());
+    assert!(!replicas.inner.shared.attention.has_any(Reason::IsrChange));
     replicas.on_isr_response(&change, response);
-    assert!(replicas.inner.shared.pending_isr().is_empty());
+    assert!(!replicas.inner.shared.attention.has_any(Reason::IsrChange));
 }
 
 fn fail_disk(cluster: &mut Cluster, broker: u32) {

@@ -4,7 +4,7 @@
 //! the same way.
 
 use super::{Reconciler, removal::Removal};
-use crate::partition::Partition;
+use crate::{partition::Partition, stream::attention::Reason};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord, log_deletion::Evidence};
 use cairn_storage::Log;
@@ -12,8 +12,7 @@ use cairn_storage::Log;
 impl Reconciler {
     /// Recreates the logs that their replica receivers have found to be completely diverged.
     pub(super) fn replace_diverged(&mut self, image: &ClusterState, record: &BrokerRecord) {
-        for log in self.shared.take_diverged() {
-            let Some(replica) = self.table.by_log(log) else { continue };
+        for replica in self.table.take_queued(Reason::Diverged) {
             // If the log cannot be recreated now, its receiver detects the divergence again.
             if replica.lacks_oldest_records() {
                 self.realign(image, &replica, record);

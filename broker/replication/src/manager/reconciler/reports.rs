@@ -3,7 +3,7 @@
 //! Each command is repeated until an image reflects it.
 
 use super::Reconciler;
-use crate::{manager::table::ReplicaTable, partition::Partition};
+use crate::{manager::table::ReplicaTable, partition::Partition, stream::attention::Reason};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
@@ -48,7 +48,11 @@ impl Reconciler {
 
     /// Reports the leaders that lack committed records. A follower detects that again at each retry of its stream.
     fn disputes(&self, record: &BrokerRecord) -> Option<Command> {
-        let partitions: Vec<_> = self.shared.take_disputed().into_iter().take(LOG_ENDS_MAX).collect();
+        let disputed = self.table.take_queued(Reason::Disputed);
+        let mut partitions: Vec<_> =
+            disputed.iter().filter_map(|replica| Some((replica.id, replica.take_dispute()?))).collect();
+        partitions.sort_unstable();
+        partitions.truncate(LOG_ENDS_MAX);
         (!partitions.is_empty()).then_some(Command::DisputeLeaders {
             broker: self.broker,
             epoch: record.epoch,
@@ -92,9 +96,7 @@ impl Reconciler {
 
     /// Reports each replica whose corruption state differs from the one in the metadata.
     fn fitness_reports(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
-        for partition in
-            self.shared.take_damage_changed().into_iter().filter_map(|log| self.table.by_log(log))
-        {
+        for partition in self.table.take_queued(Reason::Fitness) {
             partition.on_log_changed();
             self.fitness_unreported.insert(partition.id);
         }

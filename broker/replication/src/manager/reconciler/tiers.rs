@@ -1,6 +1,7 @@
 //! Passes changes of the tiering state to the replicas. Such a change leaves the topics' records as they are.
 
 use super::Reconciler;
+use crate::partition::tier;
 use cairn_metadata::{BrokerRecord, ClusterState};
 use std::sync::{Arc, atomic::Ordering};
 
@@ -25,7 +26,7 @@ impl Reconciler {
             }
         }
         for replica in image.tiering.changed_since(&last.tiering).filter_map(|id| self.table.get(id)) {
-            replica.update_tier(image);
+            tier::apply_image(&replica, image);
         }
     }
 }

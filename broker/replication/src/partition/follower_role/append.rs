@@ -1,7 +1,7 @@
 //! Verifies and appends the batches of one push.
 
 use crate::{
-    partition::Partition,
+    partition::{Partition, tier::retention::free_space_for_append},
     protocol::{follower::FollowerState, messages::PushedRecords},
 };
 use cairn_base::ids::LeaderEpoch;
@@ -41,7 +41,9 @@ impl Partition {
         let end_before = log.end();
         let urgency = self.urgency(follower, pushed);
         let mut appended = log.append_copied(&batches, urgency, pushed.arrival);
-        if matches!(appended, Err(AppendError::NoSpace(_))) && self.free_space_for_append() {
+        if matches!(appended, Err(AppendError::NoSpace(_)))
+            && free_space_for_append(&self.shared, self.log_id)
+        {
             batches.retain(|batch| batch.header().next_offset() > log.end().get());
             appended = log.append_copied(&batches, urgency, pushed.arrival);
         }

@@ -3,8 +3,9 @@
 use crate::{
     partition::{Effects, Partition, Role, leave_role},
     protocol::follower::{FollowerState, Truncation},
+    stream::attention::Reason,
 };
-use cairn_base::ids::Offset;
+use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_storage::{Log, TruncateError, Urgency};
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ impl Partition {
                     partition = self.id.partition.get(),
                     "no record of the log survives the recorded loss, recreating the log"
                 );
-                self.shared.mark_diverged(self.log_id);
+                self.shared.attention.push_log(self.log_id, Reason::Diverged);
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     followed.retry_later(self);
                 }
@@ -52,7 +53,8 @@ impl Partition {
                 tracing::error!(topic_id = %self.id.topic, partition = self.id.partition.get(),
                     "the leader, broker {}, lacks the committed offsets {end} to {}: requesting another election",
                     follower.leader, follower.high_watermark);
-                self.shared.mark_disputed(self.id, follower.leader_epoch);
+                self.state.lock().disputed_epoch = Some(follower.leader_epoch);
+                self.shared.attention.push_log(self.log_id, Reason::Disputed);
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     followed.retry_later(self);
                 }
@@ -74,6 +76,11 @@ impl Partition {
                 None
             }
         }
+    }
+
+    /// Returns the epoch of the leader that this follower last found to lack committed records, once for each finding.
+    pub(crate) fn take_dispute(&self) -> Option<LeaderEpoch> {
+        self.state.lock().disputed_epoch.take()
     }
 
     /// Copies the records from `end` on to quarantine if they may have been acknowledged. Returns whether the caller may drop

@@ -7,6 +7,7 @@ use crate::{
         messages::{Position, PositionRejection, Push},
     },
     setup::is_planted,
+    stream::attention::Reason,
 };
 use cairn_base::{
     clock::Monotonic,
@@ -152,7 +153,7 @@ impl Partition {
         let advanced =
             self.shared.with_context(now, |context| leading.state.on_follower(report, log_end, context));
         if advanced.is_some() {
-            self.mark_advanced();
+            self.shared.attention.push(self, Reason::HighWatermark);
         }
         self.after_change(state, effects);
     }
