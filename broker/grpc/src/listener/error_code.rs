@@ -2,7 +2,7 @@
 
 use cairn_metadata::{ProposeError, Rejection};
 use cairn_proto::v1::ErrorCode;
-use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
+use cairn_replication::{DeleteRecordsError, FetchError, ProduceError, TransactionRejection};
 use cairn_service::{
     AdmissionError, ConfigChangeError, DeleteError, ImportError, InitProducerError, ListOffsetsError,
     TopicAccessError, TopicError,
@@ -42,7 +42,15 @@ macro_rules! codes_from_service {
     };
 }
 
-codes_from_service!(AdmissionError, TopicAccessError, ProduceError, FetchError, ListOffsetsError, QueueError);
+codes_from_service!(
+    AdmissionError,
+    TopicAccessError,
+    ProduceError,
+    FetchError,
+    ListOffsetsError,
+    QueueError,
+    TransactionRejection
+);
 
 impl ToErrorCode for Failure {
     fn code(&self) -> ErrorCode {
