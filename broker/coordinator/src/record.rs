@@ -10,7 +10,7 @@
 //!                then, if members are absent, for each member: the part of its session that has passed, ms (4)
 //! native  key    1000 (2), group: Kafka has no such record, and its tools skip it
 //!         value  see `native_record`
-//! share   key    1001 to 1003 (2): see `share::record`
+//! share   key    1001 to 1004 (2): see `share::record`
 //! ```
 //!
 //! Sizes in parentheses are bytes, and numbers are big-endian. A string is a length (2) followed by its bytes. A

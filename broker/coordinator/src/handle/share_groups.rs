@@ -173,6 +173,9 @@ impl Coordinator {
                 let write = state.shares.write(&group, partition, token, sequence, snapshot)?;
                 Ok((StateReply::Written, Vec::from_iter(write)))
             }
+            StateCallKind::Update(update) => {
+                Ok((StateReply::Written, vec![state.shares.update(&group, partition, update)?]))
+            }
             StateCallKind::FindStart { .. } | StateCallKind::Resolve(_) => {
                 Err(StateError::Rejected("only a partition's leader serves this call".into()))
             }

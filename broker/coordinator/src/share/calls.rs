@@ -2,7 +2,7 @@
 //! coordinator gets the group's start from that leader, or passes on a redrive or a discard.
 
 use super::{
-    ShareError, Start,
+    ShareError, Start, StateUpdate,
     delivery::{Resolution, Snapshot},
 };
 use crate::CoordinatorError;
@@ -47,6 +47,8 @@ pub enum StateCallKind {
         /// `None` writes nothing, and only checks that the token is current.
         snapshot: Option<Arc<Snapshot>>,
     },
+    /// Replaces the state, but names only the dead jobs that have changed (feature level 6).
+    Update(Arc<StateUpdate>),
     /// From the coordinator: looks up where a new group would start. Changes nothing.
     FindStart {
         /// The timestamp of the oldest record to deliver. `None` selects the end of the log.

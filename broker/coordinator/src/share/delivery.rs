@@ -17,7 +17,7 @@
 //! * A record has at most one lock (Q1).
 //! * Only acquisition, renewal and return are not written. Every other change is durable before it is confirmed, before
 //!   the record is delivered again, and before its dead letter is sent.
-//! * One write is in flight. It is a complete snapshot, so a later write makes up for a failed one.
+//! * One write is in flight. The write after a failed one is a complete snapshot, which makes up for it.
 
 mod acknowledge;
 mod acquire;
@@ -32,6 +32,7 @@ mod snapshot;
 mod spans;
 #[cfg(test)]
 mod tests;
+mod update;
 
 pub use acknowledge::{Ack, AckError, AckKind};
 pub use acquire::{Acquired, AcquiredRange};
@@ -44,6 +45,7 @@ pub use redrive::{DeadJobAction, Resolution, Resolved};
 pub use runs::{Run, Runs};
 pub use snapshot::{Snapshot, StoredRange, StoredState};
 pub use spans::Cause;
+pub use update::Update;
 
 use crate::{CoordinatorBug, Planted};
 use cairn_base::{
@@ -55,6 +57,7 @@ use cairn_replication::Isolation;
 use deaths::DeadRecords;
 use spans::{Span, Spans, State, Suspicion};
 use std::{ops::Range, sync::Arc, time::Duration};
+use update::Changes;
 
 /// The longest delay before a redelivery.
 pub const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
@@ -119,6 +122,8 @@ pub struct Write {
     pub sequence: u64,
     /// The state to store. With `None`, the coordinator only checks that the leader's token is current.
     pub snapshot: Option<Snapshot>,
+    /// A shorter form of `snapshot`, to send in its place.
+    pub update: Option<Update>,
 }
 
 /// The progress of the writes. One is in flight while `sent > ended`.
@@ -154,6 +159,8 @@ pub struct Delivery {
     end: Offset,
     /// `None` until the feature level allows them. Shared with the last snapshot.
     dead_jobs: Option<Arc<DeadJobs>>,
+    /// `None` if the next write must be complete.
+    changes: Option<Changes>,
     /// The sequence number of the write that stores the last redrive.
     redrive_write: u64,
     dead: DeadRecords,
@@ -203,6 +210,7 @@ impl Delivery {
             spans,
             end,
             dead_jobs: snapshot.dead_jobs_before(end),
+            changes: Changes::since(0, snapshot),
             redrive_write: 0,
             dead: DeadRecords::new(snapshot.dead),
             lost: snapshot.lost,
@@ -293,7 +301,16 @@ impl Delivery {
             ..self.writes
         };
         self.dead.on_write_sent();
-        Some(Write { sequence: sent + 1, snapshot: is_dirty.then(|| self.snapshot()) })
+        let sequence = sent + 1;
+        if !is_dirty {
+            return Some(Write { sequence, snapshot: None, update: None });
+        }
+        let snapshot = self.snapshot();
+        let update = self.changes.as_mut().and_then(|changes| changes.next_update(&snapshot));
+        if update.is_none() {
+            self.changes = Changes::since(sequence, &snapshot);
+        }
+        Some(Write { sequence, snapshot: Some(snapshot), update })
     }
 
     /// Records that the write in flight has succeeded. Returns the dead records that it was the first to store.
@@ -316,6 +333,7 @@ impl Delivery {
     pub fn on_write_failed(&mut self) {
         self.writes.ended = self.writes.sent;
         self.writes.is_dirty |= self.writes.sent_snapshot;
+        self.changes = None;
         self.writes.needs_check = true;
     }
 

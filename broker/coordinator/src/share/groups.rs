@@ -42,6 +42,8 @@ use std::{
 pub(crate) struct ShareWrite {
     group: String,
     records: Vec<ShareRecord>,
+    /// Is appended in place of the first record, which is the state after this update.
+    update: Option<ShareRecord>,
 }
 
 impl ShareWrite {
@@ -50,7 +52,8 @@ impl ShareWrite {
     }
 
     pub(crate) fn encode(&self) -> Vec<Record> {
-        self.records.iter().map(|record| record.encode(&self.group)).collect()
+        let others = self.records.iter().skip(usize::from(self.update.is_some()));
+        self.update.iter().chain(others).map(|record| record.encode(&self.group)).collect()
     }
 }
 
@@ -59,6 +62,8 @@ struct ShareGroup {
     membership: Membership,
     /// Boxed, because a tree node has room for eleven values, and many groups have one partition.
     partitions: BTreeMap<TopicPartition, Box<Slot<DurableState>>>,
+    /// The partitions for which the log may have an update, which their deletion must remove too.
+    updated: BTreeSet<TopicPartition>,
     /// The topics in which the group's start is decided.
     started: BTreeMap<TopicId, Slot<()>>,
     /// Whether the log has the group's own record.
@@ -106,6 +111,15 @@ impl ShareGroups {
             ShareRecord::Member(id, Some(profile)) => group.membership.insert(&id, profile, true),
             ShareRecord::Member(id, None) => drop(group.membership.remove(&id)),
             ShareRecord::State(partition, state) => group.end_state_write(partition, state, true),
+            ShareRecord::Update(partition, Some(update)) => {
+                group.updated.insert(partition);
+                // Compaction leaves an update without its base once a later state record supersedes both.
+                let earlier = group.partitions.get(&partition).and_then(|slot| slot.durable.as_ref());
+                if let Some(state) = earlier.and_then(|earlier| earlier.updated(&update)) {
+                    group.end_state_write(partition, Some(state), true);
+                }
+            }
+            ShareRecord::Update(partition, None) => drop(group.updated.remove(&partition)),
             ShareRecord::Started(topic, started) => group.end_started_write(topic, started, true),
         }
     }
@@ -141,12 +155,12 @@ impl ShareGroups {
                 ShareRecord::Started(topic, started) => {
                     group.started.entry(*topic).or_default().begin_write(*started)
                 }
-                ShareRecord::Group(_) | ShareRecord::Member(..) => {}
+                ShareRecord::Group(_) | ShareRecord::Member(..) | ShareRecord::Update(..) => {}
             }
         }
         group.unused_since_ms = None;
         group.writes_in_flight += 1;
-        ShareWrite { group: name.to_owned(), records }
+        ShareWrite { group: name.to_owned(), records, update: None }
     }
 
     /// Reports the result of a write.
@@ -164,6 +178,8 @@ impl ShareGroups {
                     }
                 }
                 ShareRecord::State(partition, state) => group.end_state_write(partition, state, is_durable),
+                ShareRecord::Update(partition, None) if is_durable => drop(group.updated.remove(&partition)),
+                ShareRecord::Update(..) => {}
                 ShareRecord::Started(topic, started) => group.end_started_write(topic, started, is_durable),
             }
         }

@@ -20,4 +20,4 @@ pub use membership::{
 };
 pub use record::decode_state_record;
 pub(crate) use record::{ShareRecord, restored_record};
-pub use state::{DurableState, Progress, Start};
+pub use state::{DurableState, Progress, Start, StateUpdate};

@@ -10,9 +10,14 @@
 //!         value  0 (2), leader epoch (4), token or 0 (8), sequence (8), snapshot (see `delivery::Snapshot`)
 //! started key    1003 (2), group, topic id (16); from feature level 4
 //!         value  0 (2)
+//! update  key    1004 (2), group, topic id (16), partition (4); from feature level 6
+//!         value  0 (2), token (8), sequence (8), update (see `delivery::Update`)
 //! ```
 
-use super::{DurableState, ShareProfile, Token, delivery::Snapshot};
+use super::{
+    DurableState, ShareProfile, StateUpdate, Token,
+    delivery::{Snapshot, Update},
+};
 use crate::{
     batch::Record,
     record::{
@@ -28,6 +33,7 @@ use uuid::Uuid;
 const MEMBERSHIP_KEY: i16 = 1001;
 const STATE_KEY: i16 = 1002;
 const STARTED_KEY: i16 = 1003;
+const UPDATE_KEY: i16 = 1004;
 const VALUE_VERSION: i16 = 0;
 
 /// One record of a share group, without the group's name. `None` is a tombstone.
@@ -39,6 +45,8 @@ pub(crate) enum ShareRecord {
     Member(Arc<str>, Option<Arc<ShareProfile>>),
     /// A partition's state.
     State(TopicPartition, Option<DurableState>),
+    /// The changes since the partition's preceding state record. A later state record supersedes them.
+    Update(TopicPartition, Option<Arc<StateUpdate>>),
     /// The group's start in a topic is decided. A partition without a state starts at its beginning.
     Started(TopicId, Option<()>),
 }
@@ -50,6 +58,7 @@ impl ShareRecord {
         key.put_i16(match self {
             Self::Group(_) | Self::Member(..) => MEMBERSHIP_KEY,
             Self::State(..) => STATE_KEY,
+            Self::Update(..) => UPDATE_KEY,
             Self::Started(..) => STARTED_KEY,
         });
         put_text(&mut key, group);
@@ -63,10 +72,13 @@ impl ShareRecord {
                 put_text(&mut key, id);
                 profile.as_ref().map(|profile| put_profile(&mut value, profile))
             }
-            Self::State(TopicPartition { topic, partition }, state) => {
-                key.put_slice(topic.0.as_bytes());
-                key.put_u32(partition.get());
+            Self::State(partition, state) => {
+                put_partition(&mut key, *partition);
                 state.as_ref().map(|state| put_state(&mut value, state))
+            }
+            Self::Update(partition, update) => {
+                put_partition(&mut key, *partition);
+                update.as_ref().map(|update| put_update(&mut value, update))
             }
             Self::Started(topic, started) => {
                 key.put_slice(topic.0.as_bytes());
@@ -82,7 +94,9 @@ impl ShareRecord {
     /// The record has an unsupported version, or is truncated or malformed.
     pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<(String, Self)>, RecordError> {
         let mut key = key.clone();
-        let kind @ (MEMBERSHIP_KEY | STATE_KEY | STARTED_KEY) = take_i16(&mut key)? else { return Ok(None) };
+        let kind @ (MEMBERSHIP_KEY | STATE_KEY | STARTED_KEY | UPDATE_KEY) = take_i16(&mut key)? else {
+            return Ok(None);
+        };
         let group = take_text(&mut key)?;
         let mut value = value.cloned();
         if value.as_mut().map(take_i16).transpose()?.is_some_and(|version| version != VALUE_VERSION) {
@@ -90,9 +104,9 @@ impl ShareRecord {
         }
         let value = value.as_mut();
         let record = if kind == STATE_KEY {
-            let topic = take_topic(&mut key)?;
-            let partition = PartitionIndex(take_i32(&mut key)?.cast_unsigned());
-            Self::State(TopicPartition { topic, partition }, value.map(take_state).transpose()?)
+            Self::State(take_partition(&mut key)?, value.map(take_state).transpose()?)
+        } else if kind == UPDATE_KEY {
+            Self::Update(take_partition(&mut key)?, value.map(take_update).transpose()?.map(Arc::new))
         } else if kind == STARTED_KEY {
             Self::Started(take_topic(&mut key)?, value.map(drop))
         } else if let Some(id) = take_optional(&mut key)? {
@@ -104,13 +118,19 @@ impl ShareRecord {
     }
 }
 
-/// Decodes a partition's record into the group, the partition and the state. Returns `None` for any other record.
+/// Decodes a partition's record into the group, the partition and the state. An update is applied to the state that `earlier`
+/// returns. Returns `None` for an update that does not apply, and for any other record.
 pub fn decode_state_record(
     key: &Bytes,
     value: Option<&Bytes>,
+    earlier: impl FnOnce(&str, TopicPartition) -> Option<DurableState>,
 ) -> Option<(String, TopicPartition, Option<DurableState>)> {
     match ShareRecord::decode(key, value).ok()?? {
         (group, ShareRecord::State(partition, state)) => Some((group, partition, state)),
+        (group, ShareRecord::Update(partition, Some(update))) => {
+            let state = earlier(&group, partition)?.updated(&update)?;
+            Some((group, partition, Some(state)))
+        }
         _ => None,
     }
 }
@@ -128,6 +148,10 @@ pub(crate) fn restored_record(
         ShareRecord::State(partition, state) => {
             ShareRecord::State(partition, state.map(|state| state.restored(restored_end(partition))))
         }
+        ShareRecord::Update(partition, update) => ShareRecord::Update(
+            partition,
+            update.map(|update| Arc::new(update.restored(restored_end(partition)))),
+        ),
     };
     Some(restored.encode(&group))
 }
@@ -135,6 +159,16 @@ pub(crate) fn restored_record(
 fn take_topic(bytes: &mut Bytes) -> Result<TopicId, RecordError> {
     let id = bytes.try_get_u128().map_err(|_short| RecordError("truncated"))?;
     Ok(TopicId(Uuid::from_u128(id)))
+}
+
+fn put_partition(out: &mut BytesMut, TopicPartition { topic, partition }: TopicPartition) {
+    out.put_slice(topic.0.as_bytes());
+    out.put_u32(partition.get());
+}
+
+fn take_partition(bytes: &mut Bytes) -> Result<TopicPartition, RecordError> {
+    let topic = take_topic(bytes)?;
+    Ok(TopicPartition { topic, partition: PartitionIndex(take_i32(bytes)?.cast_unsigned()) })
 }
 
 fn put_profile(out: &mut BytesMut, profile: &ShareProfile) {
@@ -168,6 +202,21 @@ fn take_state(bytes: &mut Bytes) -> Result<DurableState, RecordError> {
     let sequence = take_i64(bytes)?.cast_unsigned();
     let snapshot = Arc::new(Snapshot::decode(bytes).ok_or(RecordError("malformed delivery state"))?);
     Ok(DurableState { leader_epoch, token: (token != 0).then_some(Token(token)), sequence, snapshot })
+}
+
+fn put_update(out: &mut BytesMut, StateUpdate { token, sequence, update }: &StateUpdate) {
+    out.put_u64(token.0);
+    out.put_u64(*sequence);
+    let mut encoded = Vec::new();
+    update.encode(&mut encoded);
+    out.put_slice(&encoded);
+}
+
+fn take_update(bytes: &mut Bytes) -> Result<StateUpdate, RecordError> {
+    let token = Token(take_i64(bytes)?.cast_unsigned());
+    let sequence = take_i64(bytes)?.cast_unsigned();
+    let update = Update::decode(bytes).ok_or(RecordError("malformed update of a delivery state"))?;
+    Ok(StateUpdate { token, sequence, update })
 }
 
 #[cfg(test)]
@@ -234,8 +283,8 @@ mod tests {
             restored_record(&key, value.as_ref(), |_| Offset(10))
         });
         let snapshot = snapshot(10, &[(2, 3), (8, 9)], None);
-        let token = Some(crate::share::state::RESTORED_TOKEN);
-        let state = DurableState { leader_epoch: LeaderEpoch(0), token, sequence: 0, snapshot };
+        let token = Some(Token(9 | crate::share::state::RESTORED_BIT));
+        let state = DurableState { leader_epoch: LeaderEpoch(0), token, sequence: 5, snapshot };
         let expected = [
             Some(ShareRecord::Group(Some(6))),
             None,

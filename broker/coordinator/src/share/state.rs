@@ -2,13 +2,13 @@
 
 use super::{
     StateError, Token,
-    delivery::{DEAD_RUNS_MAX, Snapshot},
+    delivery::{DEAD_RUNS_MAX, Snapshot, Update},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use std::sync::Arc;
 
-/// Replaces the token of a restored state. No coordinator issues one this low.
-pub(super) const RESTORED_TOKEN: Token = Token(1);
+/// Voids the token of a restored state. No coordinator issues one this high, and the other bits still match an update to its base.
+pub(super) const RESTORED_BIT: u64 = 1 << 63;
 
 /// The value of a partition's record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,30 @@ pub struct DurableState {
     pub sequence: u64,
     /// The delivery state.
     pub snapshot: Arc<Snapshot>,
+}
+
+/// A write that stores an [`Update`] in place of the complete state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateUpdate {
+    /// The token from the leader's open.
+    pub token: Token,
+    /// The number of the write.
+    pub sequence: u64,
+    /// The new state.
+    pub update: Update,
+}
+
+impl StateUpdate {
+    /// Returns the update that applies to [`DurableState::restored`].
+    pub(super) fn restored(&self, end: Offset) -> Self {
+        let mut update = self.update.clone();
+        update.snapshot = restored_snapshot(&update.snapshot, end);
+        Self { token: Token(self.token.0 | RESTORED_BIT), sequence: self.sequence, update }
+    }
+}
+
+fn restored_snapshot(snapshot: &Snapshot, end: Offset) -> Snapshot {
+    Snapshot { leader_epoch: None, ..snapshot.truncated(end) }
 }
 
 /// The figures of one partition's durable state.
@@ -104,6 +128,14 @@ impl DurableState {
         Ok(Self { leader_epoch, token: Some(token), sequence: 0, snapshot })
     }
 
+    /// Returns the state after an update, or `None` if this state lacks the write on which the update builds.
+    pub(super) fn updated(&self, StateUpdate { token, sequence, update }: &StateUpdate) -> Option<Self> {
+        if self.token != Some(*token) || self.sequence < update.base {
+            return None;
+        }
+        Some(Self { sequence: *sequence, snapshot: Arc::new(update.apply(&self.snapshot)?), ..*self })
+    }
+
     /// Returns the state after a reset.
     pub(super) fn reset(current: Option<&Self>, start: Offset) -> Self {
         let snapshot = current.map_or_else(|| Snapshot::at(start), |current| current.snapshot.reset(start));
@@ -118,9 +150,9 @@ impl DurableState {
     /// Returns the state for a restored cluster, whose log ends at `end` and has other leader epochs. An opened state keeps a
     /// token that no leader has: in a backup of feature level 3, nothing else shows that the group reads the topic.
     pub(super) fn restored(&self, end: Offset) -> Self {
-        let snapshot = Snapshot { leader_epoch: None, ..self.snapshot.truncated(end) };
-        let token = self.token.and(Some(RESTORED_TOKEN));
-        Self { leader_epoch: LeaderEpoch(0), token, sequence: 0, snapshot: Arc::new(snapshot) }
+        let snapshot = Arc::new(restored_snapshot(&self.snapshot, end));
+        let token = self.token.map(|token| Token(token.0 | RESTORED_BIT));
+        Self { leader_epoch: LeaderEpoch(0), token, sequence: self.sequence, snapshot }
     }
 }
 
@@ -150,7 +182,7 @@ impl<T: Clone + PartialEq> Slot<T> {
         self.durable.is_some() && self.latest.is_some()
     }
 
-    /// Successful writes end in log order. Each record is complete, so none depends on an earlier one that failed.
+    /// Successful writes end in log order. None depends on an earlier one that failed.
     pub(super) fn end_write(&mut self, state: Option<T>, is_durable: bool) {
         let mut writes = self.in_flight.iter();
         let is_ended = |write: &Option<T>| *write == state;

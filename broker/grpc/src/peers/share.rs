@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::share::{
-    Opened, Start, StateCall, StateCallKind, StateError, StateReply, Token,
-    delivery::{DeadJobAction, Resolution, Snapshot},
+    Opened, Start, StateCall, StateCallKind, StateError, StateReply, StateUpdate, Token,
+    delivery::{DeadJobAction, Resolution, Snapshot, Update},
 };
 use cairn_proto::internal_v1::{self as wire, share_call::Call, share_resolve::Action, share_result::Kind};
 use cairn_replication::Isolation;
@@ -43,6 +43,15 @@ pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wi
             let snapshot = snapshot.as_deref().map(encode_snapshot).unwrap_or_default();
             Call::Write(wire::ShareWrite { token: token.0, sequence, snapshot })
         }
+        StateCallKind::Update(write) => {
+            let mut update = Vec::new();
+            write.update.encode(&mut update);
+            Call::Update(wire::ShareUpdate {
+                token: write.token.0,
+                sequence: write.sequence,
+                update: update.into(),
+            })
+        }
     };
     let topic_id = Bytes::copy_from_slice(partition.topic.as_bytes());
     wire::ShareCall { group, topic_id, partition: partition.partition.get(), call: Some(call) }
@@ -74,6 +83,10 @@ pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
             let snapshot =
                 if snapshot.is_empty() { None } else { Some(Arc::new(Snapshot::decode(&snapshot)?)) };
             StateCallKind::Write { token: Token(token), sequence, snapshot }
+        }
+        Call::Update(wire::ShareUpdate { token, sequence, update }) => {
+            let update = Update::decode(&update)?;
+            StateCallKind::Update(Arc::new(StateUpdate { token: Token(token), sequence, update }))
         }
     };
     let topic = TopicId::from_slice(&call.topic_id)?;
@@ -136,7 +149,11 @@ mod tests {
         let partition = TopicPartition { topic, partition: PartitionIndex(3) };
         let token = Token(9);
         let snapshot = Snapshot::at(Offset(5));
+        // An update of write 3, with offset 4 as its only changed one.
+        let encoded = [&3_u64.to_be_bytes()[..], &[1, 4, 1, 0], &encode_snapshot(&snapshot)].concat();
+        let update = Update::decode(&encoded).expect("an update");
         for kind in [
+            StateCallKind::Update(Arc::new(StateUpdate { token, sequence: 6, update })),
             StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5), is_log_start: true },
             StateCallKind::FindStart { since_ms: Some(8), isolation: Isolation::ReadCommitted },
             StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },

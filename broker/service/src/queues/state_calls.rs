@@ -9,7 +9,10 @@ use cairn_base::{
 };
 use cairn_coordinator::{
     CoordinatorError,
-    share::{Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Write},
+    share::{
+        Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, StateUpdate, Token,
+        delivery::Write,
+    },
 };
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -42,8 +45,11 @@ impl Queues {
         token: Token,
         write: Write,
     ) -> Result<(), StateError> {
-        let kind =
-            StateCallKind::Write { token, sequence: write.sequence, snapshot: write.snapshot.map(Arc::new) };
+        let Write { sequence, snapshot, update } = write;
+        let kind = match update {
+            Some(update) => StateCallKind::Update(Arc::new(StateUpdate { token, sequence, update })),
+            None => StateCallKind::Write { token, sequence, snapshot: snapshot.map(Arc::new) },
+        };
         self.call_coordinator(group, partition, kind).await.map(drop)
     }
 

@@ -1,7 +1,7 @@
 //! The dead jobs of one partition, which its state keeps from feature level 6 until an operator redrives or discards them.
 //!
-//! Every write of the state includes them, so that one record stays the whole state. They are therefore kept apart from the
-//! unfinished records, which each acknowledgement scans, and a run takes about three bytes:
+//! They are kept apart from the unfinished records, which each acknowledgement scans and writes. A snapshot has all of them,
+//! and an update only those that have changed. A run takes about three bytes:
 //!
 //! ```text
 //! unlisted offsets  their version  offsets of the overflow  its jobs  dead runs  redriven runs
@@ -231,7 +231,7 @@ fn take_range(bytes: &mut &[u8], previous_end: Offset, end_max: Offset) -> Optio
     (end <= end_max.get()).then_some(Offset(first)..Offset(end))
 }
 
-fn put_runs<T: Copy + Eq>(out: &mut Vec<u8>, runs: &Runs<T>, tag: impl Fn(T) -> u64) {
+pub(super) fn put_runs<T: Copy + Eq>(out: &mut Vec<u8>, runs: &Runs<T>, tag: impl Fn(T) -> u64) {
     put_number(out, runs.runs().len() as u64);
     let mut previous_end = Offset::ZERO;
     for run in runs.runs() {
@@ -241,7 +241,7 @@ fn put_runs<T: Copy + Eq>(out: &mut Vec<u8>, runs: &Runs<T>, tag: impl Fn(T) -> 
     }
 }
 
-fn take_runs<T: Copy + Eq>(
+pub(super) fn take_runs<T: Copy + Eq>(
     bytes: &mut &[u8],
     end: Offset,
     value: impl Fn(u64) -> Option<T>,

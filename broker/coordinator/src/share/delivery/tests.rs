@@ -4,6 +4,7 @@ mod dead_jobs;
 mod holes;
 mod model;
 mod narrowing;
+mod updates;
 
 use super::*;
 use bytes::Bytes;
@@ -161,7 +162,7 @@ fn changes_during_a_write_wait_for_the_next() {
     delivery.on_written(at(0));
     assert_eq!(take(&mut delivery, &log, B, 3, at(0)), [(1, 1, 2)]);
     assert_eq!(delivery.request_check(), 4);
-    assert_eq!(delivery.take_write(), Some(Write { sequence: 4, snapshot: None }));
+    assert_eq!(delivery.take_write(), Some(Write { sequence: 4, snapshot: None, update: None }));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::{
     groups::DeleteGroupError,
     retention::Retention,
     shard::TOMBSTONES_PER_BATCH,
-    share::{DurableState, Opened, ShareRecord, StateError, Token, delivery::Snapshot},
+    share::{DurableState, Opened, ShareRecord, StateError, StateUpdate, Token, delivery::Snapshot},
 };
 use cairn_base::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use std::{
@@ -43,15 +43,45 @@ impl ShareGroups {
         sequence: u64,
         snapshot: Option<Arc<Snapshot>>,
     ) -> Result<Option<ShareWrite>, StateError> {
-        let current = self.latest(group, partition).ok_or(StateError::Fenced)?;
-        let sequence = match current.token == Some(token) {
-            true if sequence > current.sequence || snapshot.is_none() => sequence,
-            false if self.options.planted.is(CoordinatorBug::StaleTokenAccepted) => current.sequence,
-            _ => return Err(StateError::Fenced),
-        };
+        let (current, sequence) =
+            self.check_writer(group, partition, token, snapshot.is_some().then_some(sequence))?;
         let Some(snapshot) = snapshot else { return Ok(None) };
         let state = DurableState { sequence, snapshot, ..*current };
         Ok(Some(self.begin_write(group, vec![ShareRecord::State(partition, Some(state))])))
+    }
+
+    /// Like [`Self::write`], but appends only the update.
+    pub(crate) fn update(
+        &mut self,
+        group: &str,
+        partition: TopicPartition,
+        update: Arc<StateUpdate>,
+    ) -> Result<ShareWrite, StateError> {
+        let (current, _) = self.check_writer(group, partition, update.token, Some(update.sequence))?;
+        // The leader follows a failed write with a complete one.
+        let lacks_base =
+            || StateError::Unavailable("the coordinator lacks the state that was updated".into());
+        let state = current.updated(&update).ok_or_else(lacks_base)?;
+        self.groups.entry(group.to_owned()).or_default().updated.insert(partition);
+        let write = self.begin_write(group, vec![ShareRecord::State(partition, Some(state))]);
+        Ok(ShareWrite { update: Some(ShareRecord::Update(partition, Some(update))), ..write })
+    }
+
+    /// Fails unless the token is current and `sequence`, if any, is new. Returns the state, and its next sequence number.
+    fn check_writer(
+        &self,
+        group: &str,
+        partition: TopicPartition,
+        token: Token,
+        sequence: Option<u64>,
+    ) -> Result<(&DurableState, u64), StateError> {
+        let current = self.latest(group, partition).ok_or(StateError::Fenced)?;
+        let sequence = match current.token == Some(token) {
+            true if sequence.is_none_or(|sequence| sequence > current.sequence) => sequence,
+            false if self.options.planted.is(CoordinatorBug::StaleTokenAccepted) => None,
+            _ => return Err(StateError::Fenced),
+        };
+        Ok((current, sequence.unwrap_or(current.sequence)))
     }
 
     /// Sets the start offsets of an empty group, and creates it if it does not exist. The same write records that
@@ -115,8 +145,11 @@ impl ShareGroups {
         let Some(group) = self.groups.get(name) else { return Vec::new() };
         let topics = group.started.keys().filter(|topic| is_selected(**topic));
         let partitions = group.partitions.keys().filter(|partition| is_selected(partition.topic));
+        // These come last, because a state without its update would be an earlier one.
+        let updated = group.updated.iter().filter(|partition| is_selected(partition.topic));
         let tombstones: Vec<_> = (topics.map(|topic| ShareRecord::Started(*topic, None)))
             .chain(partitions.map(|partition| ShareRecord::State(*partition, None)))
+            .chain(updated.map(|partition| ShareRecord::Update(*partition, None)))
             .collect();
         tombstones.chunks(TOMBSTONES_PER_BATCH).map(|batch| self.begin_write(name, batch.to_vec())).collect()
     }

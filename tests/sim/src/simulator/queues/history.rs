@@ -39,6 +39,8 @@ pub(in crate::simulator) struct History {
     layout: Option<Layout>,
     settings: ShareSettings,
     queues: BTreeMap<TopicPartition, Queue>,
+    /// The committed states of the workers' group, to which its updates apply.
+    states: BTreeMap<TopicPartition, Option<DurableState>>,
     /// Orders the arrivals of fetches and confirmations.
     position: u64,
     /// What the leaders did during the current event. It is checked after the logs, which may have stored its token meanwhile.
@@ -120,10 +122,9 @@ impl History {
                 if partition == layout.dead_letters {
                     self.on_dead_letter(layout, &record)
                         .with_context(|| format!("Q3: the dead letter {record:?}"))?;
-                } else if let Some((group, queue, state)) =
-                    record.key.and_then(|key| decode_state_record(&key, record.value.as_ref()))
-                {
+                } else if let Some((group, queue, state)) = self.decode_state(&record) {
                     if group == GROUP {
+                        self.states.insert(queue, state.clone());
                         self.on_stored(queue, state).with_context(|| format!("queue {queue}"))?;
                     } else if let Some(state) = state {
                         self.starts.stored.entry((group, queue)).or_insert(state.snapshot.start());
@@ -132,6 +133,12 @@ impl History {
             }
         }
         Ok(())
+    }
+
+    fn decode_state(&self, record: &Record) -> Option<(String, TopicPartition, Option<DurableState>)> {
+        decode_state_record(record.key.as_ref()?, record.value.as_ref(), |group, partition| {
+            self.states.get(&partition).filter(|_| group == GROUP)?.clone()
+        })
     }
 
     fn on_stored(&mut self, partition: TopicPartition, state: Option<DurableState>) -> Result<()> {

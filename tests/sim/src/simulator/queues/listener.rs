@@ -129,8 +129,10 @@ impl QueueListener {
         &self,
         calls: Vec<StateCall>,
     ) -> Vec<Result<StateReply, StateError>> {
-        let is_write: Vec<_> =
-            calls.iter().map(|call| matches!(call.kind, StateCallKind::Write { .. })).collect();
+        let is_write: Vec<_> = calls
+            .iter()
+            .map(|call| matches!(call.kind, StateCallKind::Write { .. } | StateCallKind::Update(_)))
+            .collect();
         let results = self.service.serve_share_calls(calls).await;
         let fenced = results
             .iter()

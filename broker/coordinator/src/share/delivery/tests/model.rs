@@ -223,13 +223,16 @@ impl Run {
 
     /// Sends a write, or ends the one in flight. A failed write may have been stored.
     fn write(&mut self, succeeds: bool) {
-        let Some((Write { sequence, snapshot }, model)) = self.in_flight.take() else {
+        let Some((Write { sequence, snapshot, update }, model)) = self.in_flight.take() else {
             self.in_flight = self.delivery.take_write().map(|write| (write, self.model.clone()));
             return self.sent += u64::from(self.in_flight.is_some());
         };
         assert_eq!((sequence, self.delivery.take_write()), (self.sent, None));
         if let Some(snapshot) = snapshot.filter(|_| succeeds || self.random.random()) {
             assert!(snapshot.start() >= self.stored.0.start(), "Q4");
+            if let Some(update) = update {
+                assert_eq!(update.apply(&self.stored.0).as_ref(), Some(&snapshot));
+            }
             let mut bytes = Vec::new();
             snapshot.encode(&mut bytes);
             self.stored = (Snapshot::decode(&bytes).unwrap(), model);
