@@ -112,7 +112,8 @@ async function send(form, consent) {
   }
   let json = body ?? (form.querySelector("[name]") && (builder ? builders[builder](field) : JSON.stringify(collect(form, field))));
   if (json && consent) json = JSON.stringify({ ...JSON.parse(json), ...consent });
-  const request = fetch(expand(api), { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
+  const query = consent && !json ? "?allow_data_loss=true" : "";
+  const request = fetch(expand(api) + query, { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
   const response = await request.catch(() => {
     throw new Error("The broker did not respond. The change may or may not have been made.");
   });

@@ -238,6 +238,7 @@ impl ToErrorCode for GroupCallError {
                 ErrorCode::COORDINATOR_NOT_AVAILABLE
             }
             Self::Rejected(rejection) => rejection.code(),
+            Self::HasDeadJobs(_) => ErrorCode::NON_EMPTY_GROUP,
             Self::InvalidPattern(_) => ErrorCode::INVALID_REGULAR_EXPRESSION,
             Self::Coordinator(error) => error.code(),
         }

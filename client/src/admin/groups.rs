@@ -198,12 +198,24 @@ impl Admin {
     /// that case the call can succeed for a group that never existed.
     ///
     /// # Errors
-    /// See [`GroupError`].
+    /// See [`GroupError`]. A queue with dead jobs gives [`Refused`](GroupError::Refused), and stays.
     pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
+        self.request_group_deletion(name, false).await
+    }
+
+    /// Like [`delete_group`](Self::delete_group), but also deletes a queue that has dead jobs, and so discards them.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    pub async fn delete_group_with_dead_jobs(&self, name: &str) -> Result<(), GroupError> {
+        self.request_group_deletion(name, true).await
+    }
+
+    async fn request_group_deletion(&self, name: &str, allow_data_loss: bool) -> Result<(), GroupError> {
         let (coordinator, deadline) = self.coordinator(name);
         let response: Result<DeleteGroupResponse, GroupError> = coordinator
             .request(deadline, |mut client| {
-                let request = DeleteGroupRequest { group: name.to_owned() };
+                let request = DeleteGroupRequest { group: name.to_owned(), allow_data_loss };
                 async move { client.delete_group(request).await }
             })
             .await;

@@ -99,7 +99,8 @@ async fn invalid_group_requests_are_rejected() -> Result<()> {
     for group in ["x".repeat(32 << 10), "x".repeat(512 << 10)] {
         let found = groups.find_coordinator(FindCoordinatorRequest { group: group.clone() }).await?;
         let described = groups.describe_group(DescribeGroupRequest { group: group.clone() }).await?;
-        let deleted = groups.delete_group(DeleteGroupRequest { group: group.clone() }).await?;
+        let deleted =
+            groups.delete_group(DeleteGroupRequest { group: group.clone(), allow_data_loss: false }).await?;
         let left = groups.leave(LeaveGroupRequest { group: group.clone(), ..Default::default() }).await?;
         let fetched = groups.fetch_offsets(FetchOffsetsRequest { group: group.clone(), topics: Vec::new() });
         let codes = [

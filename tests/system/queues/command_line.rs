@@ -134,6 +134,51 @@ async fn discard_shows_the_jobs_and_needs_a_confirmation() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deletion_of_a_queue_with_dead_jobs_needs_consent() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
+    produce(&client, 0, &["a"]).await?;
+    reject_one(&client, [0, 0, 1]).await?;
+    let error = client.admin().delete_group(GROUP).await.unwrap_err().to_string();
+    assert!(error.contains("would delete 1 dead job. Nothing was changed"), "{error}");
+    for request in ["DELETE queues/workers", "DELETE groups/workers"] {
+        assert_eq!(http.error(request, "").await?, "400 INVALID_REQUEST");
+    }
+    http.ok("DELETE queues/workers?allow_data_loss=true", "").await?;
+    reject_one(&client, [0, 0, 1]).await?;
+    cairn.run("group delete workers --yes", 0)?;
+    // A job whose record is deleted cannot be redriven.
+    reject_one(&client, [0, 0, 1]).await?;
+    client.admin().delete_records(TOPIC, 0, Some(1)).await?;
+    cairn.run("group delete workers", 0)?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queue_that_starts_at_the_end_gets_an_open_transaction() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    produce(&client, 0, &["earlier"]).await?;
+    let mut producer = client.producer().transactional("shop").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send(Record::to(TOPIC).value("open")).await?;
+    transaction.flush().await?;
+    let consume = cairn.0.clone();
+    let consumed = tokio::task::spawn_blocking(move || {
+        consume.run("consume jobs --queue workers --from end -n 1".split(' '))
+    });
+    let started = async || Ok(client.admin().describe_queue(GROUP).await?.partitions.pop());
+    eventually("the queue has its start", started).await?;
+    transaction.commit().await?;
+    produce(&client, 0, &["later"]).await?;
+    assert_eq!(consumed.await??.expect_code(0)?.text()?, "open\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn discard_fails_for_a_job_that_waits_for_its_letter() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 1, 1).await?;
@@ -176,6 +221,7 @@ async fn doctor_reports_a_partition_that_its_dead_jobs_have_stopped() -> Result<
     })
     .await?;
     assert!(cairn.run("queue describe workers", 0)?.text()?.contains("jobs/0 delivers no new records"));
+    assert!(cairn.run("consume jobs --queue workers -e", 1)?.errors.contains("has too many dead jobs"));
     let discard = async { cairn.run("queue discard workers --yes", 0).map(drop) };
     Doctor::new(cairn.0.clone()).resolve("dead-jobs-full", discard).await?;
     assert_eq!(cairn.run("consume jobs --queue workers -n 1", 0)?.text()?, "job\n");

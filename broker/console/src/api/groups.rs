@@ -35,6 +35,22 @@ pub(crate) struct GroupsQuery {
     pub(crate) sort: Option<String>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeleteGroupQuery {
+    /// Allows the deletion of a queue that has dead jobs.
+    allow_data_loss: Option<bool>,
+}
+
+impl DeleteGroupQuery {
+    pub(super) fn request(self, group: &str) -> v1::DeleteGroupRequest {
+        v1::DeleteGroupRequest {
+            group: group.to_owned(),
+            allow_data_loss: self.allow_data_loss == Some(true),
+        }
+    }
+}
+
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct GroupSummary {
     pub(crate) name: String,
@@ -222,11 +238,15 @@ pub(crate) async fn describe_group(caller: Caller, Path(name): Path<String>) -> 
 /// Delete a group that has no members
 ///
 /// For an internal group, the header `Cairn-Note` says what the deletion costs.
-#[utoipa::path(delete, path = "/groups/{group}",
+#[utoipa::path(delete, path = "/groups/{group}", params(DeleteGroupQuery),
     responses((status = 204, description = "The group and its offsets were deleted.")))]
-pub(super) async fn delete_group(caller: Caller, Path(group): Path<String>) -> Result<Response> {
+pub(super) async fn delete_group(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(query): Query<DeleteGroupQuery>,
+) -> Result<Response> {
     caller.require_groups()?;
-    caller.call_coordinator(&group, DELETE_GROUP, v1::DeleteGroupRequest { group: group.clone() }).await?;
+    caller.call_coordinator(&group, DELETE_GROUP, query.request(&group)).await?;
     let note = GroupRole::of(&group)
         .map(|role| (NOTE_HEADER, format!("the group stored {role}: {}", role.deletion_cost())));
     Ok((StatusCode::NO_CONTENT, AppendHeaders(note)).into_response())

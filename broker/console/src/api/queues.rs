@@ -1,6 +1,10 @@
 //! Lists, describes, configures and deletes queues.
 
-use super::{groups::Member, non_empty, settings::plain_values};
+use super::{
+    groups::{DeleteGroupQuery, Member},
+    non_empty,
+    settings::plain_values,
+};
 use crate::{
     body::JsonBody,
     caller::Caller,
@@ -202,12 +206,16 @@ pub(crate) async fn describe_queue(caller: Caller, Path(name): Path<String>) -> 
 }
 
 /// Delete a queue that has no members
-#[utoipa::path(delete, path = "/queues/{queue}",
+#[utoipa::path(delete, path = "/queues/{queue}", params(DeleteGroupQuery),
     responses((status = 204, description = "The queue, its delivery state and its dead jobs were deleted. Its topics remain.")))]
-pub(super) async fn delete_queue(caller: Caller, Path(group): Path<String>) -> Result<StatusCode> {
+pub(super) async fn delete_queue(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(query): Query<DeleteGroupQuery>,
+) -> Result<StatusCode> {
     // This rejects a consumer group, which the next call would delete too.
     caller.describe_queue(&group).await?;
-    caller.call_coordinator(&group, DELETE_GROUP, v1::DeleteGroupRequest { group: group.clone() }).await?;
+    caller.call_coordinator(&group, DELETE_GROUP, query.request(&group)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -19,7 +19,7 @@ use cairn_coordinator::{
     share::ShareError,
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
-use cairn_service::{Access, AdmissionError, Context, GroupCallError};
+use cairn_service::{Access, AdmissionError, Consent, Context, GroupCallError};
 use requests::Origin;
 use tonic::{Request, Response, Status};
 
@@ -190,7 +190,7 @@ impl Services {
         request: Request<v1::DeleteGroupRequest>,
     ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
         let context = self.call_context(&request);
-        let deleted = self.delete_group_named(&context, &request.get_ref().group).await;
+        let deleted = self.delete_group_named(&context, request.get_ref()).await;
         let ((error, message), _) = outcome(deleted);
         Ok(Response::new(v1::DeleteGroupResponse { error, message }))
     }
@@ -282,9 +282,14 @@ impl Services {
         Ok(self.broker.groups().delete_offsets(context, &request.group, partitions).await?.in_use)
     }
 
-    async fn delete_group_named(&self, context: &Context, group: &str) -> Result<(), Failure> {
-        self.require_groups(context, Access::group(Operation::Delete, group))?;
-        Ok(self.broker.groups().delete_group(context, group).await?)
+    async fn delete_group_named(
+        &self,
+        context: &Context,
+        request: &v1::DeleteGroupRequest,
+    ) -> Result<(), Failure> {
+        self.require_groups(context, Access::group(Operation::Delete, &request.group))?;
+        let consent = if request.allow_data_loss { Consent::Given } else { Consent::Withheld };
+        Ok(self.broker.delete_group(context, &request.group, consent).await?)
     }
 
     /// Fails with "not found" if the offsets topic does not exist yet, because no group can exist before it.
@@ -333,7 +338,7 @@ impl ToErrorCode for GroupCallError {
         match self {
             Self::Rejected(rejection) => rejection.code(),
             Self::Topic(error) => error.code(),
-            Self::InvalidPattern(_) => ErrorCode::InvalidRequest,
+            Self::InvalidPattern(_) | Self::HasDeadJobs(_) => ErrorCode::InvalidRequest,
             Self::Coordinator(error) => error.code(),
         }
     }

@@ -5,6 +5,7 @@
 //! then the group holds its data, under the group's own limit.
 
 mod consumers;
+mod deletion;
 mod offset_changes;
 mod stable_offsets;
 
@@ -24,6 +25,7 @@ use cairn_coordinator::{
     native::{AssignmentUpdate, NativeHeartbeat},
     record::CommittedOffset,
 };
+use cairn_values::format::counted;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,6 +47,10 @@ pub enum GroupCallError {
     /// The regular expression of a subscription is malformed or too large.
     #[error("invalid regular expression: {0}")]
     InvalidPattern(String),
+    /// The queue has this many dead jobs, and the request to delete it lacks consent. The console's script and `cairn` recognize
+    /// the wording, and ask their user.
+    #[error("the change would delete {}. Nothing was changed: confirm with allow_data_loss", counted(*.0, "dead job"))]
+    HasDeadJobs(u64),
     /// The coordinator returned an error.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),
@@ -320,7 +326,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Deletes an empty group of any type, with its offsets.
+    /// Deletes an empty group of any type, with its offsets or dead jobs. [`crate::Broker::delete_group`] asks for consent first.
     ///
     /// # Errors
     /// See [`GroupCallError`].

@@ -1,7 +1,7 @@
 //! `cairn group delete`. Deleting an internal group has a cost, so the command asks on a terminal. In a script it deletes the group,
 //! and prints the cost and the commands that restore the offsets. A queue with dead jobs always needs a confirmation.
 
-use crate::support::{failure::Failure, prompt, session::Session, table::counted};
+use crate::support::{failure::Failure, prompt, session::Session};
 use cairn_client::{GroupError, GroupOffset};
 use cairn_doctor::GroupRole;
 use cairn_values::text::{operand_with, printable, shell_word};
@@ -9,9 +9,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 pub(super) async fn run(name: &str, is_confirmed: bool, session: &Session) -> Result<(), Failure> {
-    if !is_confirmed {
-        Box::pin(confirm_dead_jobs(name, session)).await?;
-    }
     let admin = session.client.admin();
     let mut notes = BTreeSet::new();
     if let Some(role) = GroupRole::of(name) {
@@ -30,34 +27,34 @@ pub(super) async fn run(name: &str, is_confirmed: bool, session: &Session) -> Re
             notes.extend(offsets.iter().map(|entry| restore_note(name, entry)));
         }
     }
-    admin.delete_group(name).await?;
+    if is_confirmed {
+        admin.delete_group_with_dead_jobs(name).await?;
+    } else {
+        Box::pin(delete_or_ask(name, session)).await?;
+    }
     session.output.print_with_notes(json!({ "group": name, "deleted": true }), &notes, || {
         format!("deleted group '{}'\n", printable(name))
     })
 }
 
-/// Succeeds if the deletion discards no dead jobs, or the user confirms it.
-async fn confirm_dead_jobs(name: &str, session: &Session) -> Result<(), Failure> {
-    let queue = match session.client.admin().describe_queue(name).await {
-        // The deletion reports an error that also applies to it.
-        Err(GroupError::Unknown { .. } | GroupError::OtherKind { .. } | GroupError::Refused { .. }) => {
-            return Ok(());
-        }
-        described => described?,
-    };
-    let total: u64 = queue.partitions.iter().map(|state| state.dead_jobs).sum();
-    if total == 0 {
-        return Ok(());
-    }
-    let jobs = counted(total, "dead job");
+/// Deletes the group. If the broker reports dead jobs, it asks the user first.
+async fn delete_or_ask(name: &str, session: &Session) -> Result<(), Failure> {
+    let admin = session.client.admin();
+    let Err(error) = admin.delete_group(name).await else { return Ok(()) };
+    let Some(jobs) = dead_jobs_in(&error) else { return Err(error.into()) };
     let question =
         format!("This will permanently discard {jobs}. Delete queue '{}'? [y/N] ", printable(name));
     if prompt::is_interactive() && !session.output.is_json() && prompt::confirm(question).await {
-        return Ok(());
+        return Ok(admin.delete_group_with_dead_jobs(name).await?);
     }
     Err(Failure::failed(format!("the command would permanently discard {jobs}; nothing was changed"))
-        .advise("list them with `cairn queue dead-jobs`, or add --yes to confirm")
-        .detail("jobs", total))
+        .advise("list them with `cairn queue dead-jobs`, or add --yes to confirm"))
+}
+
+/// Returns the broker's words for the dead jobs that a rejected deletion would discard, such as "2 dead jobs".
+fn dead_jobs_in(error: &GroupError) -> Option<&str> {
+    let GroupError::Refused { reason, .. } = error else { return None };
+    Some(reason.strip_prefix("the change would delete ")?.split_once(". ")?.0)
 }
 
 fn restore_note(group: &str, entry: &GroupOffset) -> String {

@@ -14,7 +14,7 @@ pub(crate) async fn clean_up(name: &str, has_group: bool, client: &Client) {
     let _ = tokio::time::timeout(CLEANUP_TIMEOUT, async {
         if has_group {
             // The coordinator may list the group's members for a moment longer.
-            while let Err(error) = admin.delete_group(name).await {
+            while let Err(error) = admin.delete_group_with_dead_jobs(name).await {
                 if matches!(error, cairn_client::GroupError::Unknown { .. }) {
                     break;
                 }
