@@ -8,10 +8,11 @@
 //! Appending the letters to the input would repeat them for its other readers. A letter that fails is appended again,
 //! because one offset cannot both pass it and keep it.
 
+mod input_keys;
 mod marker;
+mod overwrites;
 mod position;
 mod retry;
-mod tombstones;
 mod trust;
 mod writer;
 
@@ -28,12 +29,13 @@ use cairn_client::{
     dead_letter::{Deleted, TrustedCopies},
 };
 use cairn_pool::{redrive_group, redrive_id};
+use input_keys::Remaining;
+use overwrites::Overwrites;
 use position::Start;
 use retry::{Outcome, Retry, Runner};
 use serde::Serialize;
 use std::{ops::Range, time::Duration};
 use tokio::time::Instant;
-use tombstones::{Remaining, Tombstones};
 use writer::{Bookmark, LETTERS_MAX, Writer};
 
 /// A redrive commits once it holds this many bytes of records, or has worked for [`COMMIT_INTERVAL`].
@@ -75,7 +77,8 @@ pub struct RedriveSummary {
     pub outputs: u64,
     /// Letters that have failed again.
     pub failed: u64,
-    /// Letters whose record is not in the input, and that are tombstones or have no trusted copy.
+    /// Letters whose record is not in the input, and that are tombstones or have no trusted copy, and letters whose outputs
+    /// might overwrite newer ones.
     pub missing: u64,
     /// Mirrored letters that are older than [`RedriveOptions::mirrored_since_ms`].
     pub skipped: u64,
@@ -138,7 +141,7 @@ pub struct Redrive {
     input: String,
     mirrored_since_ms: Option<i64>,
     runner: Runner,
-    tombstones: Tombstones,
+    overwrites: Overwrites,
     /// `None` in a dry run.
     writer: Option<Writer>,
     /// The next offset in each partition.
@@ -203,14 +206,14 @@ impl Redrive {
         };
         let runner = Box::pin(Runner::start(client, pool, name, definition, trusted_copies)).await?;
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
-        let tombstones = Tombstones::new(input.clone(), options.trust.copies != TrustedCopies::None);
+        let overwrites = Overwrites::new(input.clone(), options.trust.copies != TrustedCopies::None);
         Ok(Self {
             client: client.clone(),
             group,
             input,
             mirrored_since_ms,
             runner,
-            tombstones,
+            overwrites,
             writer,
             position,
             ends,
@@ -308,7 +311,7 @@ impl Redrive {
             offsets: end..self.ends.get(partition as usize).copied().unwrap_or(end),
             function_group: &self.group,
         };
-        Box::pin(self.tombstones.check(&self.client, &mut retries, remaining)).await?;
+        Box::pin(self.overwrites.check(&self.client, &mut retries, remaining)).await?;
         if let Some(writer) = self.writer.as_mut().filter(|_| !retries.is_empty()) {
             Box::pin(writer.mark(partition, &self.position)).await?;
         }

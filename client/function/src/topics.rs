@@ -107,6 +107,6 @@ async fn create(admin: &Admin, topic: NewTopic, input: &TopicDescription) -> Res
 }
 
 /// Returns `None` if the caller may not read the topic's settings.
-fn setting<'a>(topic: &'a TopicDescription, name: &str) -> Option<&'a str> {
+pub(crate) fn setting<'a>(topic: &'a TopicDescription, name: &str) -> Option<&'a str> {
     topic.configs.iter().find(|entry| entry.name == name).map(|entry| entry.value.as_str())
 }

@@ -199,3 +199,36 @@ async fn tombstone_deletes_only_a_key_that_was_not_written_again() -> Result<()>
     assert_eq!(deleted, ["gone", "expired"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["in"]).await?;
+    site.run("cairn topic create out --partitions 1 --config cleanup.policy=compact")?;
+    site.run(&format!("{DEPLOY} f --to out --jq 'if .old then error else .n end' --key .id"))?;
+    let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
+    let record = |key: &'static str, id: &str, n: u8, age_ms: i64| {
+        let value = json!({ "id": id, "n": n, "old": n < 10 }).to_string();
+        Record::to("in").key(key).value(value).timestamp_ms(now_ms - age_ms)
+    };
+    site.send([
+        // The input's order decides if the key stays, and otherwise the timestamps do.
+        record("same", "same", 1, 0),
+        record("same", "same", 11, 0),
+        record("x", "newer", 2, 5),
+        record("y", "newer", 12, 0),
+        record("x", "older", 13, 5),
+        record("y", "older", 3, 0),
+        record("x", "tie", 4, 0),
+        record("y", "tie", 14, 0),
+    ])
+    .await?;
+    let worker = site.worker("")?;
+    site.read("dead", 4).await?;
+    site.read("out", 4).await?;
+    worker.terminate()?;
+
+    site.run(&format!("{DEPLOY} f --to out --jq .n --key .id"))?;
+    assert_eq!(site.redrive("", 1)?, json!([3, 0, 1]));
+    site.expect("out", [11, 12, 13, 14, 3]).await
+}

@@ -14,10 +14,10 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) enum Outcome {
     /// The outputs.
-    Done(Vec<Record>),
+    Done(Vec<Produced>),
     /// Why the record has failed again.
     Failed(String),
-    /// Why the letter cannot be retried: the input topic lacks the record, and the letter has no trusted copy or is a tombstone.
+    /// Why the letter cannot be retried: the record is unavailable, or its outputs might undo those of a later record.
     Missing(String),
 }
 
@@ -28,28 +28,38 @@ pub(super) struct Retry {
     pub(super) outcome: Outcome,
     /// The dead-letter topic has rejected the letter with its new reason.
     keeps_reason: bool,
-    deletion: Option<Deletion>,
+    /// The key of the record that failed.
+    pub(super) input_key: Option<Vec<u8>>,
+    is_tombstone: bool,
 }
 
-/// Describes an input tombstone for which the code has written a tombstone.
+/// One output of a retried record.
 #[derive(Debug)]
-struct Deletion {
-    /// The input's key.
-    key: Vec<u8>,
-    /// The outputs that have a value.
-    other_outputs: Vec<Record>,
+pub(super) struct Produced {
+    pub(super) record: Record,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) is_tombstone: bool,
 }
 
 impl Retry {
-    /// Returns the input's key, if the input is a tombstone and so is one of its outputs.
-    pub(super) fn deleted_key(&self) -> Option<&[u8]> {
-        self.deletion.as_ref().map(|deletion| deletion.key.as_slice())
+    /// Returns nothing unless the code has succeeded.
+    pub(super) fn outputs(&self) -> &[Produced] {
+        match &self.outcome {
+            Outcome::Done(outputs) => outputs,
+            Outcome::Failed(_) | Outcome::Missing(_) => &[],
+        }
     }
 
-    /// Removes the tombstones from the outputs of a tombstone.
-    pub(super) fn drop_deletion(&mut self) {
-        if let Some(deletion) = self.deletion.take() {
-            self.outcome = Outcome::Done(deletion.other_outputs);
+    /// Whether the input is a tombstone with a key, and one of its outputs is a tombstone too.
+    pub(super) fn is_deletion(&self) -> bool {
+        self.is_tombstone
+            && self.input_key.is_some()
+            && self.outputs().iter().any(|output| output.is_tombstone)
+    }
+
+    pub(super) fn retain_outputs(&mut self, is_kept: impl FnMut(&Produced) -> bool) {
+        if let Outcome::Done(outputs) = &mut self.outcome {
+            outputs.retain(is_kept);
         }
     }
 
@@ -61,7 +71,7 @@ impl Retry {
     /// Returns the outputs, or else the letter that a later redrive will retry.
     pub(super) fn records(&self) -> Vec<Record> {
         match &self.outcome {
-            Outcome::Done(outputs) => outputs.clone(),
+            Outcome::Done(outputs) => outputs.iter().map(|output| output.record.clone()).collect(),
             Outcome::Failed(reason) if !self.keeps_reason => vec![self.letter.failed_again(reason)],
             Outcome::Failed(_) | Outcome::Missing(_) => vec![self.letter.unchanged()],
         }
@@ -112,11 +122,18 @@ impl Runner {
             Ok(input) => input,
             Err(reason) => {
                 let outcome = Outcome::Missing(reason);
-                return Ok(Retry { letter, outcome, keeps_reason: false, deletion: None });
+                return Ok(Retry {
+                    letter,
+                    outcome,
+                    keeps_reason: false,
+                    input_key: None,
+                    is_tombstone: false,
+                });
             }
         };
         let timestamp_ms = input.timestamp_ms;
-        let deleted_key = input.key.as_deref().filter(|_| input.value.is_none()).map(<[u8]>::to_vec);
+        let input_key = input.key.as_deref().map(<[u8]>::to_vec);
+        let is_tombstone = input.value.is_none();
         self.sandbox.submit([input]);
         let next = self.sandbox.next().await;
         let outcome = match next {
@@ -127,22 +144,17 @@ impl Runner {
             }
             outcome => outcome?,
         };
-        let mut deletion = None;
+        let produced = |output: &Output| {
+            let record = output_record(&self.outputs, timestamp_ms, output)?;
+            let key = output.key.as_deref().map(<[u8]>::to_vec);
+            Some(Produced { record, key, is_tombstone: output.value.is_none() })
+        };
         let outcome = match outcome {
-            Some(Ok(outputs)) => {
-                let record = |output: &Output| output_record(&self.outputs, timestamp_ms, output);
-                if let Some(key) = deleted_key
-                    && outputs.iter().any(|output| output.value.is_none())
-                {
-                    let others = outputs.iter().filter(|output| output.value.is_some());
-                    deletion = Some(Deletion { key, other_outputs: others.filter_map(record).collect() });
-                }
-                Outcome::Done(outputs.iter().filter_map(record).collect())
-            }
+            Some(Ok(outputs)) => Outcome::Done(outputs.iter().filter_map(produced).collect()),
             Some(Err(reason)) => Outcome::Failed(reason),
             None => Outcome::Failed("the sandbox returned no outcome".to_owned()),
         };
-        Ok(Retry { letter, outcome, keeps_reason: false, deletion })
+        Ok(Retry { letter, outcome, keeps_reason: false, input_key, is_tombstone })
     }
 
     /// Returns the record that failed, or why it is missing.

@@ -1,6 +1,6 @@
-//! Keeps a retried tombstone from deleting the output of a later record with its key.
+//! Finds the last record that the input partition has for the key of a retried record.
 //!
-//! The key's last record in the input partition decides. The first lookup reads the input from the tombstone on, for the keys of as
+//! The first lookup reads the input from the retried record on, for the keys of as
 //! many of the remaining letters as fit in memory. Each later lookup for those keys reads only what the input has gained.
 
 use super::{retry::Retry, stable_ranges};
@@ -18,14 +18,14 @@ use std::{
 /// Limits the memory for the keys of letters that the redrive has yet to reach.
 const KEYS_BYTES_MAX: usize = 16 << 20;
 /// The cost of a key besides its content.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 80;
 
 /// A key's last record in the input.
 #[derive(Clone, Copy, Debug)]
-enum Last {
-    Unknown,
-    Value,
-    Tombstone,
+pub(super) struct Last {
+    pub(super) offset: i64,
+    pub(super) timestamp_ms: i64,
+    pub(super) is_tombstone: bool,
 }
 
 /// The tracked keys of one input partition.
@@ -33,7 +33,7 @@ enum Last {
 struct Keys {
     /// The next offset to read.
     next: i64,
-    last: HashMap<Vec<u8>, Last>,
+    last: HashMap<Vec<u8>, Option<Last>>,
 }
 
 /// The letters that follow those of a commit.
@@ -44,77 +44,68 @@ pub(super) struct Remaining<'a> {
     pub(super) function_group: &'a str,
 }
 
-/// Tracks the keys of a function's failed tombstones in its input.
+/// Tracks the keys of a function's failed records in its input.
 #[derive(Debug)]
-pub(super) struct Tombstones {
+pub(super) struct InputKeys {
     input: String,
-    /// Whether the caller vouches for a tombstone whose key the input no longer has.
-    trusts_expired: bool,
     partitions: BTreeMap<u32, Keys>,
 }
 
-impl Tombstones {
-    pub(super) fn new(input: String, trusts_expired: bool) -> Self {
-        Self { input, trusts_expired, partitions: BTreeMap::new() }
+impl InputKeys {
+    pub(super) fn new(input: String) -> Self {
+        Self { input, partitions: BTreeMap::new() }
     }
 
-    /// Removes the deletions of keys that were written again, and keeps the letters for which the input cannot tell.
-    pub(super) async fn check(
+    /// Brings [`Self::last`] up to date for these retries.
+    pub(super) async fn read(
         &mut self,
         client: &Client,
-        retries: &mut [Retry],
+        retries: &[&Retry],
         remaining: Remaining<'_>,
     ) -> Result<(), PoolError> {
-        if retries.iter().all(|retry| retry.deleted_key().is_none()) {
+        if retries.iter().all(|retry| retry.input_key.is_none()) {
             return Ok(());
         }
-        if retries.iter().any(|retry| retry.deleted_key().is_some() && self.last(retry).is_none()) {
+        if retries.iter().any(|retry| retry.input_key.is_some() && self.entry(retry).is_none()) {
             Box::pin(self.select_keys(client, retries, remaining)).await?;
         }
-        Box::pin(self.read_input(client)).await?;
-        for retry in retries {
-            match self.last(retry) {
-                Some(Last::Value) => retry.drop_deletion(),
-                Some(Last::Unknown) if !self.trusts_expired => retry.postpone(
-                    "the input no longer has the tombstone, so its key may have been written again: to delete the key anyway, \
-                     run cairn function redrive with --trust-copies",
-                ),
-                _ => {}
-            }
-        }
-        Ok(())
+        Box::pin(self.read_input(client)).await
     }
 
-    /// Returns `None` unless the retry deletes a tracked key.
-    fn last(&self, retry: &Retry) -> Option<Last> {
-        self.partitions.get(&retry.letter.partition)?.last.get(retry.deleted_key()?).copied()
+    /// Returns `None` if the input partition no longer has the retried record's key.
+    pub(super) fn last(&self, retry: &Retry) -> Option<Last> {
+        *self.entry(retry)?
+    }
+
+    /// Returns `None` unless the retried record's key is tracked.
+    fn entry(&self, retry: &Retry) -> Option<&Option<Last>> {
+        self.partitions.get(&retry.letter.partition)?.last.get(retry.input_key.as_deref()?)
     }
 
     fn track(&mut self, letter: &Letter, key: &[u8]) {
         let new = || Keys { next: letter.offset, last: HashMap::new() };
         let keys = self.partitions.entry(letter.partition).or_insert_with(new);
         keys.next = keys.next.min(letter.offset);
-        keys.last.insert(key.to_vec(), Last::Unknown);
+        keys.last.insert(key.to_vec(), None);
     }
 
     /// Replaces the tracked keys with those of `retries` and of the next letters.
     async fn select_keys(
         &mut self,
         client: &Client,
-        retries: &[Retry],
+        retries: &[&Retry],
         remaining: Remaining<'_>,
     ) -> Result<(), PoolError> {
         self.partitions.clear();
         for retry in retries {
-            if let Some(key) = retry.deleted_key() {
+            if let Some(key) = &retry.input_key {
                 self.track(&retry.letter, key);
             }
         }
         let Remaining { topic, partition, offsets, function_group } = remaining;
         let mut bytes = 0;
         let visit = |record: ConsumedRecord| {
-            if record.value.is_none()
-                && let Some(letter) = Letter::parse(record, function_group, &self.input)
+            if let Some(letter) = Letter::parse(record, function_group, &self.input)
                 && let Some(key) = &letter.record.key
             {
                 bytes += key.len() + ENTRY_BYTES;
@@ -138,7 +129,11 @@ impl Tombstones {
             let offsets = keys.next.max(range.start)..range.end;
             let visit = |record: ConsumedRecord| {
                 if let Some(last) = record.key.as_deref().and_then(|key| keys.last.get_mut(key)) {
-                    *last = if record.value.is_some() { Last::Value } else { Last::Tombstone };
+                    *last = Some(Last {
+                        offset: record.offset,
+                        timestamp_ms: record.timestamp_ms,
+                        is_tombstone: record.value.is_none(),
+                    });
                 }
                 true
             };
@@ -150,7 +145,7 @@ impl Tombstones {
 }
 
 /// Passes the committed records at `offsets`, and possibly some later ones, to `visit` until it returns false.
-async fn scan(
+pub(super) async fn scan(
     client: &Client,
     topic: &str,
     partition: u32,
