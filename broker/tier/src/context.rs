@@ -14,7 +14,6 @@ use bytes::Bytes;
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerId, ClusterId, Offset, StoreId, TopicPartition},
-    levels::Feature,
 };
 use cairn_metadata::Claim;
 use cairn_objects::{ErrorKind, Store};
@@ -109,7 +108,7 @@ impl Context {
     pub(crate) fn new_claim(&self, previous: Option<Claim>, number: u64) -> Claim {
         let position = Position::in_chain(previous, number, self.options.claims_per_anchor);
         Claim {
-            anchor: self.host.image().feature_level.allows(Feature::BoundedClaims).then_some(position.anchor),
+            anchor: Some(position.anchor),
             number,
             nonce: self.host.random_id().as_u64_pair().1,
             follows: previous.map(|claim| claim.nonce),

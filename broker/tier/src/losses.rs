@@ -1,18 +1,9 @@
 //! The lost objects that this broker knows of: those in the metadata, and its own reports that are not there yet.
-//!
-//! Below [`Feature::LostObjects`], the metadata cannot hold them. A broker then keeps those of the partitions that it leads
-//! in memory, by the same rules.
 
-use cairn_base::{
-    ids::{BrokerId, MetadataIndex, Offset, TopicPartition},
-    levels::Feature,
-};
-use cairn_metadata::{ClusterState, LossReport, LostOffsets, OffsetSet, TierLoss};
+use cairn_base::ids::{Offset, TopicPartition};
+use cairn_metadata::{ClusterState, LossReport, LostOffsets, OffsetSet};
 use parking_lot::Mutex;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-};
+use std::{collections::BTreeSet, ops::Range};
 
 #[derive(Default)]
 pub(crate) struct Losses(Mutex<State>);
@@ -21,26 +12,17 @@ pub(crate) struct Losses(Mutex<State>);
 struct State {
     /// Reports that the metadata does not have yet, oldest first.
     queued: Vec<LossReport>,
-    /// The records of a cluster whose metadata cannot hold them.
-    in_memory: BTreeMap<TopicPartition, TierLoss>,
-    /// Stands for the metadata index in those records.
-    applied: u64,
     /// Partitions to check although no offset is known to be lost.
     requested: BTreeSet<TopicPartition>,
     store_returns: u64,
 }
 
 impl Losses {
-    /// Returns the partition's record.
-    pub(crate) fn recorded(&self, image: &ClusterState, partition: TopicPartition) -> Option<TierLoss> {
-        let stored = image.tiering.lost.get(&partition).cloned();
-        stored.or_else(|| self.0.lock().in_memory.get(&partition).cloned())
-    }
-
     /// Returns every offset of the partition's pointer that is recorded or reported as lost.
     pub(crate) fn offsets(&self, image: &ClusterState, partition: TopicPartition) -> OffsetSet {
         let Some(pointer) = image.tiering.pointer(partition) else { return OffsetSet::default() };
-        let recorded = self.recorded(image, partition).map(|loss| loss.offsets).unwrap_or_default();
+        let recorded =
+            image.tiering.lost.get(&partition).map(|loss| loss.offsets.clone()).unwrap_or_default();
         let state = self.0.lock();
         let queued = state.queued.iter().filter(|report| report.partition == partition);
         let known = queued.fold(recorded, |known, report| known.union(&report.offsets));
@@ -50,7 +32,7 @@ impl Losses {
     /// Returns the partitions that have a record or a report.
     pub(crate) fn partitions(&self, image: &ClusterState) -> BTreeSet<TopicPartition> {
         let state = self.0.lock();
-        let recorded = image.tiering.lost.keys().chain(state.in_memory.keys()).copied();
+        let recorded = image.tiering.lost.keys().copied();
         recorded.chain(state.queued.iter().map(|report| report.partition)).collect()
     }
 
@@ -74,38 +56,8 @@ impl Losses {
     }
 
     /// Returns the oldest reports that the caller must propose. They stay queued until [`Self::on_recorded`].
-    pub(crate) fn to_propose(
-        &self,
-        image: &ClusterState,
-        broker: BrokerId,
-        count_max: usize,
-    ) -> Vec<LossReport> {
-        let state = &mut *self.0.lock();
-        if image.feature_level.allows(Feature::LostObjects) {
-            let kept = std::mem::take(&mut state.in_memory).into_iter();
-            state.queued.extend(kept.map(|(partition, loss)| LossReport {
-                partition,
-                offsets: loss.offsets,
-                check: None,
-            }));
-            return state.queued.iter().take(count_max).cloned().collect();
-        }
-        for report in std::mem::take(&mut state.queued) {
-            let Some(record) = image.partition(report.partition) else { continue };
-            state.applied += 1;
-            let known = state.in_memory.remove(&report.partition);
-            let loss = report.apply_to(known.as_ref(), record.leader_epoch, MetadataIndex(state.applied));
-            state.in_memory.extend(loss.map(|loss| (report.partition, loss)));
-        }
-        // Only the leader's check could remove a record again.
-        state.in_memory.retain(|partition, _| {
-            image
-                .tiering
-                .pointer(*partition)
-                .and(image.partition(*partition))
-                .is_some_and(|record| record.leader == Some(broker))
-        });
-        Vec::new()
+    pub(crate) fn to_propose(&self, count_max: usize) -> Vec<LossReport> {
+        self.0.lock().queued.iter().take(count_max).cloned().collect()
     }
 
     /// Drops the oldest `count` reports, which this broker's image now has.

@@ -8,7 +8,7 @@ use crate::{
     owner,
     status::{MarkerState, Ownership},
 };
-use cairn_base::{ids::StoreId, levels::Feature};
+use cairn_base::ids::StoreId;
 use cairn_metadata::{Command, TieringChange};
 use cairn_objects::ErrorKind;
 use std::sync::Arc;
@@ -52,8 +52,7 @@ async fn create(context: &Context) {
         if let Some(recorded) = image.tiering.store {
             break recorded;
         }
-        let may_create = image.feature_level.allows(Feature::Tiering)
-            && (host.is_controller() || context.clock.now().since(started) >= options.probe_interval);
+        let may_create = host.is_controller() || context.clock.now().since(started) >= options.probe_interval;
         let Some(cluster) = image.cluster.filter(|_| may_create) else {
             host.sleep(options.poll_interval).await;
             continue;

@@ -10,7 +10,6 @@ use crate::{
     gate::{
         Observation,
         claims::{self, Chain, Position},
-        uses_claims,
     },
     restore::{RestoreError, commit, fence_adopted, predecessor},
     status::Ownership,
@@ -36,7 +35,7 @@ const FOREIGN_HEARTBEAT: &str = "another copy of this cluster's directories is r
 #[derive(PartialEq, Eq)]
 enum Activity {
     Claim(u64),
-    /// Below feature level 4, the owner writes no claims.
+    /// An owner that runs an earlier release at feature level 3 writes no claims.
     Heartbeat(Bytes),
     None,
 }
@@ -153,12 +152,9 @@ impl Prover {
             }
             let found = context.gate.observe().await?;
             let Some(chain) = self.own_chain(&found).await? else { return Ok(()) };
-            if !uses_claims(&context.host.image()) {
-                self.open(None);
-                return Ok(());
-            }
             if chain.proves_ownership(self.inherited) {
-                self.open(Some(self.inherited));
+                self.heartbeat_since = None;
+                context.gate.open(self.inherited);
                 may_claim = self.is_claim_due(chain, &found) && step == 0;
             } else if !may_claim {
                 may_claim = self.has_watched(&found).await?;
@@ -169,11 +165,6 @@ impl Prover {
             self.extend(chain, &found).await?;
         }
         Ok(())
-    }
-
-    fn open(&mut self, inherited: Option<u64>) {
-        self.heartbeat_since = None;
-        self.context.gate.open(inherited);
     }
 
     /// Returns the state of the chain, unless the store shows that this cluster is not the owner.
@@ -212,7 +203,7 @@ impl Prover {
         self.unchanged = None;
         // Close first: the commit may wait for the quorum or fail, and nothing may change the store meanwhile.
         close(context, reason);
-        if uses_claims(&image) && !image.tiering.was_deposed {
+        if !image.tiering.was_deposed {
             let nonce = image.tiering.claim.map(|claim| claim.nonce);
             commit(context, OwnershipChange::Depose { nonce }.into()).await?;
         }

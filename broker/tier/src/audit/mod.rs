@@ -6,7 +6,6 @@ mod offer;
 mod proof;
 
 use crate::{context::Context, format::ObjectName};
-use cairn_base::levels::Feature;
 use cairn_metadata::{Command, TieringChange};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,15 +21,12 @@ async fn record_losses(context: &Context) {
     loop {
         let image = host.image();
         let earlier = std::mem::replace(&mut affected, losses.partitions(&image));
-        // Below this level, a broker drops its report about another leader's partition.
-        let is_shared = image.feature_level.allows(Feature::LostObjects);
-        let leads = |id| image.partition(id).is_some_and(|record| record.leader == Some(context.broker));
-        for repaired in earlier.difference(&affected).filter(|id| is_shared || leads(**id)) {
+        for repaired in earlier.difference(&affected) {
             context.health.forget_corrupt(|name| {
                 ObjectName::parse(name).is_some_and(|name| name.partition == *repaired)
             });
         }
-        let reports = losses.to_propose(&image, context.broker, options.commit_partitions_max);
+        let reports = losses.to_propose(options.commit_partitions_max);
         let count = reports.len();
         if count == 0 {
             host.sleep(options.poll_interval).await;

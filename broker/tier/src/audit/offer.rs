@@ -11,10 +11,7 @@ use crate::{
     format::{Entry, FIRST_OFFER, Kind, Manifest, ObjectId},
     upload::LogObject,
 };
-use cairn_base::{
-    ids::{LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{LossReport, LostOffsets, OffsetSet};
 use cairn_replication::{ProofPurpose, ProofRequest};
 use parking_lot::Mutex;
@@ -37,9 +34,7 @@ impl Offers {
     ) -> Result<bool, TierError> {
         let ProofRequest { partition, leader_epoch, .. } = *request;
         let image = context.host.image();
-        // Below this level, the leader would not learn of the offer.
-        let is_allowed = image.feature_level.allows(Feature::LostObjects);
-        let Some(pointer) = image.tiering.pointer(partition).filter(|_| is_allowed) else { return Ok(false) };
+        let Some(pointer) = image.tiering.pointer(partition) else { return Ok(false) };
         let Some((id, cluster)) = pointer.manifest.zip(image.cluster) else { return Ok(false) };
         let manifest = context.manifest(partition, id).await?;
         let local = request.offsets.start.max(pointer.start)..request.offsets.end;
@@ -76,8 +71,8 @@ impl Offers {
     }
 }
 
-/// Returns the first `lost` offset within the request that this replica has, but cannot offer. An offer needs feature level 4,
-/// and its index needs the outcome of each transaction.
+/// Returns the first `lost` offset within the request that this replica has, but cannot offer. An offer's index needs the
+/// outcome of each transaction.
 pub(super) async fn first_unofferable(
     context: &Context,
     request: &ProofRequest,
@@ -88,9 +83,7 @@ pub(super) async fn first_unofferable(
     let Some(pointer) = image.tiering.pointer(partition) else { return Ok(None) };
     let Some(id) = pointer.manifest else { return Ok(None) };
     let shared = shared(context, &context.manifest(partition, id).await?).await.unwrap_or_default();
-    let may_offer = image.feature_level.allows(Feature::LostObjects);
-    let offered_end = if may_offer { shared.stable_end } else { Offset::ZERO };
-    let start = request.offsets.start.max(pointer.start).max(offered_end);
+    let start = request.offsets.start.max(pointer.start).max(shared.stable_end);
     let readable = context.readable_locally(partition, start..shared.end).await;
     Ok(readable.into_iter().find_map(|part| lost.first_within(part)))
 }

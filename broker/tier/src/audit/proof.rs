@@ -10,7 +10,6 @@ use crate::{
 use cairn_base::{
     clock::Monotonic,
     ids::{Offset, TopicPartition},
-    levels::Feature,
 };
 use cairn_metadata::OffsetSet;
 use cairn_replication::{ProofPurpose, ProofRequest};
@@ -165,19 +164,12 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     };
     let confirmation = async {
         let manifest = context.manifest(partition, id).await?;
-        let mut entries = entries_at(context, &manifest, offsets.clone(), OBJECTS_MAX).await?;
-        // Below this level, no broker learns of the corruption that another has found, so each must read the records.
-        let downloads = !image.feature_level.allows(Feature::LostObjects);
-        if downloads {
-            let largest = entries.iter().map(|entry| entry.bytes).fold(1, u64::max);
-            entries
-                .truncate(usize::try_from(context.options.object_bytes as u64 / largest).unwrap_or(1).max(1));
-        }
+        let entries = entries_at(context, &manifest, offsets.clone(), OBJECTS_MAX).await?;
         // Whatever is lost among these offsets is unreadable here too.
         let is_excused =
             |entry: &Entry| lost.covers(&(entry.start.max(offsets.start)..entry.end.min(offsets.end)));
         let checks = entries.iter().map(async |entry| {
-            Ok::<_, TierError>(is_excused(entry) || exists(context, partition, entry, downloads).await?)
+            Ok::<_, TierError>(is_excused(entry) || exists(context, partition, entry).await?)
         });
         let found = try_join_all(checks).await?;
         let missing = entries.iter().zip(found).find(|(_, exists)| !exists);
@@ -231,16 +223,8 @@ pub(super) async fn entries_at(
     Ok(entries)
 }
 
-/// Whether the index is intact, and the log object has its full length or, if the proof `downloads` it, its checksums.
-async fn exists(
-    context: &Context,
-    partition: TopicPartition,
-    entry: &Entry,
-    downloads: bool,
-) -> Result<bool, TierError> {
-    if downloads {
-        return Inspection::are_intact(context, partition, &[*entry]).await;
-    }
+/// Whether the index is intact, and the log object has its full length .
+async fn exists(context: &Context, partition: TopicPartition, entry: &Entry) -> Result<bool, TierError> {
     let name = Kind::Log.name(partition, entry.id);
     let last_byte = async {
         let bytes = context.store.get_range(&name, entry.bytes.saturating_sub(1)..entry.bytes).await;

@@ -21,9 +21,8 @@ use bytes::Bytes;
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::ClusterId,
-    levels::Feature,
 };
-use cairn_metadata::{Claim, ClusterState};
+use cairn_metadata::Claim;
 use cairn_objects::{Error, ErrorKind, Object, Store, StoreFuture};
 use claims::{Chain, Position};
 use parking_lot::Mutex;
@@ -42,16 +41,11 @@ pub(crate) fn parse_fence(content: &[u8]) -> Option<ClusterId> {
     str::from_utf8(content).ok()?.strip_prefix(ADOPTED_BY)?.strip_suffix('\n')?.parse().ok().map(ClusterId)
 }
 
-/// Whether the cluster keeps a chain of claims.
-pub(crate) fn uses_claims(image: &ClusterState) -> bool {
-    image.feature_level.allows(Feature::StoreOwnership)
-}
-
 #[derive(Default)]
 struct State {
     ownership: Ownership,
-    /// The `inherited` of [`Chain::proves_ownership`]. `None` if the proof is that of feature level 3.
-    inherited: Option<u64>,
+    /// The `inherited` of [`Chain::proves_ownership`].
+    inherited: u64,
     confirmed_at: Option<Monotonic>,
     /// The cluster that the marker named when it was last read.
     adopter: Option<ClusterId>,
@@ -91,15 +85,11 @@ impl Gate {
         if let Some(adopter) = state.adopter {
             return Ownership::NotOwner(format!("cluster {adopter} has adopted this cluster's objects"));
         }
-        // A proof without claims ends when the feature level rises.
-        if state.ownership == Ownership::Owner && state.inherited.is_none() && uses_claims(&image) {
-            return Ownership::Unproven;
-        }
         state.ownership.clone()
     }
 
     /// Opens the gate, after a check of the store.
-    pub(crate) fn open(&self, inherited: Option<u64>) {
+    pub(crate) fn open(&self, inherited: u64) {
         let mut state = self.state.lock();
         state.ownership = Ownership::Owner;
         state.inherited = inherited;
@@ -217,7 +207,7 @@ impl Gate {
             return Err(ownership.into());
         }
         let mut state = self.state.lock();
-        if !state.inherited.map_or(chain == Chain::Unclaimed, |inherited| chain.proves_ownership(inherited)) {
+        if !chain.proves_ownership(state.inherited) {
             return Err(Ownership::Unproven.into());
         }
         state.confirmed_at = Some(self.clock.now());

@@ -1,10 +1,7 @@
 //! Keeps the metadata's reports about this broker's leaders current, for the status of all brokers and for an adoption.
 
 use crate::{context::Context, restore::commit};
-use cairn_base::{
-    ids::{LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     ClusterState, Command, LogState, PartitionRecord, TierKind, TierPointer, TieringChange,
 };
@@ -41,9 +38,6 @@ pub(super) async fn run(context: &Context) {
 
 fn outdated(context: &Context) -> Vec<(TopicPartition, LeaderEpoch, LogState)> {
     let image = context.host.image();
-    if !image.feature_level.allows(Feature::BackupCatchUp) {
-        return Vec::new();
-    }
     let waiting = BTreeMap::from_iter(context.replicas.pending_resets());
     let mut partitions: BTreeSet<_> = waiting.keys().chain(image.tiering.logs.keys()).copied().collect();
     partitions.extend(

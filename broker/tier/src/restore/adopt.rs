@@ -98,9 +98,6 @@ pub(crate) async fn adopt(
         return Ok(Adopted { applied: true, ..Adopted::default() });
     }
     let takes_own_prefix = is_deposed || tiering.is_recovered;
-    if takes_own_prefix {
-        takeover::check_level(context, cluster, is_deposed).await?;
-    }
     let ancestors = Ancestors::find(context, cluster, &tiering).boxed().await?;
     if !options.force {
         check_none_running(context, cluster, takes_own_prefix, &tiering, on_progress).await?;

@@ -323,7 +323,7 @@ impl Inspection {
     /// Returns the report that makes the leader check the partition, unless it has neither new nor known damage. The
     /// operator may have put lost objects back.
     pub(super) fn report(&self, context: &Context) -> Option<LossReport> {
-        let is_known = context.losses.recorded(&context.host.image(), self.partition).is_some();
+        let is_known = context.host.image().tiering.lost.contains_key(&self.partition);
         let report = LossReport { partition: self.partition, offsets: self.lost_offsets(), check: None };
         (is_known || !self.damaged.is_empty()).then_some(report)
     }

@@ -1,4 +1,4 @@
-//! Evidence of another copy of this cluster that needs no claims, and so also works at feature level 3.
+//! Evidence of another copy of this cluster that needs no claims. A copy at feature level 3 writes none.
 
 use super::{call::RestoreError, catalog, heartbeat, rebuild::partitions_of};
 use crate::{context::Context, error::TierError, gate::claims};

@@ -162,7 +162,7 @@ fn check_level(image: &ClusterState, backup: &Backup) -> Result<(), RestoreError
         return Ok(());
     }
     Err(RestoreError::Rejected(format!(
-        "the backup needs feature level {needed}, but this cluster is at level {level}: see cairn cluster feature-level"
+        "the backup needs feature level {needed}, but this cluster is at level {level}: see cairn cluster status"
     )))
 }
 

@@ -5,7 +5,7 @@ use super::{
     fixture::{Node, ready},
 };
 use crate::Host;
-use cairn_base::{ids::Offset, levels::FeatureLevel};
+use cairn_base::ids::Offset;
 use cairn_metadata::{
     Command, LossCause, LossEvent, Reason, explain,
     testing::{map, topic_id},
@@ -22,9 +22,8 @@ const BACKED_UP: &[(&str, &str)] = &[
 ];
 
 impl Node {
-    fn backed_up(level: FeatureLevel, settings: &[(&str, &str)]) -> Self {
+    fn backed_up(settings: &[(&str, &str)]) -> Self {
         let mut node = Self::start(&[]);
-        node.world.cluster.lock().state.feature_level = level;
         node.alter(&[BACKED_UP, settings].concat());
         node.run(30);
         node
@@ -104,7 +103,7 @@ fn append(log: &Log, batch: &Batch) {
 
 #[test]
 fn short_or_diverged_log_gets_the_same_batches_back() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+    let mut node = Node::backed_up(&[]);
     node.upload(5);
     node.restart(|_| {});
     node.run_until(Node::serves);
@@ -130,7 +129,7 @@ fn short_or_diverged_log_gets_the_same_batches_back() {
 
 #[test]
 fn download_resumes_after_a_failure_at_any_request_and_a_restart() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+    let mut node = Node::backed_up(&[]);
     node.upload(12);
     let mut was_partial = false;
     for requests in (0..45).step_by(3) {
@@ -150,7 +149,7 @@ fn download_resumes_after_a_failure_at_any_request_and_a_restart() {
 
 #[test]
 fn compacted_log_keeps_no_value_that_its_backup_has_dropped() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[COMPACT, ("min.compaction.lag.ms", "30000")]);
+    let mut node = Node::backed_up(&[COMPACT, ("min.compaction.lag.ms", "30000")]);
     node.upload(40);
     let old = node.local_batches();
     node.run_until(|node| node.committed().1.len() < 20);
@@ -178,7 +177,7 @@ fn transaction_whose_marker_was_not_uploaded_keeps_its_outcome() {
     };
     let [decided, open] = [1, 2].map(|number| (1 << 48) + number);
     for (commits, kept) in [(true, 0), (false, 0), (true, 2)] {
-        let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+        let mut node = Node::backed_up(&[]);
         node.upload(1);
         let marker =
             Marker { commits, coordinator_epoch: 0, number: 1 }.to_batch(decided, 0, 1_700_000_000_000);
@@ -196,7 +195,7 @@ fn transaction_whose_marker_was_not_uploaded_keeps_its_outcome() {
 
 #[test]
 fn leader_skips_a_lost_object_only_with_consent() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[COMPACT, ("min.compaction.lag.ms", "3000000")]);
+    let mut node = Node::backed_up(&[COMPACT, ("min.compaction.lag.ms", "3000000")]);
     node.upload(12);
     let second = node.committed().0.into_iter().filter(|name| name.contains(".log")).nth(1).unwrap();
     node.lose_from(2);
@@ -214,10 +213,7 @@ fn leader_skips_a_lost_object_only_with_consent() {
 #[test]
 fn leader_continues_without_the_store_only_with_consent_and_reuses_no_offset() {
     let tiered = Node::start(&[]);
-    tiered.world.cluster.lock().state.feature_level = FeatureLevel::LATEST;
-    for (mut node, stored) in
-        [(Node::backed_up(FeatureLevel::LATEST, &[]), vec![0, 4]), (tiered, vec![0, 1, 2, 3, 4])]
-    {
+    for (mut node, stored) in [(Node::backed_up(&[]), vec![0, 4]), (tiered, vec![0, 1, 2, 3, 4])] {
         node.upload(4);
         node.store.memory.fail(Some(ErrorKind::Unavailable));
         node.lose_from(1);
@@ -234,7 +230,7 @@ fn leader_continues_without_the_store_only_with_consent_and_reuses_no_offset() {
 
 #[test]
 fn setting_cannot_delete_a_backup_that_the_leader_waits_for() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+    let mut node = Node::backed_up(&[]);
     node.upload(4);
     node.store.memory.fail(Some(ErrorKind::Unavailable));
     node.lose_from(1);
@@ -258,14 +254,19 @@ fn setting_cannot_delete_a_backup_that_the_leader_waits_for() {
 
 #[test]
 fn backup_and_later_records_both_stay_until_an_operator_decides() {
-    let mut node = Node::backed_up(FeatureLevel(4), &[]);
+    let mut node = Node::backed_up(&[]);
     node.upload(4);
     let backup = node.pointer();
+    // Below level 5, a leader that had lost records accepted new ones. One that knows of no backup does the same.
+    node.store.memory.fail(Some(cairn_objects::ErrorKind::Unavailable));
+    let tiering = Arc::clone(&node.world.image().tiering);
+    Arc::make_mut(&mut node.world.cluster.lock().state.tiering).pointers.remove(&node.partition);
     node.lose_from(1);
     node.run_until(Node::serves);
     node.produce(2);
     node.run(2);
-    node.world.cluster.lock().state.feature_level = FeatureLevel::LATEST;
+    node.world.cluster.lock().state.tiering = tiering;
+    node.store.memory.fail(None);
     node.restart(|_| {});
     node.run(20);
     node.world.clock.advance(super::SECOND * 2 * 86_400);
@@ -279,7 +280,7 @@ fn backup_and_later_records_both_stay_until_an_operator_decides() {
 
 #[test]
 fn downloaded_records_keep_their_age() {
-    let mut node = Node::backed_up(FeatureLevel::LATEST, &[]);
+    let mut node = Node::backed_up(&[]);
     node.upload(5);
     let arrival_ms = |node: &Node| {
         let run = node.own_log().read(Offset(4), Offset(5), 1, Residency::MayBlock).unwrap();

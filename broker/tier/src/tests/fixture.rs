@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_base::{
     clock::Clock,
     ids::{BrokerId, TopicPartition},
-    levels::Feature,
+    levels::FeatureLevel,
     testing::ManualClock,
 };
 use cairn_disk::OsDisk;
@@ -183,7 +183,7 @@ impl Node {
 
     pub(super) fn with_options(settings: &[(&str, &str)], adjust: impl FnOnce(&mut TierOptions)) -> Self {
         let mut cluster = Cluster::with_brokers(1);
-        cluster.state.feature_level = Feature::Tiering.level();
+        cluster.state.feature_level = FeatureLevel::LATEST;
         cluster.create_on(
             1,
             &[&[("remote.storage.enable", "true"), ("segment.bytes", "65536")], settings].concat(),

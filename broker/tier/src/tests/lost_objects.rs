@@ -10,22 +10,9 @@ use crate::{
     restore::VerifyOptions,
 };
 use bytes::Bytes;
-use cairn_base::{
-    ids::BrokerId,
-    levels::{Feature, FeatureLevel},
-};
+use cairn_base::ids::BrokerId;
 use cairn_objects::Store;
 use std::ops::Range;
-
-const LEVELS: [FeatureLevel; 2] = [Feature::Tiering.level(), Feature::LostObjects.level()];
-
-/// A node whose background check is too rare to find anything during a test.
-fn start_at(level: FeatureLevel, settings: &[(&str, &str)]) -> Node {
-    let mut node = Node::start(settings);
-    node.world.cluster.lock().state.feature_level = level;
-    node.run(10);
-    node
-}
 
 impl Node {
     fn entries(&self) -> Vec<Entry> {
@@ -70,8 +57,8 @@ impl Node {
 
 #[test]
 fn lost_object_is_uploaded_again_before_its_segment_is_deleted() {
-    for (level, kind) in LEVELS.into_iter().zip([Kind::Log, Kind::Index]) {
-        let mut node = start_at(level, &[]);
+    for kind in [Kind::Log, Kind::Index] {
+        let mut node = Node::start(&[]);
         node.upload(30);
         // The first is listed in a page, and the second in the manifest.
         node.lose(&[&node.name_at(kind, 1), &node.name_at(kind, 7)]);
@@ -84,28 +71,14 @@ fn lost_object_is_uploaded_again_before_its_segment_is_deleted() {
 
 #[test]
 fn corrupt_object_that_verify_finds_is_kept_locally_and_replaced() {
-    for level in LEVELS {
-        let mut node = start_at(level, &[]);
-        node.upload(12);
-        let name = node.name_at(Kind::Log, 1);
-        let size = node.store.memory.objects()[&name].len();
-        ready(node.store.memory.put(&name, vec![vec![0; size].into()]));
-        assert_eq!(node.damaged_count(), 1);
-        node.alter(&[NO_LOCAL]);
-        node.run_until(|node| node.local_start() == 12 && node.lost().is_empty());
-        assert_eq!(node.committed().1, Vec::from_iter(0..12));
-    }
-}
-
-#[test]
-fn proof_reads_the_records_while_brokers_cannot_share_their_findings() {
-    let mut node = start_at(Feature::Tiering.level(), &[]);
+    let mut node = Node::start(&[]);
     node.upload(12);
     let name = node.name_at(Kind::Log, 1);
     let size = node.store.memory.objects()[&name].len();
     ready(node.store.memory.put(&name, vec![vec![0; size].into()]));
+    assert_eq!(node.damaged_count(), 1);
     node.alter(&[NO_LOCAL]);
-    node.run_until(|node| node.local_start() == 12);
+    node.run_until(|node| node.local_start() == 12 && node.lost().is_empty());
     assert_eq!(node.committed().1, Vec::from_iter(0..12));
 }
 
@@ -131,7 +104,7 @@ fn background_check_repairs_lost_manifests_pages_and_backups() {
 
 #[test]
 fn loss_without_a_local_copy_is_reported_until_the_object_is_back() {
-    let mut node = start_at(Feature::LostObjects.level(), &[("local.retention.bytes", "60000")]);
+    let mut node = Node::start(&[("local.retention.bytes", "60000")]);
     node.upload(12);
     node.run_until(|node| node.local_start() == 6);
     let lost = node.lose(&[&node.name_at(Kind::Log, 1)]);
@@ -151,7 +124,7 @@ fn loss_without_a_local_copy_is_reported_until_the_object_is_back() {
 
 #[test]
 fn store_that_returns_as_an_older_copy_is_checked() {
-    let mut node = start_at(Feature::LostObjects.level(), &[NO_LOCAL]);
+    let mut node = Node::start(&[NO_LOCAL]);
     node.upload(6);
     let copy = node.store.memory.objects();
     node.upload(6);

@@ -2,13 +2,11 @@
 
 use super::fixture::{Node, ready};
 use crate::{Host, Ownership, TierError, gate::claims};
-use cairn_base::levels::FeatureLevel;
 use cairn_objects::Store;
 use futures_util::FutureExt;
 
 pub(super) fn owner() -> Node {
     let mut node = Node::start(&[("local.retention.ms", "30000")]);
-    node.world.cluster.lock().state.feature_level = FeatureLevel::LATEST;
     node.run_until(|node| claim_names(node).len() > 1);
     node
 }

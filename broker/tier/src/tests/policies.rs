@@ -11,10 +11,7 @@ use crate::{
     gate::claims::{self, Chain},
     restore::{AdoptOptions, Inspection, VerifyOptions},
 };
-use cairn_base::{
-    ids::{ClusterId, Offset},
-    levels::{Feature, FeatureLevel},
-};
+use cairn_base::ids::{ClusterId, Offset};
 use cairn_metadata::{Claim, testing::uuid};
 use cairn_objects::Store;
 use futures_util::FutureExt;
@@ -40,9 +37,7 @@ impl Node {
         self.store.archived.lock().extend(self.stored().into_iter().filter(|name| name.ends_with(suffix)));
     }
 
-    /// Sets the feature level, and returns the next claim.
-    fn next_claim_at(&mut self, level: FeatureLevel) -> Claim {
-        self.world.cluster.lock().state.feature_level = level;
+    fn next_claim(&mut self) -> Claim {
         let before = self.world.image().tiering.claim;
         self.run_until(|node| node.world.image().tiering.claim != before);
         self.world.image().tiering.claim.unwrap()
@@ -70,7 +65,7 @@ fn with_frequent_anchors() -> Node {
 fn listings_stay_short_with_delete_markers_and_under_a_lock() {
     for is_locked in [false, true] {
         let mut node = with_frequent_anchors();
-        node.next_claim_at(FeatureLevel::LATEST);
+        node.next_claim();
         if is_locked {
             node.lock_store();
         }
@@ -89,10 +84,14 @@ fn listings_stay_short_with_delete_markers_and_under_a_lock() {
 #[test]
 fn copy_of_any_age_finds_a_foreign_claim() {
     let mut node = with_frequent_anchors();
-    let before_upgrade = node.next_claim_at(Feature::StoreOwnership.level());
+    // A claim that was written at level 4 has no anchor.
+    let last = node.next_claim();
+    let before_upgrade = Claim { number: last.number + 1, follows: Some(last.nonce), anchor: None, ..last };
+    node.apply(cairn_metadata::OwnershipChange::Claim(before_upgrade).into());
+    ready(node.tier.context().gate.write_claim(node.cluster_id(), before_upgrade));
     let mut copies = vec![before_upgrade];
     for _ in 0..3 * CLAIMS_PER_ANCHOR {
-        let own = node.next_claim_at(FeatureLevel::LATEST);
+        let own = node.next_claim();
         assert_eq!(node.chain_of_copy(own), Chain::Current(own));
         assert!(copies.iter().all(|copy| node.chain_of_copy(*copy) == Chain::Foreign), "{own:?}");
         copies.push(own);

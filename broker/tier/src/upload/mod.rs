@@ -193,7 +193,7 @@ impl Uploader {
 
     /// Plans a partition's next job, if both the image and the replica say that this broker leads it in the same epoch.
     fn plan(&mut self, id: TopicPartition, time: &Time) -> Option<()> {
-        let Context { broker, replicas, losses, options, .. } = &*self.shared.context;
+        let Context { broker, replicas, options, .. } = &*self.shared.context;
         let image = &*self.image;
         let record = image.partition(id).filter(|record| record.leader == Some(*broker))?;
         let settings = (*self.settings.entry(id.topic).or_insert_with(|| settings(image, id.topic)))?;
@@ -213,7 +213,7 @@ impl Uploader {
             record,
             settings,
             backlog,
-            loss: losses.recorded(image, id),
+            loss: image.tiering.lost.get(&id).cloned(),
             consent: image.tiering.loss_consent(id),
             options,
             time,

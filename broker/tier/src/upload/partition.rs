@@ -29,7 +29,7 @@ const CORRUPT_LOADS_MAX: u32 = 3;
 /// After this many failures to read a corrupt batch, the leader uploads the records after it.
 const CORRUPT_READS_MAX: u32 = 3;
 const HELD: &str = "the log has lost records that its backup still has, so the leader uploads nothing. To save them, run \
-    `cairn cluster restore` on a new cluster. Then replace the backup with `cairn tier abandon`, which needs feature level 5";
+    `cairn cluster restore` on a new cluster. Then replace the backup with `cairn tier abandon`";
 
 /// The clocks' readings.
 pub(super) struct Time {

@@ -13,7 +13,7 @@ use crate::{
     format::{Entry, FIRST_OFFER, Index, Kind, ObjectId, ObjectName, Page},
     restore::{Inspection, list},
 };
-use cairn_base::{ids::Offset, levels::Feature};
+use cairn_base::ids::Offset;
 use cairn_metadata::{CompleteCheck, LossReport, LostOffsets, OffsetSet, TierLoss};
 use cairn_replication::FetchError;
 use futures_util::future::try_join_all;
@@ -251,12 +251,10 @@ impl Repair<'_> {
     /// Returns consecutive objects within `entry`, from the local log or else from the followers' offers.
     async fn replacements_of(&mut self, entry: &Entry) -> Result<Vec<Entry>, TierError> {
         let first = entry.start.max(self.start);
-        // Below this level, a reader rejects an index that reaches beyond its entry.
-        let may_shorten = self.job.context().host.image().feature_level.allows(Feature::LostObjects);
         let from = first.max(self.local_start);
         let readable = self.job.context().readable_locally(self.job.partition, from..entry.end).await;
         let useful = readable.into_iter().find(|part| self.lost.first_within(part.clone()).is_some());
-        if let Some(offsets) = useful.filter(|offsets| may_shorten || *offsets == (first..entry.end)) {
+        if let Some(offsets) = useful {
             let uploaded = self.upload(offsets).await?;
             if !uploaded.is_empty() {
                 return Ok(uploaded);

@@ -9,10 +9,7 @@ use crate::{
         search::Search,
     },
 };
-use cairn_base::{
-    ids::{ClusterId, LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, TopicPartition};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{AdoptedPointer, ClusterState, LogState, LossEvent, TierCommit, TierKind, TierPointer};
 use futures_util::{StreamExt, stream};
@@ -87,11 +84,10 @@ async fn unwritten_logs(
     loop {
         let image = context.host.image();
         let is_awaited = |id: TopicPartition| {
-            image.feature_level.allows(Feature::BackupCatchUp)
-                && image
-                    .partition(id)
-                    .and(image.topic(id.topic))
-                    .is_some_and(|topic| image.tier_kind(topic).is_some())
+            image
+                .partition(id)
+                .and(image.topic(id.topic))
+                .is_some_and(|topic| image.tier_kind(topic).is_some())
                 && image.tiering.was_deposed
                 && image.log_state(id).is_none()
         };
@@ -152,8 +148,7 @@ fn may_replace_log(image: &ClusterState, partition: TopicPartition, kind: TierKi
             let loss = image.partition(partition).and_then(|record| record.loss_events.last());
             loss.is_some_and(|loss| follows_upload(loss, known) && may_lack_end(loss, known))
         });
-    kind == TierKind::Tier
-        || (image.feature_level.allows(Feature::BackupCatchUp) && (!holds_offsets || needs_store))
+    kind == TierKind::Tier || !holds_offsets || needs_store
 }
 
 async fn newer_pointer(

@@ -11,10 +11,7 @@ use crate::{
     context::Context,
     error::TierError,
     format::{Entry, Kind, Manifest},
-    gate::{
-        claims::{self, Chain},
-        uses_claims,
-    },
+    gate::claims::Chain,
     restore::{
         call::{ATTEMPTS, RestoreError, commit, if_intact, recheck_store, retry},
         catalog,
@@ -29,28 +26,6 @@ use std::collections::BTreeSet;
 const CLAIM_GAP: u64 = 1 << 32;
 /// How many leader epochs a takeover skips, for the elections of a previous owner that is still running.
 const EPOCH_GAP: i32 = 1000;
-
-/// Fails if the feature level does not allow the takeover.
-pub(super) async fn check_level(
-    context: &Context,
-    cluster: ClusterId,
-    is_deposed: bool,
-) -> Result<(), RestoreError> {
-    let image = context.host.image();
-    if uses_claims(&image) {
-        return Ok(());
-    }
-    let prefix = claims::prefix(cluster);
-    let has_claims = !retry(context, || context.store.list(&prefix)).await?.is_empty();
-    let advice = match is_deposed {
-        true if !has_claims && image.tiering.store.is_some() => ", or run cairn cluster recover",
-        false if !has_claims => return Ok(()),
-        _ => "",
-    };
-    Err(RestoreError::Rejected(format!(
-        "taking the objects from their owner needs feature level 4: raise the level{advice}, and repeat the command"
-    )))
-}
 
 /// Moves a deposed cluster to leader epochs that the owner has not used. It then counts as recovered.
 pub(super) async fn begin(context: &Context, cluster: ClusterId) -> Result<(), RestoreError> {
@@ -82,7 +57,7 @@ pub(super) async fn claim(context: &Context, cluster: ClusterId) -> Result<(), R
         let own = image.tiering.claim;
         // The recovered metadata shares its claim with the lost quorum, so the first attempt always makes a new one.
         let is_claimed = attempt > 0 && matches!(Chain::compare(own, highest), Chain::Current(_));
-        if is_claimed || !uses_claims(&image) || !image.tiering.is_recovered {
+        if is_claimed || !image.tiering.is_recovered {
             return Ok(());
         }
         let last = highest.map(|claim| claim.number).max(own.map(|claim| claim.number)).unwrap_or(0);
