@@ -187,11 +187,10 @@ impl World {
         let live = latest.brokers.values().filter(|record| record.is_live()).count();
         let factor_max =
             u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.env.settings.replicas_max);
-        // A scenario without random changes would never turn tiering on. Bit flips rely on the checksums of gaps.
-        let needs_level =
-            self.env.settings.tier.is_some() || self.env.settings.faults == super::FaultProfile::Corruption;
-        let is_level_due = needs_level && self.env.settings.level_held_until.is_zero();
-        if is_level_due && latest.feature_level < FeatureLevel::LATEST {
+        // Bit flips rely on the checksums of gaps.
+        if self.env.settings.faults == super::FaultProfile::Corruption
+            && latest.feature_level < FeatureLevel::LATEST
+        {
             return None;
         }
         let lossy = self.lossy_count();

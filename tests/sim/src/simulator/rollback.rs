@@ -7,7 +7,7 @@
 use super::{event::Event, machine::Crash, world::World};
 use crate::faulty_disk::{CrashPolicy, FaultyDisk};
 use anyhow::{Context as _, Result};
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::ids::BrokerId;
 use cairn_metadata::PartitionRecord;
 use rand::RngExt;
 use std::time::Duration;
@@ -77,8 +77,7 @@ impl World {
         };
         self.possible_states().iter().all(|state| {
             let mut records = state.topics.values().flat_map(|topic| topic.partitions.iter());
-            state.feature_level.allows(Feature::ComparedLogs)
-                && records.all(|record| !record.replicas.contains(victim) || is_in_sync(record))
+            records.all(|record| !record.replicas.contains(victim) || is_in_sync(record))
         })
     }
 

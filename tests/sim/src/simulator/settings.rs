@@ -51,7 +51,7 @@ pub(super) struct Settings {
     pub(super) fault_phase: Duration,
     /// How long the cluster may take to recover after the last fault.
     pub(super) recovery_timeout: Duration,
-    /// Brokers stay at feature level 1 until this time, so that some runs raise the level during the fault phase.
+    /// Brokers hold the feature level until this time, so that some runs raise the level during the fault phase.
     pub(super) level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     /// Set in a run with tiering.
@@ -87,7 +87,7 @@ pub(super) struct Settings {
 impl Settings {
     /// Every broker's `--feature-level-max` at this time.
     pub(super) fn level_limit(&self, now: Duration) -> FeatureLevel {
-        if now < self.level_held_until { FeatureLevel::FIRST } else { FeatureLevel::LATEST }
+        if now < self.level_held_until { FeatureLevel::LOWEST_SERVING } else { FeatureLevel::LATEST }
     }
 
     /// Whether untiered topics have a `retention.ms`.

@@ -112,6 +112,9 @@ impl World {
         }
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
         env.quorum.commit(&Command::FormCluster { cluster })?;
+        // No broker serves below this level.
+        let level = cairn_base::levels::FeatureLevel::LOWEST_SERVING;
+        env.quorum.commit(&Command::RaiseLevel { level, brokers: Vec::new() })?;
         let mut machines = BTreeMap::new();
         for id in (1..=env.settings.brokers).map(BrokerId) {
             machines.insert(id, Machine::new(id, &mut env));

@@ -9,7 +9,7 @@ use crate::simulator::{
     world::{World, partitions_of},
 };
 use anyhow::{Context as _, Result};
-use cairn_base::{ids::TopicPartition, levels::Feature};
+use cairn_base::ids::TopicPartition;
 use cairn_metadata::{ClusterState, Command};
 use cairn_replication::Isolation;
 use rand::RngExt;
@@ -72,9 +72,6 @@ impl World {
     /// The topic's name and settings keep the operator of tiering from deleting it, or from turning tiering off. Only the source
     /// moves its log start.
     fn new_linked_topic(&mut self, latest: &ClusterState) -> Option<Command> {
-        if !latest.feature_level.allows(Feature::Links) {
-            return None;
-        }
         let mut create = self.new_topic(latest, 0.0)?;
         if let Command::CreateTopic { name, configs, .. } = &mut create {
             *name = "linked".into();

@@ -10,10 +10,7 @@ use super::{
 use crate::simulator::{event::Incarnation, oracle::PartitionOracle, world::World};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
-use cairn_base::{
-    ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{ClusterState, OffsetSet, TierKind};
 use cairn_objects::ErrorKind;
 use cairn_storage::Log;
@@ -216,9 +213,7 @@ impl World {
         let id = name.partition;
         let policy = latest.topic(id.topic).and_then(|topic| latest.tier_policy(topic));
         let has_records = latest.tiering.pointer(id).is_some_and(|pointer| !pointer.is_empty());
-        let Some(policy) =
-            policy.filter(|_| has_records && latest.feature_level.allows(Feature::LostObjects))
-        else {
+        let Some(policy) = policy.filter(|_| has_records) else {
             return Ok(None);
         };
         if policy.kind == TierKind::Backup {

@@ -6,7 +6,6 @@ use crate::simulator::{
     host::Call,
     world::{World, partitions_of},
 };
-use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterState, Command};
 use cairn_tier::restore::AdoptOptions;
 use rand::{
@@ -19,20 +18,19 @@ pub(super) const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
-/// Adds the settings of tiering to those of a new topic. Below its feature level, the operator turns it on later.
+/// Adds the settings of tiering to those of a new topic.
 pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, String>, env: &mut Env) {
     if env.settings.tier.is_none() {
         return;
     }
     let is_compacted = configs.contains_key("cleanup.policy");
     let random = &mut env.random;
-    let is_enabled = env.quorum.latest().feature_level.allows(Feature::Tiering);
     let mut set = |name: &str, value: &dyn ToString| configs.insert(name.into(), value.to_string());
-    set(ENABLE, &is_enabled);
+    set(ENABLE, &true);
     // The checks know the start that retention has chosen only from the pointer, so such a topic stays tiered.
     let may_expire = !env.settings.transactions && !env.settings.tiering_switches;
     let has_wrong_clock = env.settings.wrong_clock.is_some();
-    let expires = is_enabled && !is_compacted && may_expire && (has_wrong_clock || random.random_bool(0.35));
+    let expires = !is_compacted && may_expire && (has_wrong_clock || random.random_bool(0.35));
     set(DELETE_ON_DISABLE, &!expires);
     if is_compacted {
         return;
