@@ -160,18 +160,3 @@ async fn markers_count_towards_the_end_and_the_example_sells_each_ticket_once() 
     assert_eq!(tickets, Vec::from_iter(1..=10));
     Ok(())
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn cluster_that_may_have_older_brokers_writes_nothing() -> Result<()> {
-    let fixture = crate::fixture()?;
-    let broker = fixture.broker().argument("--feature-level-max").argument("2").start()?;
-    let client = Client::connect(broker.grpc_address()).await?;
-    client.admin().create_topic(NewTopic::named("t").partitions(1)).await?;
-    let result = client.append_at(0, [record("a")]).send().await;
-    assert!(
-        matches!(&result, Err(AppendError::Failed(error)) if error.to_string().contains("feature level 3")),
-        "{result:?}"
-    );
-    assert!(values(&client, "t").await?.is_empty());
-    Ok(())
-}

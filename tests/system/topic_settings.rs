@@ -152,27 +152,6 @@ async fn kafka_settings_are_stored_and_survive_a_restart() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn held_feature_level_keeps_the_settings_of_the_release() -> Result<()> {
-    let fixture = fixture()?;
-    let broker = fixture.small_broker().argument("--feature-level-max=1").start()?;
-    let kafka = &mut KafkaConnection::open(broker.kafka_address()).await?;
-    expect_outcome(create(kafka, TOPIC.1, &[("retention.ms", " 5 ")]).await?, ErrorCode::NONE, "")?;
-    ensure!(describe(kafka, TOPIC).await?.len() == 18, "only the settings of level 1 are listed");
-    for (resource, name) in
-        [(TOPIC, "segment.jitter.ms"), (TOPIC, "max.message.bytes"), (ALL_BROKERS, "log.roll.ms")]
-    {
-        expect_outcome(
-            alter(kafka, resource, name, Some("1")).await?,
-            ErrorCode::INVALID_CONFIG,
-            "feature level 2",
-        )?;
-        // MirrorMaker resets every setting that has its default at the source.
-        expect_outcome(alter(kafka, resource, name, None).await?, ErrorCode::NONE, "")?;
-    }
-    stop_cleanly(broker)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn defaults_apply_to_existing_topics_in_order_of_precedence() -> Result<()> {
     let fixture = fixture()?;
     let defaults = "--topic-defaults=message.max.bytes=2KB,log.retention.hours=2";

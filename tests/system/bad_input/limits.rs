@@ -50,29 +50,19 @@ async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_get_the_default_batch_limit_that_older_leaders_accept() -> Result<()> {
-    for (level, default_bytes) in [("4", MIB), ("5", DEFAULT_BATCH_BYTES_MAX)] {
-        let fixture = crate::fixture()?;
-        let broker = fixture.broker().argument("--feature-level-max").argument(level).start()?;
-        let client = Client::connect(broker.grpc_address()).await?;
-        let own = NewTopic::named("own").config("max.message.bytes", DEFAULT_BATCH_BYTES_MAX.to_string());
-        client.admin().create_topic(own).await?;
-        client.admin().create_topic(NewTopic::named("default")).await?;
-        let producer = client.producer().build().await?;
-        for (topic, expected) in [("default", default_bytes), ("own", DEFAULT_BATCH_BYTES_MAX)] {
-            let configs = client.admin().describe_topic(topic).await?.configs;
-            let described = configs.iter().find(|config| config.name == "max.message.bytes");
-            assert_eq!(
-                described.map(|config| config.value.clone()),
-                Some(expected.to_string()),
-                "level {level}"
-            );
-            let error = producer.send_and_wait(Record::to(topic).value(vec![7; 2 * MIB])).await.err();
-            assert!(
-                matches!(error, Some(ProduceError::RecordTooLarge { limit_bytes, .. }) if limit_bytes == expected),
-                "level {level}, topic {topic}: {error:?}"
-            );
-        }
-    }
+async fn clients_get_the_default_batch_limit() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let broker = fixture.broker().start()?;
+    let client = Client::connect(broker.grpc_address()).await?;
+    client.admin().create_topic(NewTopic::named("default")).await?;
+    let configs = client.admin().describe_topic("default").await?.configs;
+    let described = configs.iter().find(|config| config.name == "max.message.bytes");
+    assert_eq!(described.map(|config| config.value.clone()), Some(DEFAULT_BATCH_BYTES_MAX.to_string()));
+    let producer = client.producer().build().await?;
+    let error = producer.send_and_wait(Record::to("default").value(vec![7; 2 * MIB])).await.err();
+    assert!(
+        matches!(error, Some(ProduceError::RecordTooLarge { limit_bytes: DEFAULT_BATCH_BYTES_MAX, .. })),
+        "{error:?}"
+    );
     Ok(())
 }

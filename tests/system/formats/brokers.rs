@@ -6,7 +6,7 @@ use cairn_client::{Client, LevelHold};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     fixture::Fixture,
-    process::BrokerCommand,
+    process::{BrokerCommand, BrokerProcess},
 };
 use std::{
     fs,
@@ -17,6 +17,8 @@ use std::{
 
 /// The highest feature level of this build.
 pub(super) const LATEST: u32 = 6;
+/// The lowest feature level at which this build serves.
+pub(super) const LOWEST_SERVING: u32 = 5;
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stored fixtures age, so nothing in them may expire.
 const CENTURY_MS: &str = "3153600000000";
@@ -26,7 +28,7 @@ const CENTURY_MS: &str = "3153600000000";
 pub(super) enum Version {
     /// The release of the cluster's [`Brokers::level`].
     Release,
-    /// This build with that level as `--feature-level-max`.
+    /// This build with that level as `--feature-level-max`, or with the lowest that it accepts.
     Held,
     /// This build.
     Current,
@@ -87,7 +89,9 @@ impl Brokers {
         }
         let command = match version {
             Version::Release => command.program(release_program(self.level, "cairn-broker")?),
-            Version::Held => command.argument("--feature-level-max").argument(self.level.to_string()),
+            Version::Held => {
+                command.argument("--feature-level-max").argument(self.level.max(LOWEST_SERVING).to_string())
+            }
             Version::Current => command,
         };
         self.cluster.set_command(id, command)
@@ -97,6 +101,15 @@ impl Brokers {
     pub(super) fn start_as(&mut self, version: Version) -> Result<()> {
         self.ids().into_iter().try_for_each(|id| self.set_version(id, version))?;
         tokio::task::block_in_place(|| self.start_all())
+    }
+
+    /// Starts these brokers without waiting until they serve. The caller owns the processes.
+    pub(super) fn launch(&mut self, ids: &[u8], version: Version) -> Result<Vec<BrokerProcess>> {
+        let launch = |id: &u8| {
+            self.set_version(*id, version)?;
+            self.command_of(*id)?.launch_at(&self.addresses()[usize::from(*id) - 1])
+        };
+        ids.iter().map(launch).collect()
     }
 
     /// Stops all of them with SIGTERM.
@@ -140,6 +153,17 @@ pub(super) async fn eventually<T>(label: &str, attempt: impl AsyncFn() -> Result
             result => return result.with_context(|| format!("waiting for {label}")),
         }
     }
+}
+
+/// Waits until each of these brokers has logged this text.
+pub(super) async fn wait_for_output(processes: &[BrokerProcess], text: &str) -> Result<()> {
+    eventually(text, async || {
+        for output in processes.iter().map(BrokerProcess::output) {
+            ensure!(output.contains(text), "{output}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Waits until the status shows this level and exactly these brokers holding it.

@@ -2,7 +2,7 @@
 
 use super::{
     archive::{self, StoredFile},
-    brokers::{LATEST, check_level, meta_level},
+    brokers::{LATEST, LOWEST_SERVING, check_level, meta_level},
     content::check_orders,
 };
 use anyhow::{Context as _, Result, ensure};
@@ -102,7 +102,7 @@ async fn recover(disk: &FaultyDisk) -> Result<u32> {
         }
     }
     // A marked directory must have the raise in its metadata: with the level held, this start cannot repeat it.
-    let feature_level_max = if marked == LATEST { 1 } else { 0 };
+    let feature_level_max = if marked == LATEST { LOWEST_SERVING } else { 0 };
     check_raised(start(disk, feature_level_max).await?, disk).await?;
     Ok(marked)
 }

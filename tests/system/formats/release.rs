@@ -1,8 +1,10 @@
-//! This build together with the programs of a release. `.ci/extended upgrade` builds each release and runs these tests for it.
+//! This build together with the programs of a release. `.ci/extended upgrade` builds the previous release and runs these tests for it.
 
 use super::{
     archive,
-    brokers::{Brokers, LATEST, Version, release_program, wait_for_level, wait_until_in_sync},
+    brokers::{
+        Brokers, LATEST, Version, release_program, wait_for_level, wait_for_output, wait_until_in_sync,
+    },
     content::{self, BATCHES, StopMode},
     fixtures::hold_then_raise,
 };
@@ -38,8 +40,8 @@ struct Load {
     recorder: Recorder,
     workload: Workload,
     kafka: KafkaLoad,
-    /// Consume-transform-produce, if the release has transactions.
-    transactions: Option<(TransactionWorkload, TransactionRecorder)>,
+    /// Consume-transform-produce.
+    transactions: (TransactionWorkload, TransactionRecorder),
 }
 
 impl Load {
@@ -51,15 +53,12 @@ impl Load {
         client.admin().create_topic(workload::topic(&options)).await?;
         let kafka = KafkaLoad::start(brokers.kafka_addresses(), "load", options.partitions, 100, &recorder);
         let workload = Workload::start(&client, options, &recorder).await?;
-        let mut transactions = None;
-        if brokers.level >= 2 {
-            let options = TransactionOptions::named("transactions");
-            let recorder = TransactionRecorder::default();
-            for topic in options.topics() {
-                client.admin().create_topic(topic).await?;
-            }
-            transactions = Some((TransactionWorkload::start(&client, options, &recorder).await?, recorder));
+        let options = TransactionOptions::named("transactions");
+        let history = TransactionRecorder::default();
+        for topic in options.topics() {
+            client.admin().create_topic(topic).await?;
         }
+        let transactions = (TransactionWorkload::start(&client, options, &history).await?, history);
         Ok(Self { client, recorder, workload, kafka, transactions })
     }
 
@@ -77,10 +76,9 @@ impl Load {
 
     async fn finish(self) -> Result<()> {
         self.wait_until_stable().await?;
-        if let Some((workload, recorder)) = self.transactions {
-            workload.finish().await?;
-            println!("{}", summarize("transactions", &recorder)?);
-        }
+        let (workload, recorder) = self.transactions;
+        workload.finish().await?;
+        println!("{}", summarize("transactions", &recorder)?);
         self.kafka.finish().await?;
         let report = check_history(self.workload, &self.recorder).await?;
         ensure!(report.produce_errors.is_empty(), "producers got errors: {report:?}");
@@ -187,6 +185,26 @@ async fn release_opens_what_this_build_writes_at_its_level() -> Result<()> {
         brokers.kill_all()?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn new_cluster_of_both_versions_names_a_broker_of_a_lower_level_and_then_serves() -> Result<()> {
+    let mut brokers = Brokers::new(level()?, 3)?;
+    // With this limit, the release reports what an older one would.
+    brokers.set_version(3, Version::Release)?;
+    let older =
+        brokers.command_of(3)?.argument("--feature-level-max=4").launch_at(&brokers.addresses()[2])?;
+    let waiting = brokers.launch(&[1, 2], Version::Current)?;
+    wait_for_output(&waiting, "broker 3 runs an older version").await?;
+    older.kill()?;
+
+    block_in_place(|| brokers.start_one(3))?;
+    let client = brokers.client().await?;
+    wait_until_in_sync(&client).await?;
+    wait_for_level(&client, brokers.level, &[(3, LevelHold::OlderVersion)]).await?;
+    waiting.into_iter().try_for_each(|process| process.kill())?;
+    brokers.kill_all()
 }
 
 /// With `WRITE_FIXTURE=DIRECTORY` in the environment, this test also stores the directories there.

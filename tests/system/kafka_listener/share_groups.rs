@@ -249,25 +249,13 @@ async fn offsets_change_only_without_members_and_sessions_have_limits() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn share_groups_need_feature_level_3() -> Result<()> {
-    let (mut server, topic_id) = start(&["--feature-level-max", "2"]).await?;
-    assert_eq!(advertised(&mut server.kafka).await?, (false, None));
-    let mut member = ShareMember::new(GROUP, "a", topic_id);
-    let code = ErrorCode::UNSUPPORTED_VERSION;
-    expect(&mut server.kafka, member.heartbeat(0, &[TOPIC]), code).await?;
-    expect(&mut server.kafka, member.fetch(1, &[]), code).await?;
-    expect(&mut server.kafka, reset_offset(GROUP, TOPIC, 0, 0), code).await?;
-    server.stop().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_names_the_leader_and_a_failover_keeps_acknowledgements() -> Result<()> {
     let fixture = crate::fixture()?;
     let options = ClusterOptions::of(3).argument("--offsets-topic-partitions", "1").expecting_warnings();
     let mut cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
     let addresses = cluster.kafka_addresses();
     let address = |id: i32| anyhow::Ok(addresses.get(usize::try_from(id - 1)?).context("a broker")?.as_str());
-    // The settings need feature level 3. Brokers apply changes in order, so one that has the topic has the settings.
+    // Brokers apply changes in order, so one that has the topic has the settings.
     let configured = eventually("the group takes its settings", async || {
         let mut admin = KafkaConnection::open(address(1)?).await?;
         configure_group(&mut admin, GROUP, &SETTINGS).await?;

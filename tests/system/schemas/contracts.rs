@@ -53,24 +53,3 @@ async fn responses_have_the_metadata_the_rules_and_the_guid() -> Result<()> {
     assert!(error.to_string().contains("encryption rules"), "{error}");
     Ok(())
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn level_three_stores_nothing_that_its_brokers_would_drop() -> Result<()> {
-    let fixture = fixture()?;
-    let (_cluster, [registry]) = start(&fixture, &[("--feature-level-max", "3")]).await?;
-    let mut schema = avro("Order", &[]);
-    let registered = registry.ok(REGISTER, &schema).await?;
-    assert_eq!(registered.get("guid"), None);
-    assert_eq!(registry.get("/subjects").await?, json!(["s"]));
-    schema["metadata"] = json!({"properties": {"owner": "risk"}});
-    for (request, body) in [
-        ("POST /subjects/t/versions", schema),
-        ("POST /subjects/:.x:s/versions", avro("Order", &[])),
-        ("PUT /config/t", json!({"alias": "s"})),
-        ("GET /schemas/ids/1?subject=:.x:s", Value::Null),
-    ] {
-        let (code, message) = registry.error(request, &body).await?;
-        assert!(code == 42205 && message.contains("feature level 4"), "{request}: {message}");
-    }
-    Ok(())
-}

@@ -18,13 +18,3 @@ fn errors_and_declarations_lead_from_an_unused_topic_to_a_writable_registry() ->
     shell.expect("cairn apply -f with.toml", 1, "remove it from the file")?;
     stop_cleanly(shell.broker)
 }
-
-#[test]
-fn adoption_at_a_held_feature_level_is_a_definite_rejection() -> Result<()> {
-    let fixture = crate::fixture()?;
-    let broker = fixture.broker().argument("--feature-level-max").argument("2").start()?;
-    let script = "cairn topic create _schemas && cairn schema adopt";
-    let output = fixture.cairn(&broker).run_in_shell(script)?.expect_code(1)?;
-    ensure!(output.errors.contains("needs feature level 3"), "{}", output.errors);
-    stop_cleanly(broker)
-}

@@ -46,16 +46,6 @@ async fn subnet_decides_by_the_clients_address() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn subnet_below_level_four_fails_without_the_requests_other_acls() -> Result<()> {
-    let secured = Secured::start(&["--feature-level-max=3"]).await?;
-    let acls = [denial(TOPIC, "10.0.0.0/8"), denial("pay*", "*")];
-    assert_eq!(create_over_kafka(&secured, &acls).await?, [ErrorCode::INVALID_REQUEST, ErrorCode::NONE]);
-    let created = secured.admin.create_acls(&acls).await;
-    assert!(format!("{created:?}").contains("feature level 4"), "{created:?}");
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_store_unmatchable_acls_and_the_doctors_advice_deletes_only_those() -> Result<()> {
     let secured = Secured::start(&[]).await?;

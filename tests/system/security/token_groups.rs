@@ -111,15 +111,6 @@ async fn forwarded_calls_keep_their_groups() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acl_for_a_group_needs_feature_level_three() -> Result<()> {
-    let secured = super::Secured::start(&["--feature-level-max=2"]).await?;
-    let created =
-        secured.admin.create_acls(&[Acl::allow("Group:a", Operation::All, Pattern::cluster())]).await;
-    assert!(format!("{created:?}").contains("feature level 3"), "{created:?}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn last_administrator_cannot_give_the_subject_of_its_token_to_a_user() -> Result<()> {
     let key = Key::new("first")?;
     let mut tasks = JoinSet::new();

@@ -80,20 +80,6 @@ async fn first_request_to_a_new_cluster_may_need_the_latest_level() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_cluster_that_one_broker_holds_at_level_1_serves_at_once() -> Result<()> {
-    let fixture = fixture()?;
-    let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
-    cluster.set_command(3, cluster.command_of(3)?.argument("--feature-level-max").argument("1"))?;
-    block_in_place(|| cluster.start_all())?;
-    // The controller would wait this long for an absent broker.
-    assert!(cluster.broker(1)?.ready_after() < Duration::from_secs(15));
-    let client = cluster.client().await?;
-    let result = client.admin().set_acl_mode(AclMode::Off).await;
-    assert!(matches!(&result, Err(error) if error.to_string().contains("upgrade all brokers")), "{result:?}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_names_no_topic_while_acls_are_enforced() -> Result<()> {
     let fixture = fixture()?;
     let cluster = catching_up(&fixture, AclMode::Enforce).await?;

@@ -2,13 +2,12 @@
 
 use super::{
     super::faults::{expect_page, expect_status},
-    FLAGS, Tiered, expect_records, options, produce,
+    FLAGS, Tiered, expect_records, produce,
 };
 use anyhow::{Result, ensure};
 use cairn_client::NewTopic;
-use cairn_tests::{cluster::Cluster, doctor::Doctor};
+use cairn_tests::doctor::Doctor;
 use serde_json::json;
-use tokio::task::block_in_place;
 
 impl Tiered {
     /// Runs a command that must succeed and print each of these texts.
@@ -26,16 +25,8 @@ impl Tiered {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn state_from_level_three_is_backed_up_after_the_upgrade_and_one_default_adds_all_topics() -> Result<()>
-{
-    let fixture = crate::fixture()?;
-    let bucket = fixture.path().join("bucket");
-    std::fs::create_dir(&bucket)?;
-    let mut cluster = Cluster::stopped(&fixture, &options(1, &bucket).argument(FLAGS[0].0, FLAGS[0].1))?;
-    let upgraded = cluster.command_of(1)?;
-    cluster.set_command(1, cluster.command_of(1)?.argument("--feature-level-max").argument("3"))?;
-    block_in_place(|| cluster.start_all())?;
-    let mut lost = Tiered { client: cluster.client().await?, cluster, bucket, fixture };
+async fn state_of_functions_and_queues_is_backed_up_and_one_default_adds_all_topics() -> Result<()> {
+    let mut lost = Tiered::start(1, FLAGS).await?;
     lost.run_line("topic create orders results -p 1", 0)?;
     lost.run_line("queue config workers --dead-letter-topic jobs.dead", 0)?;
     lost.run_line("function deploy copy --from orders --to results --jq . --dead-letter-topic failed", 0)?;
@@ -44,24 +35,9 @@ async fn state_from_level_three_is_backed_up_after_the_upgrade_and_one_default_a
     }
     lost.client.admin().delete_records("jobs.dead", 0, Some(3)).await?;
     let source = lost.wait_backed_up().await?;
-    let not_backed_up = [
-        "the function copy of pool default (topic cairn-functions-default is not backed up)",
-        "the dead letters of queue workers (topic jobs.dead is not backed up)",
-        "the dead letters of function copy (topic failed is not backed up)",
-    ];
-    lost.expect_texts("tier status", &not_backed_up)?;
-    expect_page(&lost, "/console/tiering", not_backed_up[1]).await?;
     let restored = lost.sibling().await?;
     restored.wait_backed_up().await?;
     let dry_run = format!("cluster restore --from {source} --dry-run");
-    restored.expect_texts(
-        &dry_run,
-        &["not restored: the functions of pool default, because the source did not back up"],
-    )?;
-
-    lost.cluster.kill_all()?;
-    lost.cluster.set_command(1, upgraded)?;
-    lost.start_again().await?;
     lost.wait_for_loss(16).await?;
     lost.run_line("cluster config set remote.backup.enable=true", 0)?;
     lost.client.admin().create_topic(NewTopic::named("later").partitions(1)).await?;

@@ -81,51 +81,44 @@ async fn returning_replica_uploads_what_only_it_has() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<()> {
     const WARNING: &str = "it keeps its log and stays out of sync";
-    for is_in_transaction in [true, false] {
-        let level = if is_in_transaction { "4" } else { "3" };
-        let mut tiered = Tiered::start(3, &[FLAGS, &[("--feature-level-max", level)]].concat()).await?;
-        let client = tiered.client.clone();
-        client.admin().create_topic(tiered_topic("events").config("local.retention.bytes", "200000")).await?;
-        let mut producer = client.producer().transactional("open").build().await?;
-        let mut transaction = producer.begin();
-        if is_in_transaction {
-            transaction.send(Record::to("events").value("first")).await?;
-            transaction.flush().await?;
-        }
-        produce(&client, "events", 0, 0..16).await?;
-        let partition = client.admin().describe_topic("events").await?.partitions.remove(0);
-        let follower =
-            *partition.replicas.iter().rfind(|id| Some(**id) != partition.leader).context("no follower")?;
-        let follower = u8::try_from(follower)?;
-        block_in_place(|| tiered.cluster.stop(follower))?;
-        transaction.commit().await?;
-        produce(&client, "events", 0, 16..128).await?;
-        tiered.wait_remote_only("events", 0, 32).await?;
-        // The other follower would upload the records again if it still had them. The topic has the cluster's first log.
-        for running in (1..=3).filter(|id| *id != follower) {
-            let first = tiered.cluster.data(running)?.join(format!("data/logs/1/{:020}.log", 0));
-            ensure!(first.parent().is_some_and(|log| log.is_dir()), "no folder for {first:?}");
-            eventually("the first segment is deleted", async || Ok((!first.exists()).then_some(()))).await?;
-        }
-
-        let saved = tiered.fixture.path().join("saved");
-        let folder = tiered.folder_of("events").await?;
-        fs::create_dir(&saved)?;
-        for object in files(&folder, "log")? {
-            fs::rename(&object, saved.join(object.file_name().context("no name")?))?;
-        }
-        block_in_place(|| tiered.cluster.start_one(follower))?;
-        let waits = async || Ok(tiered.cluster.broker(follower)?.output().contains(WARNING).then_some(()));
-        eventually("the follower reports that it waits", waits).await?;
-        let isr =
-            async || anyhow::Ok(client.admin().describe_topic("events").await?.partitions.remove(0).isr);
-        assert_eq!(isr().await?.len(), 2);
-
-        copy_missing(&saved, &folder)?;
-        tiered.wait_intact().await?;
-        eventually("the follower is in sync", async || Ok((isr().await?.len() == 3).then_some(()))).await?;
+    let mut tiered = Tiered::start(3, FLAGS).await?;
+    let client = tiered.client.clone();
+    client.admin().create_topic(tiered_topic("events").config("local.retention.bytes", "200000")).await?;
+    let mut producer = client.producer().transactional("open").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send(Record::to("events").value("first")).await?;
+    transaction.flush().await?;
+    produce(&client, "events", 0, 0..16).await?;
+    let partition = client.admin().describe_topic("events").await?.partitions.remove(0);
+    let follower =
+        *partition.replicas.iter().rfind(|id| Some(**id) != partition.leader).context("no follower")?;
+    let follower = u8::try_from(follower)?;
+    block_in_place(|| tiered.cluster.stop(follower))?;
+    transaction.commit().await?;
+    produce(&client, "events", 0, 16..128).await?;
+    tiered.wait_remote_only("events", 0, 32).await?;
+    // The other follower would upload the records again if it still had them. The topic has the cluster's first log.
+    for running in (1..=3).filter(|id| *id != follower) {
+        let first = tiered.cluster.data(running)?.join(format!("data/logs/1/{:020}.log", 0));
+        ensure!(first.parent().is_some_and(|log| log.is_dir()), "no folder for {first:?}");
+        eventually("the first segment is deleted", async || Ok((!first.exists()).then_some(()))).await?;
     }
-    Ok(())
+
+    let saved = tiered.fixture.path().join("saved");
+    let folder = tiered.folder_of("events").await?;
+    fs::create_dir(&saved)?;
+    for object in files(&folder, "log")? {
+        fs::rename(&object, saved.join(object.file_name().context("no name")?))?;
+    }
+    block_in_place(|| tiered.cluster.start_one(follower))?;
+    let waits = async || Ok(tiered.cluster.broker(follower)?.output().contains(WARNING).then_some(()));
+    eventually("the follower reports that it waits", waits).await?;
+    let isr = async || anyhow::Ok(client.admin().describe_topic("events").await?.partitions.remove(0).isr);
+    assert_eq!(isr().await?.len(), 2);
+
+    copy_missing(&saved, &folder)?;
+    tiered.wait_intact().await?;
+    eventually("the follower is in sync", async || Ok((isr().await?.len() == 3).then_some(()))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

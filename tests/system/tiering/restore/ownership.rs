@@ -99,23 +99,6 @@ async fn copy_beside_its_original_is_read_only_until_it_takes_over() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copy_is_detected_at_level_3_and_the_original_survives_the_upgrade() -> Result<()> {
-    let held = [("--feature-level-max", "3")];
-    let (mut original, _) = Tiered::with_orders(&held).await?;
-    let snapshot = original.snapshot()?;
-    original.upload_orders(40, 80).await?;
-    original.cluster.kill_all()?;
-    for flags in [&held[..], &[]] {
-        original.start_copy(&snapshot, flags).await?.wait_not_owner("another copy of this cluster").await?;
-    }
-    let upgraded = original.start_copy(&original.cluster.data(1)?, &[]).await?;
-    let claims = original.bucket.join(upgraded.upload_orders(80, 90).await?).join("claims");
-    eventually("the first claim", async || Ok(claims.exists().then_some(()))).await?;
-    upgraded.upload_orders(90, 100).await?;
-    expect_records(&upgraded.client, "orders", 0..100).await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_from_before_the_store_writes_no_marker() -> Result<()> {
     // Without its folder, the broker records no store.
     let mut original = Tiered::start(1, &[("--remote-store", "file:///nonexistent/bucket")]).await?;
