@@ -120,14 +120,11 @@ impl Groups {
         self.groups.contains_key(group) || self.pending.has_group(group)
     }
 
-    /// Handles a join request. Creates the group if it does not exist.
+    /// Handles a join request for a group without native members. Creates the group if it does not exist.
     pub(crate) fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
         let joined = self.with_membership(group, Trigger::Member, |entry| {
-            if !entry.native.is_empty() {
-                return vec![Effect::Joined(request.waiter, Err(GroupError::OtherKind))];
-            }
             let effects = entry.group.join(request, now);
             if !entry.group.is_empty() {
                 entry.kind = GroupKind::Classic;

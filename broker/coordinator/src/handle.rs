@@ -21,7 +21,7 @@ use crate::{
     native::{Cluster, NativeEffect},
     shard::{ResponseReceiver, Shard, ShardContext, ShardState},
 };
-use cairn_base::{budget::Client, clock::Monotonic, ids::PartitionIndex, levels::Feature};
+use cairn_base::{budget::Client, clock::Monotonic, ids::PartitionIndex};
 use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use std::sync::Arc;
 
@@ -174,7 +174,6 @@ impl Coordinator {
                 Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
             },
             is_internal: &|name| image.topic_by_name(name).is_some_and(|topic| topic.internal),
-            allows_kafka_members: image.feature_level.allows(Feature::ConsumerGroups),
             session_timeout: configured(&SESSION_TIMEOUT).unwrap_or(options.consumer_session_timeout),
             heartbeat_interval: configured(&HEARTBEAT_INTERVAL)
                 .unwrap_or(options.consumer_heartbeat_interval),

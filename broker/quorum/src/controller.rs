@@ -225,7 +225,7 @@ impl Controller {
             liveness.record_planned(image, &commands, now);
         }
         if let Some(raise) = plan_level(image, &voters, liveness, now) {
-            // First, so that a new cluster is at its level by the time its last broker is unfenced.
+            // First, so that the last broker of an upgrade is unfenced at the new level.
             commands.insert(0, raise);
         }
         let poll_interval = liveness.poll_interval();

@@ -19,7 +19,7 @@ pub(crate) enum PeerStreamKind {
     Follow = 1,
     /// A broker sends heartbeats to the controller.
     Heartbeats = 2,
-    /// A broker reads another broker's clock once. Builds below level 5 reject it.
+    /// A broker reads another broker's clock once.
     Clock = 3,
 }
 

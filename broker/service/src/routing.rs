@@ -11,7 +11,6 @@ use crate::{AppliedImages, Planted, ServiceBug, part::part};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
-    levels::Feature,
 };
 use cairn_metadata::{ClusterState, InboundLinks};
 use cairn_quorum::PeerAddress;
@@ -142,7 +141,7 @@ impl PeerRouter {
     }
 
     fn links_to(&self, image: &ClusterState, target: BrokerId) -> Links {
-        let may_relay = image.feature_level.allows(Feature::Relay) && !self.planted.is(ServiceBug::NoRelay);
+        let may_relay = !self.planted.is(ServiceBug::NoRelay);
         let is_remote = target != self.id;
         let live = image.brokers.iter().filter(|(_, record)| record.is_live()).map(|(id, _)| *id);
         Links {

@@ -115,7 +115,7 @@ settings! {
     auth_session_ms_max: u64 = "auth-session-ms-max", Kind::Number(0, i64::MAX as u64), "0", "A client with a password or token must authenticate again after this long; 0: only when its token expires";
     quorum: String = "quorum", Kind::Voters, "", "Voters of a new cluster: comma-separated ID@HOST:PORT of one, three or five brokers, with their internal addresses; empty for a single broker";
     rack: String = "rack", Kind::Name, "", "This broker's rack; the replicas of a partition are spread over racks";
-    feature_level_max: u32 = "feature-level-max", Kind::Number(0, 1_000), "0", "Holds the cluster at this feature level, so that an upgrade can be rolled back; it never lowers the level; 0: no limit";
+    feature_level_max: u32 = "feature-level-max", Kind::Number(0, 1_000), "0", "Holds the cluster at this feature level, 5 or higher, so that an upgrade can be rolled back; it never lowers the level; 0: no limit";
     stop_with_stdin: bool = "stop-with-stdin", Kind::Switch, "false", "Shut down as on SIGTERM when standard input closes, for example because the parent process exited";
     log_format: LogFormat = "log-format", Kind::OneOf(&["text", "json"]), "text", "Format of the log on stderr";
     log_level: String = "log-level", Kind::Text, "info", "Log filter: error, warn, info, debug, trace or off, or directives such as info,cairn_broker=debug";

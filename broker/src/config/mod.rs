@@ -231,6 +231,13 @@ impl Config {
             )));
         }
         self.check_restore().map_err(ConfigError::Conflict)?;
+        let lowest = cairn_base::levels::FeatureLevel::LOWEST_SERVING;
+        if (1..lowest.get()).contains(&self.feature_level_max) {
+            return Err(ConfigError::Conflict(format!(
+                "feature-level-max is {}, but this version serves only at level {lowest} or higher; set it to {lowest} or remove it",
+                self.feature_level_max
+            )));
+        }
         if self.fetch_response_bytes > self.fetch_response_bytes_max {
             return Err(ConfigError::Conflict(format!(
                 "fetch-response-bytes must not exceed fetch-response-bytes-max: {} > {}; raise fetch-response-bytes-max or lower fetch-response-bytes",

@@ -63,6 +63,17 @@ fn flags_win_over_environment_over_file_over_defaults() {
 }
 
 #[test]
+fn feature_level_max_below_the_lowest_serving_level_is_rejected() {
+    for level in ["1", "4"] {
+        let message = error_message("", &[], &[("feature-level-max", level)]);
+        assert!(message.contains("serves only at level 5 or higher"), "{message}");
+    }
+    for level in ["0", "5"] {
+        resolve("", &[], &[("feature-level-max", level)]).expect("valid");
+    }
+}
+
+#[test]
 fn unknown_key_suggests_the_nearest_key() {
     assert_eq!(
         error_message("broker-id = 1\n\nlisten-gprc = \"off\"\n", &[], &[]),

@@ -43,8 +43,6 @@ const COMMIT_BYTES: usize = 4 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of failures that a summary describes.
 const FAILURES_MAX: usize = 10;
-/// Below this feature level, a coordinator may expire the group that stores the position.
-const LASTING_POSITION_LEVEL: u32 = 4;
 
 /// What to redrive.
 #[derive(Clone, Debug)]
@@ -189,9 +187,6 @@ impl Redrive {
                 marker::Owner { function_group: &group, input: &input, position_group: &position_group };
             if Box::pin(marker::follows_a_letter(client, &topic, &partitions, &owner)).await? {
                 return Err(PoolError::MissingRedrivePosition { topic, group: position_group });
-            }
-            if Box::pin(may_expire_positions(client)).await? {
-                return Err(PoolError::UnknownRedrivePosition(topic));
             }
         }
         let Start { position, deleted } = position::start(&stored, &partitions)
@@ -348,16 +343,6 @@ async fn peek_position(client: &Client, bookmark: &Bookmark) -> Result<Vec<Group
     match admin.describe_group(&bookmark.group).await {
         Err(GroupError::Unknown { .. }) => Ok(Vec::new()),
         described => Ok(bookmark.select(described?.offsets)),
-    }
-}
-
-/// Returns false for a caller that may not describe the cluster.
-async fn may_expire_positions(client: &Client) -> Result<bool, AdminError> {
-    let admin = client.admin();
-    match admin.cluster_status_and_level().await {
-        Ok((_, status)) => Ok(status.level < LASTING_POSITION_LEVEL),
-        Err(AdminError::Refused { .. }) => Ok(false),
-        Err(error) => Err(error),
     }
 }
 

@@ -18,9 +18,7 @@ impl Groups {
         now: Monotonic,
     ) -> Vec<NativeEffect> {
         let is_joining = heartbeat.epoch == ConsumerHeartbeat::JOIN;
-        let result = if !cluster.allows_kafka_members {
-            Err(NativeError::NeedsLevel)
-        } else if !is_joining && !self.groups.contains_key(group) {
+        let result = if !is_joining && !self.groups.contains_key(group) {
             Err(NativeError::GroupNotFound)
         } else {
             self.with_native(group, &heartbeat.member_id, is_joining, cluster, now, |native| {
@@ -51,8 +49,8 @@ impl Groups {
     }
 
     /// Whether the coordinator assigns the partitions of this group's classic members.
-    fn is_mixed(&self, group: &str, cluster: &Cluster<'_>) -> bool {
-        cluster.allows_kafka_members && self.groups.get(group).is_some_and(|entry| !entry.native.is_empty())
+    fn is_mixed(&self, group: &str) -> bool {
+        self.groups.get(group).is_some_and(|entry| !entry.native.is_empty())
     }
 
     /// Passes a join request to the state machine that has the group's members.
@@ -63,7 +61,7 @@ impl Groups {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
-        if !self.is_mixed(group, cluster) {
+        if !self.is_mixed(group) {
             return self.join(group, request, now).into_iter().map(NativeEffect::Classic).collect();
         }
         self.with_membership(group, Trigger::Member, |entry| {
@@ -80,7 +78,7 @@ impl Groups {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
-        if !self.is_mixed(group, cluster) {
+        if !self.is_mixed(group) {
             return self.sync(group, request, now).into_iter().map(NativeEffect::Classic).collect();
         }
         self.with_membership(group, Trigger::Member, |entry| {
@@ -97,7 +95,7 @@ impl Groups {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> (Result<(), GroupError>, Vec<NativeEffect>) {
-        if !self.is_mixed(group, cluster) {
+        if !self.is_mixed(group) {
             return (self.heartbeat(group, member, now), Vec::new());
         }
         self.with_membership(group, Trigger::Member, |entry| {
@@ -111,10 +109,9 @@ impl Groups {
         &mut self,
         group: &str,
         members: &[LeavingMember],
-        cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> (Vec<Result<(), GroupError>>, Vec<NativeEffect>) {
-        if !self.is_mixed(group, cluster) {
+        if !self.is_mixed(group) {
             let (results, effects) = self.leave(group, members, now);
             return (results, effects.into_iter().map(NativeEffect::Classic).collect());
         }

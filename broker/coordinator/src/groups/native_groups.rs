@@ -69,7 +69,7 @@ impl Groups {
         let result = self.with_membership(group, Trigger::Member, |entry| {
             let is_classic =
                 entry.native.is_empty() && (!entry.group.is_empty() || entry.group.generation() > 0);
-            let effects = if is_classic && is_joining && cluster.allows_kafka_members {
+            let effects = if is_classic && is_joining {
                 let mut converted = entry.convert(cluster, now)?;
                 let effects = heartbeat(&mut converted);
                 if converted.has_member(id) {
@@ -78,10 +78,8 @@ impl Groups {
                     entry.needs_classic_tombstone = true;
                 }
                 effects
-            } else if entry.group.is_empty() || cluster.allows_kafka_members {
-                heartbeat(&mut entry.native)
             } else {
-                return Err(NativeError::OtherKind);
+                heartbeat(&mut entry.native)
             };
             if !entry.native.is_empty() {
                 entry.kind = GroupKind::Native;

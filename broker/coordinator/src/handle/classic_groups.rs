@@ -73,8 +73,6 @@ impl Coordinator {
         group: &str,
         leaving_members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, CoordinatorError> {
-        self.with_shard(group, None, |state, cluster, now| {
-            state.groups.route_leave(group, leaving_members, cluster, now)
-        })
+        self.with_shard(group, None, |state, _, now| state.groups.route_leave(group, leaving_members, now))
     }
 }

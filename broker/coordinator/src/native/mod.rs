@@ -91,8 +91,6 @@ pub(crate) struct Cluster<'a> {
     pub(crate) index: MetadataIndex,
     pub(crate) lookup: Lookup<'a>,
     pub(crate) is_internal: &'a dyn Fn(&str) -> bool,
-    /// Whether the feature level allows members of Kafka's protocols, which need the second record format.
-    pub(crate) allows_kafka_members: bool,
     /// The session timeout of this group's KIP-848 members.
     pub(crate) session_timeout: Duration,
     /// The heartbeat interval of this group's KIP-848 members.

@@ -20,14 +20,13 @@ pub(super) fn topic(number: u128) -> TopicId {
     TopicId(Uuid::from_u128(number))
 }
 
-/// A cluster at the latest feature level. Each call returns a new version of the metadata.
+/// A cluster. Each call returns a new version of the metadata.
 pub(crate) fn cluster(lookup: Lookup<'_>) -> Cluster<'_> {
     static INDEX: AtomicU64 = AtomicU64::new(0);
     Cluster {
         index: MetadataIndex(INDEX.fetch_add(1, Ordering::Relaxed)),
         lookup,
         is_internal: &|name| name.starts_with("__"),
-        allows_kafka_members: true,
         session_timeout: SESSION,
         heartbeat_interval: Duration::from_secs(1),
     }

@@ -8,7 +8,7 @@
 //!         value  0 (2), rack?, client id, host, count (4), each: topic
 //! state   key    1002 (2), group, topic id (16), partition (4)
 //!         value  0 (2), leader epoch (4), token or 0 (8), sequence (8), snapshot (see `delivery::Snapshot`)
-//! started key    1003 (2), group, topic id (16); from feature level 4
+//! started key    1003 (2), group, topic id (16)
 //!         value  0 (2)
 //! update  key    1004 (2), group, topic id (16), partition (4); from feature level 6
 //!         value  0 (2), token (8), sequence (8), update (see `delivery::Update`)

@@ -3,8 +3,7 @@
 use super::Call;
 use crate::error_code::{ApiError, api_error};
 use cairn_access::{Acl, AclFilter, AclMode, Operation, Pattern, PatternType, Permission, ResourceType};
-use cairn_base::levels::FeatureLevel;
-use cairn_metadata::{ClusterState, SecurityChange, SecurityState};
+use cairn_metadata::{SecurityChange, SecurityState};
 use cairn_proto::kafka::{
     ErrorCode,
     acls::{
@@ -56,11 +55,10 @@ pub(super) async fn describe(call: &Call, request: DescribeAclsRequest) -> Descr
 
 pub(super) async fn create(call: &Call, request: CreateAclsRequest) -> CreateAclsResponse {
     let admitted = admit(call, Operation::Alter);
-    let level = call.shared.broker.feature_level();
     let parsed: Vec<_> = request
         .creations
         .into_iter()
-        .map(|creation| admitted.clone().and_then(|_| parse_acl(creation, level)))
+        .map(|creation| admitted.clone().and_then(|_| parse_acl(creation)))
         .collect();
     let valid: Vec<Acl> = parsed.iter().flatten().cloned().collect();
     let mut stored = match valid.is_empty() {
@@ -134,7 +132,7 @@ fn known<T>(value: Option<T>, subject: &str) -> Result<T, ApiError> {
 }
 
 /// Makes the checks that would otherwise fail the whole command, and with it the request's other ACLs.
-fn parse_acl(creation: AclCreation, level: FeatureLevel) -> Result<Acl, ApiError> {
+fn parse_acl(creation: AclCreation) -> Result<Acl, ApiError> {
     let resource_type = known(ResourceType::from_code(creation.resource_type), "resource type")?;
     let pattern_type = known(PatternType::from_code(creation.pattern_type), "pattern type")?;
     let operation = known(Operation::from_code(creation.operation), "operation")?;
@@ -142,8 +140,6 @@ fn parse_acl(creation: AclCreation, level: FeatureLevel) -> Result<Acl, ApiError
     let pattern = Pattern::new(resource_type, creation.resource_name, pattern_type);
     let acl = Acl::new(permission, creation.principal, operation, pattern).host(creation.host);
     acl.check_storable().map_err(|problem| (ErrorCode::INVALID_REQUEST, problem))?;
-    ClusterState::check_acl_level(&acl, level)
-        .map_err(|error| (ErrorCode::INVALID_REQUEST, error.to_string()))?;
     Ok(acl)
 }
 

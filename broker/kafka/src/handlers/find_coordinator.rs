@@ -1,5 +1,4 @@
-//! `FindCoordinator`: returns the coordinator of a group or a transactional id. Until the feature level allows
-//! transactions, the latter is this broker, because any broker can issue ordinary producer ids.
+//! `FindCoordinator`: returns the coordinator of a group or a transactional id.
 
 use super::Call;
 use crate::{
@@ -7,7 +6,7 @@ use crate::{
     names::{NONE, broker_number, kafka_brokers},
 };
 use cairn_access::Operation;
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::ids::BrokerId;
 use cairn_proto::kafka::{
     ErrorCode,
     find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
@@ -49,16 +48,13 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
             found.map_err(|error| (error.code(), error.to_string()))
         }
         // Kafka rejects an empty id only in the next request.
-        TRANSACTIONAL_ID
-            if !key.is_empty() && call.shared.broker.feature_level().allows(Feature::Transactions) =>
-        {
-            call.shared
-                .broker
-                .transactions()
-                .find_transaction_coordinator(context, &key)
-                .await
-                .map_err(api_error)
-        }
+        TRANSACTIONAL_ID if !key.is_empty() => call
+            .shared
+            .broker
+            .transactions()
+            .find_transaction_coordinator(context, &key)
+            .await
+            .map_err(api_error),
         TRANSACTIONAL_ID => call
             .authorize(Access::transactional_id(Operation::Describe, &key))
             .map(|()| call.shared.broker.id())

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn mutation_quota_can_be_removed_but_not_set_below_its_level() {
+    fn mutation_quota_is_rejected_below_its_level() {
         let mut old = Cluster::with_brokers(1);
         let level = cairn_base::levels::Feature::Security.level();
         let brokers = old.state.registrations().collect();
@@ -188,9 +188,8 @@ mod tests {
         };
         let set = change(QuotaValue::new(0.5).ok());
         let remove = change(None);
-        assert!(old.apply(Command::AlterSecurity(set.clone().at_level(level))).is_err());
-        assert!(old.apply(Command::AlterSecurity(remove.clone())).is_err());
-        old.apply(Command::AlterSecurity(remove.at_level(level))).unwrap();
+        assert!(old.apply(Command::AlterSecurity(set.clone())).is_err());
+        assert!(old.apply(Command::AlterSecurity(remove)).is_err());
         cluster().apply(Command::AlterSecurity(set)).unwrap();
     }
 

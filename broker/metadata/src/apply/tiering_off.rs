@@ -36,17 +36,8 @@ impl ClusterState {
     }
 
     /// Returns the replicas that must compare their log start with the leader's before they count as replicas.
-    ///
-    /// Below feature level 4 the metadata cannot record them. All replicas then compare, for as long as the topic's
-    /// objects await their cleanup, and one that starts too late leaves the ISR by its own report.
     pub fn unaligned_replicas(&self, partition: TopicPartition) -> Option<&BrokerSet> {
-        let record = self.partition(partition)?;
-        if self.feature_level.allows(Feature::TieringOffKeepsStart) {
-            return Some(&record.unaligned);
-        }
-        let is_turned_off = self.tiering.cleanups.contains_key(&partition.topic)
-            && self.tier_kind(self.topic(partition.topic)?).is_none();
-        is_turned_off.then_some(&record.replicas)
+        self.partition(partition).map(|record| &record.unaligned)
     }
 
     /// Whether `broker`, whose log starts after the leader's, may discard it now and replicate it again. While the ISR is
@@ -173,10 +164,9 @@ mod tests {
     fn isr_is_unchanged_without_uploads_and_at_level_3() {
         let mut level_three = uploaded();
         level_three.state.feature_level = FeatureLevel(3);
-        for (mut cluster, unaligned) in [(tiered(), set(&[])), (level_three, set(&[1, 2, 3]))] {
+        for mut cluster in [tiered(), level_three] {
             cluster.apply(alter(OFF)).unwrap();
             assert_eq!((cluster.record(1, 0).isr.len(), cluster.record(1, 0).unaligned.len()), (3, 0));
-            assert_eq!(cluster.state.unaligned_replicas(partition(1, 0)), Some(&unaligned));
         }
     }
 }

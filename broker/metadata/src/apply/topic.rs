@@ -101,11 +101,6 @@ impl ClusterState {
         }
     }
 
-    /// Whether every topic must be treated as recreated, because the feature level does not record which ones may be.
-    pub fn any_topic_may_be_recreated(&self) -> bool {
-        !self.feature_level.allows(Feature::RecreatedTopics) && self.has_deleted_any_topic()
-    }
-
     /// Log ids count up from 1, one for each partition ever created.
     fn has_deleted_any_topic(&self) -> bool {
         usize::try_from(self.next_log.get()).is_ok_and(|next_log| next_log > self.partition_count + 1)

@@ -5,7 +5,6 @@ use cairn_access::{
     Acl, AclMode, Bootstrap, Credential, EntityName, Mechanism, QuotaEntity, QuotaKey, QuotaValue,
 };
 use cairn_base::ids::MetadataIndex;
-use cairn_base::levels::{Feature, FeatureLevel};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -171,18 +170,5 @@ mod shared {
         from: D,
     ) -> Result<Arc<T>, D::Error> {
         T::deserialize(from).map(Arc::new)
-    }
-}
-
-impl SecurityChange {
-    /// Drops the removal of a quota that cannot be set at `level`. Tools remove every quota that they know.
-    #[must_use]
-    pub fn at_level(mut self, level: FeatureLevel) -> Self {
-        if let Self::AlterQuotas { values, .. } = &mut self
-            && !level.allows(Feature::MutationQuota)
-        {
-            values.retain(|key, value| *key != QuotaKey::ControllerMutationRate || value.is_some());
-        }
-        self
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     BoxStream, Handle, PeerAddress, PeerStreamKind, PeerStreamServer, PeerTransport, TransportError,
 };
 use bytes::Bytes;
-use cairn_base::{clock::Clock, ids::BrokerId, levels::Feature};
+use cairn_base::{clock::Clock, ids::BrokerId};
 use cairn_disk::dir::{ClockFile, SavedClock};
 use cairn_values::format;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -34,8 +34,7 @@ impl PeerStreamServer for ClusterClock {
 }
 
 impl ClusterClock {
-    /// Responds to other brokers' polls from now on. Call it before the internal listener starts, because they take a
-    /// rejection for an earlier release.
+    /// Responds to other brokers' polls from now on.
     pub fn serve(self: &Arc<Self>, metadata: &Handle) {
         metadata.register_stream_server(PeerStreamKind::Clock, Arc::clone(self) as _);
     }
@@ -121,9 +120,6 @@ impl ClockPoller {
         while let Some(response) = responses.next().await {
             match response {
                 Some(Ok(reading)) => poll.readings.push(reading),
-                // A broker of an earlier release does not count towards the majority.
-                Some(Err(TransportError::Rejected(_)))
-                    if !image.feature_level.allows(Feature::AgreedTime) => {}
                 Some(Err(_)) | None => continue,
             }
             poll.silent -= 1;

@@ -8,10 +8,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_balancer::{Pause, Plan, Progress};
-use cairn_base::{
-    ids::{BrokerId, MetadataIndex, PartitionIndex},
-    levels::Feature,
-};
+use cairn_base::ids::{BrokerId, MetadataIndex, PartitionIndex};
 use cairn_metadata::{ClusterState, Command, ProposeError, Rejection};
 use std::{sync::Arc, time::Duration};
 
@@ -53,7 +50,7 @@ impl Admin {
         let unmeasured = progress.unmeasured_broker.map(Pause::Unmeasured);
         let balancer = Arc::clone(&self.balancer);
         let pause = tokio::task::spawn_blocking(move || balancer.pause(&viewed)).await.ok().flatten();
-        let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
+        let paused = pause.or(unmeasured).map(|pause| pause.to_string());
         Ok(BalancerStatus { image, progress, paused })
     }
 
@@ -63,9 +60,6 @@ impl Admin {
         context: &Context,
     ) -> Result<Result<NamedPlan, String>, AdmissionError> {
         self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
-        if let Some(problem) = level_problem(&self.metadata.image()) {
-            return Ok(Err(problem));
-        }
         let reports = self.balancer.collect_loads().await;
         let image = self.metadata.image();
         let planned = tokio::task::spawn_blocking(move || {
@@ -107,7 +101,7 @@ impl Admin {
         self.propose_audited(command, Audit::begin(operation), timeout).await
     }
 
-    /// Removes a drained broker that is not a voter. Below the balancer's feature level, the broker must be stopped first.
+    /// Removes a drained broker that is not a voter.
     pub async fn decommission_broker(
         &self,
         context: &Context,
@@ -115,10 +109,7 @@ impl Admin {
     ) -> Result<MetadataIndex, TopicError> {
         let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
         self.check_not_voter(broker)?;
-        let command = match self.metadata.image().feature_level.allows(Feature::Balancer) {
-            true => Command::DecommissionBroker { broker },
-            false => Command::RemoveBroker { broker },
-        };
+        let command = Command::DecommissionBroker { broker };
         match self.propose_audited(command, Audit::begin("decommission_broker").broker(broker), timeout).await
         {
             // The listener reports this rejection as an internal error, but here the operator named the broker.
@@ -138,11 +129,4 @@ impl Admin {
         let committed = with_timeout(timeout, audit.run(host::propose(&self.metadata, command))).await;
         Ok(committed.ok_or(TopicError::TimedOut)??.index)
     }
-}
-
-fn level_problem(image: &ClusterState) -> Option<String> {
-    let needed = Feature::Balancer.level();
-    let level = image.feature_level;
-    (level < needed)
-        .then(|| format!("balancing needs feature level {needed}, but the cluster is at level {level}"))
 }

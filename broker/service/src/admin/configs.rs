@@ -3,7 +3,6 @@
 
 use crate::{Access, Admin, Context, TopicError, topics::normalized};
 use cairn_access::Operation;
-use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{
     Topic,
     topic_config::{self, Kind, MIN_INSYNC_REPLICAS, Setting, Source, TopicDefaults, Values},
@@ -107,7 +106,6 @@ pub(super) fn describe_setting(
     own: &Values,
     defaults: &TopicDefaults,
     replicas: u32,
-    level: FeatureLevel,
 ) -> Option<DescribedConfig> {
     let synonym = |(source, value): (Source, &str)| {
         let (name, value) = match (source, value.parse::<u32>()) {
@@ -116,7 +114,6 @@ pub(super) fn describe_setting(
             (Source::BuiltIn, Ok(min_isr)) if setting.name == MIN_INSYNC_REPLICAS => {
                 (setting.broker_name, min_isr.min(replicas).to_string())
             }
-            (Source::BuiltIn, _) => (setting.broker_name, setting.reported_default(level).to_owned()),
             _ => (setting.broker_name, value.to_owned()),
         };
         let source = match source {
@@ -137,15 +134,11 @@ pub(super) fn describe_setting(
     (!setting.is_hidden || described.source() != ConfigSource::Default).then_some(described)
 }
 
-/// Describes the settings that exist at `level`, so that a client can write back whatever it reads.
-fn describe_all(
-    own: &Values,
-    defaults: &TopicDefaults,
-    replicas: u32,
-    level: FeatureLevel,
-) -> Vec<DescribedConfig> {
-    let known = topic_config::SETTINGS.iter().filter(|setting| setting.exists_at(level));
-    known.filter_map(|setting| describe_setting(setting, own, defaults, replicas, level)).collect()
+fn describe_all(own: &Values, defaults: &TopicDefaults, replicas: u32) -> Vec<DescribedConfig> {
+    topic_config::SETTINGS
+        .iter()
+        .filter_map(|setting| describe_setting(setting, own, defaults, replicas))
+        .collect()
 }
 
 /// The type of a topic's setting.
@@ -180,15 +173,14 @@ impl Admin {
     pub fn topic_configs(&self, topic: &Topic) -> Vec<DescribedConfig> {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
-        let described =
-            describe_all(&topic.configs, &topic.defaults, replicas, self.base.image().feature_level);
+        let described = describe_all(&topic.configs, &topic.defaults, replicas);
         described.into_iter().map(|config| DescribedConfig { read_only: topic.internal, ..config }).collect()
     }
 
     /// All settings of a topic that is created now with the settings `own` and this many `replicas`.
     pub fn new_topic_configs(&self, own: Values, replicas: u32) -> Vec<DescribedConfig> {
         let image = self.base.image();
-        describe_all(&normalized(own), &image.topic_defaults, replicas, image.feature_level)
+        describe_all(&normalized(own), &image.topic_defaults, replicas)
     }
 }
 
@@ -208,7 +200,7 @@ mod tests {
     fn every_setting_is_described_with_its_source_and_default() {
         let defaults =
             TopicDefaults { cluster: one("retention.ms", "6000"), configured: one("retention.ms", "7000") };
-        let all = describe_all(&one("retention.ms", "5000"), &defaults, 3, FeatureLevel::LATEST);
+        let all = describe_all(&one("retention.ms", "5000"), &defaults, 3);
         let names: Vec<_> = all.iter().map(|config| config.name).collect();
         let listed = topic_config::SETTINGS.iter().filter(|setting| !setting.is_hidden);
         assert_eq!(names, listed.map(|setting| setting.name).collect::<Vec<_>>());
@@ -234,7 +226,7 @@ mod tests {
     #[test]
     fn only_the_built_in_min_isr_is_capped_by_the_replicas() {
         let min_isr = |own: Values, replicas| {
-            let all = describe_all(&own, &TopicDefaults::default(), replicas, FeatureLevel::LATEST);
+            let all = describe_all(&own, &TopicDefaults::default(), replicas);
             described(&all, MIN_INSYNC_REPLICAS).value().to_owned()
         };
         assert_eq!([min_isr(Values::new(), 1), min_isr(Values::new(), 3)], ["1", "2"]);

@@ -6,7 +6,6 @@ use crate::{
     ConfigSynonym, ConfigType, Context, DescribedConfig, ListenerKind, TopicError, with_timeout,
 };
 use cairn_access::Operation;
-use cairn_base::levels::Feature;
 use cairn_metadata::{
     ClusterState, Command, ConfigError, ProposeError,
     group_config::{self, DEAD_LETTER_TOPIC, GroupSetting, Kind, SETTINGS},
@@ -14,7 +13,7 @@ use cairn_metadata::{
 };
 
 impl Admin {
-    /// Returns all settings that a group can have at the cluster's feature level. The group need not exist.
+    /// Returns all settings that a group can have. The group need not exist.
     ///
     /// # Errors
     /// The caller may not describe them, or the broker is shutting down.
@@ -46,10 +45,7 @@ impl Admin {
                 documentation: setting.documentation,
             }
         };
-        let is_known = |setting: &&GroupSetting| {
-            setting.feature == Feature::ConsumerGroups || image.feature_level.allows(setting.feature)
-        };
-        Ok(SETTINGS.into_iter().filter(is_known).map(describe).collect())
+        Ok(SETTINGS.into_iter().map(describe).collect())
     }
 
     /// Changes a group's settings atomically. With `validate_only`, only checks the changes.
@@ -104,11 +100,7 @@ pub(super) fn group_command(
     listener: ListenerKind,
     authorize: impl Fn(Access<'_>) -> Result<(), AdmissionError>,
 ) -> Result<Command, TopicError> {
-    let (set, mut reset) = resolve(changes)?;
-    // Below its feature level a setting cannot be set, so there is nothing to reset.
-    reset.retain(|name| {
-        group_config::setting(name).is_ok_and(|setting| image.feature_level.allows(setting.feature))
-    });
+    let (set, reset) = resolve(changes)?;
     let dead_letter_topic = set.get(DEAD_LETTER_TOPIC.name).map(|name| name.trim());
     if let Some(topic) = dead_letter_topic.filter(|name| !name.is_empty()) {
         // The brokers will write to that topic on the caller's behalf.
@@ -124,8 +116,6 @@ pub(super) fn group_command(
 /// The metadata state machine does not check this, because a restore sets group settings before it creates topics.
 fn check_dead_letter_topic(image: &ClusterState, name: &str) -> Result<(), ConfigError> {
     let allowed = match image.topic_by_name(name) {
-        // The state machine rejects the setting itself, with a better message.
-        _ if !image.feature_level.allows(Feature::ShareGroups) => return Ok(()),
         Some(topic) if topic.config()?.cleanup.compact => "a topic that is not compacted".into(),
         Some(topic) if topic.accepts_dead_letters() => return Ok(()),
         Some(_) => format!("a topic that has {DEAD_LETTERS_ENABLE}=true"),

@@ -4,14 +4,13 @@
 use super::security::SecurityError;
 use crate::{Access, Admin, AdmissionError, Context, TopicError, host, with_timeout};
 use cairn_access::{AclMode, Operation};
-use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterSecret, Command, SecurityChange};
 use cairn_proto::v1::TopicText;
 use cairn_security::private_text;
 use std::collections::HashMap;
 
 impl Admin {
-    /// Encrypts each text. Returns `None` if every client may read every topic, or if the feature level has no secret.
+    /// Encrypts each text. Returns `None` if every client may read every topic.
     pub async fn encrypt_texts(
         &self,
         context: &Context,
@@ -20,7 +19,7 @@ impl Admin {
         let timeout = self.base.admission.admit(context, Access::Authenticated)?;
         self.base.admission.check_item_count(texts.len())?;
         let mut image = self.metadata.image();
-        if image.security.acl_mode == AclMode::Off || !image.feature_level.allows(Feature::MetadataFormat5) {
+        if image.security.acl_mode == AclMode::Off {
             return Ok(None);
         }
         if image.security.secret.is_none() {

@@ -136,7 +136,6 @@ impl Admin {
         change: SecurityChange,
         mode: ChangeMode,
     ) -> Result<Notes, SecurityError> {
-        let change = change.at_level(self.metadata.image().feature_level);
         let timeout = self.admit_security_change(context, &change)?;
         let started = self.base.clock.now();
         if mode == ChangeMode::ValidateOnly {

@@ -6,7 +6,7 @@ use crate::{
     ConfigType, Context, DescribedConfig,
 };
 use cairn_access::Operation;
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::ids::BrokerId;
 use cairn_metadata::{
     ClusterState, Command,
     throttles::{FOLLOWER_RATE, LEADER_RATE, RATES, rate_name},
@@ -75,7 +75,5 @@ pub(super) fn extract(
             }
         }
     }
-    // Below the feature level there is no rate to reset.
-    let resets = !reset.is_empty() && image.feature_level.allows(Feature::ReplicationThrottles);
-    Ok((resets || !set.is_empty()).then_some(Command::AlterThrottles { broker, set, reset }))
+    Ok((!reset.is_empty() || !set.is_empty()).then_some(Command::AlterThrottles { broker, set, reset }))
 }

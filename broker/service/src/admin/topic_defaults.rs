@@ -7,7 +7,6 @@ use crate::{
     RecordDeletion, TopicError, with_timeout,
 };
 use cairn_access::Operation;
-use cairn_base::levels::Feature;
 use cairn_metadata::{
     ClusterState, Command, ConfigError,
     topic_config::{self, Values},
@@ -25,16 +24,10 @@ pub struct DescribedDefaults {
 
 /// Describes each default under its broker-level name, paired with its topic-level name.
 pub(super) fn describe_defaults(image: &ClusterState, replicas: u32) -> Vec<(&'static str, DescribedConfig)> {
-    let known = topic_config::SETTINGS.iter().filter(|setting| setting.exists_at(image.feature_level));
-    known
+    topic_config::SETTINGS
+        .iter()
         .filter_map(|setting| {
-            let described = describe_setting(
-                setting,
-                &Values::new(),
-                &image.topic_defaults,
-                replicas,
-                image.feature_level,
-            )?;
+            let described = describe_setting(setting, &Values::new(), &image.topic_defaults, replicas)?;
             Some((setting.name, DescribedConfig { name: setting.broker_name?, ..described }))
         })
         .collect()
@@ -91,12 +84,8 @@ impl Admin {
         let alter = async {
             let _exclusive = self.config_changes.write().await;
             let image = self.base.image();
-            let (set, mut reset) = changes.resolve(&image.topic_defaults.cluster, &image.topic_defaults)?;
-            // Below the feature level there is no default to reset.
-            reset.retain(|name| {
-                topic_config::find(name).is_none_or(|setting| setting.exists_at(image.feature_level))
-            });
-            if set.is_empty() && (reset.is_empty() || !image.feature_level.allows(Feature::TopicDefaults)) {
+            let (set, reset) = changes.resolve(&image.topic_defaults.cluster, &image.topic_defaults)?;
+            if set.is_empty() && reset.is_empty() {
                 return Ok(Vec::new());
             }
             let command = Command::AlterTopicDefaults { set, reset };

@@ -13,7 +13,6 @@ use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::{
     BrokerSet, ClusterState, Command, ProposeError, Reason, Rejection, Topic, explain,
     throttles::only_selects_replicas,
-    topic_config::{self},
 };
 use cairn_replication::PartitionStatus;
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
@@ -272,7 +271,7 @@ impl Admin {
         topic: &Topic,
         change: TopicChange,
     ) -> Result<Command, TopicError> {
-        let TopicChange { partitions, assignment, set, mut reset, .. } = change;
+        let TopicChange { partitions, assignment, set, reset, .. } = change;
         if let Some(total) = partitions {
             self.topics.check_partitions(
                 image,
@@ -280,9 +279,6 @@ impl Admin {
                 total,
             )?;
         }
-        // Tools reset every setting that they know. One that the feature level lacks cannot be set, so skip it.
-        let level = image.feature_level;
-        reset.retain(|name| topic_config::find(name).is_none_or(|setting| setting.exists_at(level)));
         let set = self.topics.supported_settings(image, normalized(set))?;
         Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset })
     }

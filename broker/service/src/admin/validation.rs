@@ -182,7 +182,7 @@ impl Trial {
             ProposedChange::Security(change) => {
                 self.authorize(required_access(&change))?;
                 check_acls(&self.image.security, &change, self.context.listener)?;
-                self.security_command(change.at_level(self.image.feature_level))
+                self.security_command(change)
             }
         }
     }

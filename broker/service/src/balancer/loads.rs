@@ -8,7 +8,6 @@ use cairn_balancer::{Counters, Disk, Load, Progress, TrafficMeter};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
-    levels::Feature,
 };
 use cairn_metadata::ClusterState;
 use cairn_quorum::PeerAddress;
@@ -128,7 +127,7 @@ impl Balancer {
     pub(crate) async fn controller_progress(self: &Arc<Self>) -> BalancerProgress {
         let image = self.metadata.image();
         let controller = self.controller();
-        if controller == Some(self.id) || !image.feature_level.allows(Feature::Balancer) {
+        if controller == Some(self.id) {
             return self.progress().await;
         }
         let query = async {

@@ -13,7 +13,6 @@ use cairn_balancer::{Action, Cluster, Mode, Move, Pause, Scheduler, recommended_
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
-    levels::Feature,
 };
 use cairn_metadata::{ClusterState, Command};
 use cairn_quorum::Handle;
@@ -42,8 +41,7 @@ pub struct Balancer {
 
 /// Whether the balancer runs. A single broker has nothing to balance, and sets no timers.
 fn is_active(image: &ClusterState) -> bool {
-    image.feature_level.allows(Feature::Balancer)
-        && (image.brokers.len() > 1 || image.balancer.rebalance.is_some())
+    image.brokers.len() > 1 || image.balancer.rebalance.is_some()
 }
 
 fn mode(image: &ClusterState) -> Mode {

@@ -5,10 +5,7 @@ use crate::{
     AdmissionError, Context, GroupCallError, Queues, TopicAccessError, audit::Audit, groups::timeout_error,
 };
 use cairn_access::Operation;
-use cairn_base::{
-    ids::{Offset, TopicId, TopicPartition},
-    levels::Feature,
-};
+use cairn_base::ids::{Offset, TopicId, TopicPartition};
 use cairn_coordinator::{
     CoordinatorError,
     blocking::run_long,
@@ -162,17 +159,13 @@ impl Queues {
         topics.map(name).collect()
     }
 
-    /// Checks the feature level, waits for the group to load, and proves that this broker coordinates it. Returns the timeout
-    /// of the whole call.
+    /// Waits for the group to load, and proves that this broker coordinates it. Returns the timeout of the whole call.
     pub(crate) async fn prepare_share_group(
         &self,
         context: &Context,
         group: &str,
         operation: Operation,
     ) -> Result<Duration, GroupCallError> {
-        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
-            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
-        }
         let timeout = self.groups.prepare_group(context, group, operation).await?;
         self.coordinator.prove(group).await?;
         Ok(timeout)

@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{Access, Context, Queues, TopicAccessError};
 use cairn_access::Operation;
-use cairn_base::{budget::Charge, clock::Monotonic, ids::TopicPartition, levels::Feature};
-use cairn_coordinator::share::{ShareError, delivery::Owner};
+use cairn_base::{budget::Charge, clock::Monotonic, ids::TopicPartition};
+use cairn_coordinator::share::delivery::Owner;
 use cairn_replication::FetchError;
 use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc, time::Duration};
 
@@ -70,7 +70,7 @@ impl Queues {
     /// Opens a session without partitions.
     ///
     /// # Errors
-    /// The caller may not read the group, its id is invalid, or the feature level is too low.
+    /// The caller may not read the group, or its id is invalid.
     pub fn queue_session(
         &self,
         context: &Context,
@@ -78,9 +78,6 @@ impl Queues {
         locks: Locks,
     ) -> Result<QueueSession, QueueError> {
         self.base.admission.admit(context, Access::group(Operation::Read, group))?;
-        if !self.base.feature_level().allows(Feature::ShareGroups) {
-            return Err(QueueError::Unsupported(ShareError::NeedsLevel.to_string()));
-        }
         if group.is_empty() {
             return Err(QueueError::Invalid("the group id is empty".into()));
         }

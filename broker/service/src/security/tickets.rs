@@ -9,7 +9,7 @@ use super::{Client, LoginError, Security, Session, login::Identity};
 use crate::host;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use cairn_access::{Credential, Mechanism};
-use cairn_base::levels::Feature;
+use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{ClusterSecret, ClusterState, Command, SecurityChange};
 use cairn_security::scram;
 use std::{sync::Arc, time::Duration};
@@ -23,13 +23,9 @@ pub(super) const ID_TOKEN_PREFIX: char = '!';
 /// How long a login waits for the login secret, and a broker before it proposes one again.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the cluster's part of the key, or `None` until it is stored. It is empty at a feature level that allows older
-/// brokers, so that they accept the same tickets.
+/// Returns the cluster's part of the key, or `None` until it is stored.
 fn login_secret(image: &ClusterState) -> Option<String> {
-    match &image.security.login_secret {
-        Some(ClusterSecret(secret)) => Some(secret.clone()),
-        None => (!image.feature_level.allows(Feature::MetadataFormat6)).then(String::new),
-    }
+    image.security.login_secret.as_ref().map(|ClusterSecret(secret)| secret.clone())
 }
 
 fn signature(secret: &str, credential: &Credential, claim: &str) -> String {
@@ -63,11 +59,13 @@ impl Security {
     /// Stores the login secret as soon as the cluster has a user, so that no later login needs the quorum.
     pub(super) async fn create_login_secret(&self, metadata: &cairn_quorum::Handle) {
         let mut images = self.0.images.clone();
-        while images
-            .wait_for(|image| !image.security.users.is_empty() && login_secret(image).is_none())
-            .await
-            .is_ok()
-        {
+        // This task starts before the broker serves.
+        let is_due = |image: &std::sync::Arc<ClusterState>| {
+            image.feature_level >= FeatureLevel::LOWEST_SERVING
+                && !image.security.users.is_empty()
+                && login_secret(image).is_none()
+        };
+        while images.wait_for(is_due).await.is_ok() {
             let change = SecurityChange::CreateLoginSecret(ClusterSecret(cairn_security::random_text()));
             if host::propose(metadata, Command::AlterSecurity(change)).await.is_ok() {
                 return;

@@ -9,7 +9,7 @@ mod measurements;
 pub use measurements::{GroupStats, PartitionLag};
 
 use crate::{Status, with_timeout};
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::ids::BrokerId;
 use cairn_coordinator::groups::GroupSummary;
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1::{DeletionCounts, DeletionQueries};
@@ -170,10 +170,8 @@ impl Status {
             return self.unread(queries.to_vec());
         }
         match PeerAddress::of(image, leader) {
-            Some(peer) if image.feature_level.allows(Feature::LagQueries) => {
-                self.lag_source.unread(&peer, queries)
-            }
-            _ => Box::pin(std::future::ready(None)),
+            Some(peer) => self.lag_source.unread(&peer, queries),
+            None => Box::pin(std::future::ready(None)),
         }
     }
 }

@@ -194,7 +194,7 @@ pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterSt
     let usage = directories.usage(replicas);
     let mut problems: Vec<String> = usage.iter().flat_map(DirectoryUsage::problems).collect();
     problems.extend(replicas.problems());
-    // The metadata lacks these below feature level 5, and if this broker has no store.
+    // The metadata lacks these if this broker has no store.
     let unreported = replicas.pending_resets().iter().filter(|(id, _)| !image.waits_for_store(*id)).count();
     if unreported > 0 {
         problems.push(format!("{unreported} of the partitions that it leads are unavailable until it has read the remote store: run `cairn tier status`"));

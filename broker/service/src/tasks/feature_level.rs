@@ -28,7 +28,7 @@ impl LevelRecorder {
     }
 
     /// Raises the level if this broker is alone, and records it. Returns `image`, or a later one that has the raised level.
-    /// After a failure the broker keeps working at its previous level.
+    /// After a failure the broker keeps writing the formats of its previous level.
     pub(crate) async fn reconcile(
         &mut self,
         metadata: &Handle,
@@ -51,7 +51,11 @@ impl LevelRecorder {
         image
     }
 
-    async fn raise_single_broker_level(
+    /// Proposes the raise if this broker is alone, and so has no controller. Replaces `image` with one that has the result.
+    ///
+    /// # Errors
+    /// The proposal failed.
+    pub async fn raise_single_broker_level(
         &self,
         metadata: &Handle,
         image: &mut Arc<ClusterState>,

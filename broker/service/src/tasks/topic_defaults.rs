@@ -1,9 +1,6 @@
 //! Reports the topic defaults of this broker's configuration to the metadata, and logs why any of them is not in force.
 
-use cairn_base::{
-    ids::{BrokerEpoch, BrokerId},
-    levels::Feature,
-};
+use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_metadata::{ClusterState, Command, topic_config::Values};
 
 /// Keeps the metadata's record of this broker's `topic-defaults` current. The [`Applier`](crate::Applier) calls
@@ -26,20 +23,13 @@ impl DefaultsReporter {
     pub(crate) fn reconcile(&mut self, image: &ClusterState) -> Option<Command> {
         let report = image.defaults_report(self.broker, self.epoch, &self.values);
         if report.is_none() {
-            let mut pending =
-                match self.values.is_empty() || image.feature_level.allows(Feature::TopicDefaults) {
-                    true => image.pending_defaults(),
-                    false => vec![format!(
-                        "topic-defaults applies from feature level {}",
-                        Feature::TopicDefaults.level()
-                    )],
-                };
+            let mut pending = image.pending_defaults();
             let held = image.held_defaults(&self.values);
             for reason in held.iter().filter(|reason| !self.pending.contains(reason)) {
                 tracing::warn!("{reason}");
             }
             pending.retain(|reason| !held.contains(reason));
-            // Not a warning: both cases are normal while a cluster forms, and during a rolling restart.
+            // Not a warning: a difference is normal while a cluster forms, and during a rolling restart.
             for reason in pending.iter().filter(|reason| !self.pending.contains(reason)) {
                 tracing::info!("{reason}");
             }

@@ -5,9 +5,7 @@ use super::{
     permissions::{call, cluster, is_denial, topic, transactional_id},
     requests::{MISSING, OPEN, SECRET, produce_request, read_request, set, values},
 };
-use crate::{
-    Access, AdmissionError, DeleteError, Deletion, FetchOnce, OffsetRequest, Subscription, TopicError,
-};
+use crate::{AdmissionError, DeleteError, Deletion, FetchOnce, OffsetRequest, Subscription, TopicError};
 use cairn_access::Operation::{Delete, Describe, IdempotentWrite, Read, Write};
 use cairn_base::ids::{Offset, PartitionIndex};
 use cairn_coordinator::OFFSETS_TOPIC;
@@ -30,9 +28,6 @@ async fn calls_need_their_permissions() {
         call(&[topic(Write, OPEN)], async |user| broker.authorize_topic(user, Write, open.topic)),
         call(&[cluster(IdempotentWrite)], async |user| partitions.init_producer_id(user, -1, -1).await),
         call(&[topic(Write, OPEN)], async |user| partitions.init_producer_id(user, -1, -1).await),
-        call(&[topic(Write, SECRET)], async |user| {
-            partitions.issue_producer_id(user, Access::topic(Write, SECRET), -1, -1).await
-        }),
         call(&[transactional_id(Write, "t")], async |user| {
             partitions.produce_in_transactions(user, "t").unwrap().authorize(user)
         }),

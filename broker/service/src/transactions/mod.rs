@@ -14,10 +14,7 @@ use crate::{
     part::part,
 };
 use cairn_access::Operation;
-use cairn_base::{
-    ids::{BrokerId, ProducerId},
-    levels::Feature,
-};
+use cairn_base::ids::{BrokerId, ProducerId};
 use cairn_coordinator::transaction::{
     Allocation, Identity, Request, TRANSACTION_TOPIC, TransactionCoordinator, TransactionDescription,
     TransactionError,
@@ -227,13 +224,6 @@ impl Transactions {
 
     async fn ensure_transaction_topic(&self, timeout: Duration) -> Result<(), TransactionCallError> {
         let image = self.base.image();
-        if !image.feature_level.allows(Feature::Transactions) {
-            let needed = Feature::Transactions.level();
-            let level = image.feature_level;
-            return Err(TransactionCallError::Unsupported(format!(
-                "transactions need feature level {needed}, and the cluster is at level {level}: finish the upgrade"
-            )));
-        }
         if image.topic_by_name(TRANSACTION_TOPIC).is_some_and(|topic| !topic.internal) {
             return Err(TransactionCallError::Unsupported(format!(
                 "transactions need the name {TRANSACTION_TOPIC} for their internal topic: delete the topic of that name"

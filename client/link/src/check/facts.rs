@@ -73,7 +73,6 @@ impl Topic {
 #[derive(Debug, Default)]
 pub(super) struct Target {
     pub(super) cluster_id: String,
-    pub(super) feature_level: u32,
     pub(super) acl_mode: AclMode,
     /// A broker's `auto-create-topics`, if it is known.
     pub(super) creates_topics: Option<bool>,

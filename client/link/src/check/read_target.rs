@@ -15,7 +15,7 @@ pub(super) async fn read(
     topics: &[Topic],
 ) -> Result<Target, AdminError> {
     let admin = &client.admin();
-    let (status, level) = Box::pin(admin.cluster_status_and_level()).await?;
+    let status = Box::pin(admin.cluster_status()).await?;
     // A filter that selects few ACLs, because only the mode matters.
     let mut filter = AclFilter::default();
     filter.principal = Some("User:*".to_owned());
@@ -24,7 +24,6 @@ pub(super) async fn read(
         free_bytes: usable.map(|broker| (broker.broker_id, free_bytes(broker))).collect(),
         cluster_id: status.cluster_id,
         creates_topics,
-        feature_level: level.level,
         acl_mode: Box::pin(admin.list_acls(filter)).await?.mode,
         outcomes: Box::pin(outcomes(admin, topics)).await?,
     })

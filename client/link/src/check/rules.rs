@@ -16,8 +16,6 @@ use cairn_kafka_client::{ConfigSource, GroupKind};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use serde::Serialize;
 
-/// The feature level that adds linked topics.
-const LINKS_LEVEL: u32 = 4;
 /// The largest batch that a broker accepts.
 const BATCH_BYTES_MAX: u64 = 56 << 20;
 /// The values of `message.format.version` that select format 0 or 1 start with these.
@@ -187,13 +185,6 @@ fn check_target(source: &Source, target: &Target, findings: &mut Findings) {
     if source.cluster_id == target.cluster_id {
         findings.add(Rule::SameCluster, "the source and the target are the same cluster");
         return;
-    }
-    if target.feature_level < LINKS_LEVEL {
-        let level = target.feature_level;
-        findings.add(
-            Rule::FeatureLevel,
-            format!("the target has feature level {level}, and links need {LINKS_LEVEL}"),
-        );
     }
     if target.acl_mode == AclMode::Off && !source.acls.is_empty() {
         findings.add(Rule::AclsOff, "the source has ACLs, and the target's ACL mode is off");

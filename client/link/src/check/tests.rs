@@ -65,7 +65,6 @@ fn source() -> Source {
 fn target(free_gib: u64) -> Target {
     Target {
         cluster_id: "cairn".into(),
-        feature_level: 4,
         creates_topics: Some(true),
         acl_mode: AclMode::Enforce,
         free_bytes: [(1, Some(free_gib * GIB)), (2, Some(1000 * GIB)), (3, Some(1000 * GIB))].into(),
@@ -139,11 +138,10 @@ fn topic_settings_are_judged_after_the_overrides() {
 }
 
 #[test]
-fn target_must_be_another_cluster_with_links_acls_and_free_names() {
+fn target_must_be_another_cluster_with_acls_and_free_names() {
     let of = |target: Target| rules(&assessed(source(), &target).findings);
     let with = |outcome| Target { outcomes: [("orders".to_owned(), outcome)].into(), ..target(100) };
     assert_eq!(of(Target { cluster_id: "kafka".into(), ..with(Outcome::Taken) }), [Rule::SameCluster]);
-    assert_eq!(of(Target { feature_level: 3, ..target(100) }), [Rule::FeatureLevel]);
     assert_eq!(of(Target { acl_mode: AclMode::Off, ..target(100) }), [Rule::AclsOff]);
     assert_eq!(of(with(Outcome::Taken)), [Rule::NameTaken]);
     assert_eq!(of(with(Outcome::Rejected("no".into()))), [Rule::TopicRejected]);

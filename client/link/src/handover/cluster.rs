@@ -12,9 +12,6 @@ use cairn_link_state::{Phase, State, is_one_user, state_topic};
 use cairn_proto::schemas::TOPIC as SCHEMAS_TOPIC;
 use std::collections::BTreeSet;
 
-/// From this feature level on, a cluster can link `_schemas` after its registry has adopted the topic.
-const LINKED_REGISTRY_LEVEL: u32 = 5;
-
 impl Handover<'_> {
     pub(super) async fn plan_topics(&self, plan: &mut Plan) -> Result<(), LinkError> {
         if !self.scope.is_all {
@@ -36,7 +33,7 @@ impl Handover<'_> {
 
     /// Whether a revert can return `_schemas` like any other topic.
     pub(crate) async fn can_return_schemas(&self) -> Result<bool, LinkError> {
-        let Some(Pair { old, new }) = self.pair() else { return Ok(false) };
+        let Some(Pair { new, .. }) = self.pair() else { return Ok(false) };
         // The revert would make the source adopt the topic of an external registry.
         if new.description(SCHEMAS_TOPIC).await?.is_some_and(|topic| !topic.summary.internal) {
             let binding = self.context.binding(SCHEMAS_TOPIC);
@@ -44,7 +41,7 @@ impl Handover<'_> {
                 .and_then(|binding| self.context.cutover(&binding))
                 .is_some_and(|cutover| cutover.has_unfinished_revert()));
         }
-        Ok(can_link_registry(old).await? && can_link_registry(new).await?)
+        Ok(true)
     }
 
     /// The moving records may use any schema of the old cluster.
@@ -132,11 +129,6 @@ fn lets_one_user_write(acl: &Acl) -> bool {
     acl.permission == Permission::Allow
         && matches!(acl.operation, Operation::Write | Operation::All)
         && is_one_user(&acl.principal)
-}
-
-async fn can_link_registry(cluster: &CairnSource) -> Result<bool, LinkError> {
-    let (_, status) = Box::pin(cluster.client.admin().cluster_status_and_level()).await.on(cluster.side)?;
-    Ok(status.level >= LINKED_REGISTRY_LEVEL)
 }
 
 async fn schemas_end(cluster: &dyn Source) -> Result<Option<i64>, LinkError> {

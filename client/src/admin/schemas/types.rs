@@ -144,7 +144,7 @@ pub struct SchemaVersion {
     pub deleted: bool,
     /// The schema, as the registry stores it.
     pub schema: Schema,
-    /// The GUID that record headers carry. `None` below feature level 4.
+    /// The GUID that record headers carry.
     pub guid: Option<String>,
 }
 
@@ -165,7 +165,7 @@ pub struct ResolvedSchema {
     pub dependencies: Vec<SchemaVersion>,
     /// The schema's id.
     pub id: i32,
-    /// The schema's GUID. `None` below feature level 4.
+    /// The schema's GUID.
     pub guid: Option<String>,
     /// The qualifier of the id's context, such as `:.billing:`. Empty for the default context.
     pub context: String,

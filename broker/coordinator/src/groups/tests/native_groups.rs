@@ -1,16 +1,12 @@
-//! Native and classic groups under one name. They share its offsets, and from feature level 2 on one converts into the other.
+//! Native and classic groups under one name. They share its offsets, and one converts into the other.
 
 use super::*;
-use crate::native::{AssignmentUpdate, Cluster, NativeError, NativeHeartbeat, Profile, tests::cluster};
+use crate::native::{AssignmentUpdate, NativeError, NativeHeartbeat, Profile, tests::cluster};
 
 const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
 
 fn lookup(name: &str) -> Option<(TopicId, u32)> {
     (name == "topic").then_some((TOPIC_ID, 2))
-}
-
-fn first_level() -> Cluster<'static> {
-    Cluster { allows_kafka_members: false, ..cluster(&lookup) }
 }
 
 fn heartbeat(waiter: u64, epoch: i32) -> NativeHeartbeat {
@@ -55,7 +51,7 @@ fn with_native() -> (Groups, Vec<Record>) {
     let mut groups = Groups::new(GroupOptions::default());
     let mut records = Vec::new();
     for (waiter, epoch) in [(1, 0), (2, 2)] {
-        let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &first_level(), at(0));
+        let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &cluster(&lookup), at(0));
         write_all(&mut groups, effects, &mut records);
     }
     (groups, records)
@@ -66,10 +62,8 @@ fn commit(number: u64, offset: i64) -> NativeCommit {
 }
 
 #[test]
-fn group_has_members_of_one_kind_at_a_time() {
+fn group_keeps_its_offsets_when_classic_members_follow_native_ones() {
     let (mut groups, mut records) = with_native();
-    let rejected = groups.join("g", join(9), at(1));
-    assert_eq!(rejected, [Effect::Joined(Waiter(9), Err(GroupError::OtherKind))]);
     assert_eq!(groups.commit("g", &non_member(), &offsets(5, 0), at(1)), Err(GroupError::UnknownMember));
     assert_eq!(groups.set_offsets("g", &offsets(5, 0)), Err(DeleteGroupError::NotEmpty));
     assert_eq!(groups.delete("g"), Err(DeleteGroupError::NotEmpty));
@@ -86,8 +80,6 @@ fn group_has_members_of_one_kind_at_a_time() {
     assert!(groups.join("g", join(9), at(3)).is_empty());
     assert_eq!(groups.describe("g").map(|group| group.kind), Some(GroupKind::Classic));
     assert_eq!(groups.offset("g", &("topic".to_string(), 0)).map(|committed| committed.offset), Some(7));
-    let rejected = responses(groups.native_heartbeat("g", heartbeat(4, 0), &first_level(), at(3)));
-    assert_eq!(rejected, [Err(NativeError::OtherKind)]);
 }
 
 #[test]
@@ -102,7 +94,7 @@ fn native_group_is_replayed_expired_and_deleted() {
         Some((GroupKind::Native, 1))
     );
     assert_eq!(reloaded.offsets("g").count(), 2);
-    let effects = reloaded.native_heartbeat("g", heartbeat(1, 2), &first_level(), at(51));
+    let effects = reloaded.native_heartbeat("g", heartbeat(1, 2), &cluster(&lookup), at(51));
     assert!(matches!(&effects[..], [NativeEffect::Write(_)]), "the assignment is unchanged: {effects:?}");
     write_all(&mut reloaded, effects, &mut records);
     let effects: Vec<_> = reloaded.tick(at(62)).native.into_iter().map(|(_, effect)| effect).collect();
@@ -126,7 +118,7 @@ fn deleted_group_is_not_written_again() {
     let effects = groups.native_heartbeat(
         "g",
         NativeHeartbeat { member_id: "native-2".into(), ..heartbeat(5, 0) },
-        &first_level(),
+        &cluster(&lookup),
         at(1),
     );
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
@@ -146,7 +138,7 @@ fn deleted_group_is_not_written_again() {
 fn rejected_heartbeat_does_not_create_a_group() {
     let mut groups = Groups::new(GroupOptions::default());
     assert_eq!(
-        responses(groups.native_heartbeat("g", heartbeat(1, 3), &first_level(), at(0))),
+        responses(groups.native_heartbeat("g", heartbeat(1, 3), &cluster(&lookup), at(0))),
         [Err(NativeError::UnknownMember)]
     );
     assert_eq!((groups.list().count(), groups.next_deadline()), (0, None));
@@ -199,14 +191,9 @@ fn conversion_writes_the_classic_tombstone_until_it_is_durable() {
 }
 
 #[test]
-fn first_level_rejects_consumers_and_writes_the_released_format() {
-    let (mut groups, records) = with_native();
+fn group_of_native_members_is_written_in_the_first_format() {
+    let (_, records) = with_native();
     assert!(
         records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.starts_with(&[0, 1])))
     );
-    let consumer = crate::native::ConsumerHeartbeat { member_id: "a".into(), ..Default::default() };
-    let effects = groups.consumer_heartbeat("g", Waiter(7), &consumer, &first_level(), at(1));
-    assert_eq!(effects, [NativeEffect::Consumer(Waiter(7), Err(NativeError::NeedsLevel))]);
-    let effects = groups.route_join("g", join(8), &first_level(), at(1));
-    assert_eq!(effects, [NativeEffect::Classic(Effect::Joined(Waiter(8), Err(GroupError::OtherKind)))]);
 }

@@ -142,10 +142,8 @@ impl ClusterState {
 
     /// Checks that every broker of a cluster at `level` stores and enforces this ACL. Brokers of a lower level reject the
     /// command that creates it, so they would miss a denial.
-    ///
-    /// # Errors
-    /// The ACL needs a higher level. One that no level can store passes, because applying it gives a better error.
-    pub fn check_acl_level(acl: &Acl, level: FeatureLevel) -> Result<(), ConfigError> {
+    /// An ACL that no level can store passes, because applying it gives a better error.
+    fn check_acl_level(acl: &Acl, level: FeatureLevel) -> Result<(), ConfigError> {
         let has_name = |kind: &str| acl.principal.strip_prefix(kind).is_some_and(|name| !name.is_empty());
         let is_group = has_name("Group:") && acl.principal != "Group:*";
         let (feature, subject) = if acl.check_storable().is_err() {

@@ -1,10 +1,7 @@
 //! Issues ids to idempotent producers from blocks allocated through the metadata log. No id is issued twice.
 
 use crate::{Access, AdmissionError, Context, Partitions};
-use cairn_base::{
-    ids::{LogId, ProducerId},
-    levels::FeatureLevel,
-};
+use cairn_base::ids::{LogId, ProducerId};
 use cairn_metadata::{ClusterState, Command, Outcome, ProposeError};
 use std::{
     ops::Range,
@@ -31,21 +28,21 @@ pub(crate) struct ProducerIds {
 #[derive(Debug, Default)]
 struct Block {
     ids: Range<i64>,
-    /// The image's `next_log`, which rises with every new topic, and its level when `ids` was last compared with the topics.
-    checked_at: (LogId, FeatureLevel),
+    /// The image's `next_log`, which rises with every new topic, when `ids` was last compared with the topics.
+    checked_at: LogId,
 }
 
 impl Block {
     /// Whether a topic would take a new producer from this block for one that wrote to its predecessor. Such a producer is safe,
     /// but its first batches get the weaker of the two sequence checks.
     fn predates_a_topic(&mut self, image: &ClusterState) -> bool {
-        if self.checked_at == (image.next_log, image.feature_level) {
+        if self.checked_at == image.next_log {
             return false;
         }
         let predates =
             image.topics.values().any(|topic| topic.earlier_producers_below.get() > self.ids.start);
         if !predates {
-            self.checked_at = (image.next_log, image.feature_level);
+            self.checked_at = image.next_log;
         }
         predates
     }
@@ -110,18 +107,7 @@ impl Partitions {
         producer: i64,
         epoch: i32,
     ) -> Result<ProducerIdentity, InitProducerError> {
-        self.issue_producer_id(context, Access::ProducerId, producer, epoch).await
-    }
-
-    /// Like [`Self::init_producer_id`], for a caller that needs `access`.
-    pub async fn issue_producer_id(
-        &self,
-        context: &Context,
-        access: Access<'_>,
-        producer: i64,
-        epoch: i32,
-    ) -> Result<ProducerIdentity, InitProducerError> {
-        let timeout = self.base.admission.admit(context, access)?;
+        let timeout = self.base.admission.admit(context, Access::ProducerId)?;
         if (producer, epoch) != (-1, -1) {
             let issued_below = self.producer_ids.issued_below.load(Ordering::Acquire);
             let known_below = self.base.image().next_producer.get().max(issued_below);

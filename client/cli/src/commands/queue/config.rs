@@ -81,5 +81,5 @@ async fn show(name: &str, session: &Session) -> Result<(), Failure> {
             "documentation": setting.documentation,
         }));
     }
-    session.output.print_list(&rows, &table, "queues need feature level 3; see: cairn cluster feature-level")
+    session.output.print_list(&rows, &table, "the queue has no settings")
 }
