@@ -34,21 +34,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for name in serializable.chain(STATUS_MESSAGES) {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[derive(serde::Serialize)]");
     }
-    for name in ["AcknowledgementType", "DiskLimit", "StoreCondition", "PendingAdoption", "TierMode"] {
+    // The Rust client exports these.
+    for name in ["StoreCondition", "PendingAdoption", "TierMode"] {
         builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
-    }
-    // A released message can gain fields only if it is listed here. Otherwise users' struct literals would stop compiling.
-    for name in [
-        "BackupCondition",
-        "BackupReport",
-        "TopicBackup",
-        "DiskActivity",
-        "DirectoryActivity",
-        "TopicActivity",
-        "ClientActivity",
-        "StateMemory",
-    ] {
-        builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
     // Not among the descriptors: clients have no business there.

@@ -5,7 +5,7 @@ use crate::{
     client_core::Handle,
     clock,
     connection::{CallError, call},
-    retry::{RETRY_BACKOFF, code_of, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, code_name, code_of, is_retryable},
     routing::{RouteError, RoutingTable},
 };
 use cairn_proto::v1::{self, ErrorCode, appends_client::AppendsClient};
@@ -244,7 +244,7 @@ impl Append {
             },
             Err(RouteError::Unreachable(reason)) => return Err(Setback::Transient(reason)),
             Err(RouteError::Missing) => ProduceError::UnknownTopic { topic: topic.into() },
-            Err(RouteError::Denied(reason)) => rejection(ErrorCode::InvalidRequest, reason),
+            Err(RouteError::Denied(reason)) => rejection(ErrorCode::NotAuthorized, reason),
             Err(RouteError::Closed) => ProduceError::Closed,
         };
         Err(Setback::Failed(error))
@@ -255,7 +255,7 @@ fn classify(response: Result<v1::AppendResponse, CallError>) -> Result<Vec<v1::S
     let response = response.map_err(|error| match error {
         CallError::NotSent(reason) => Setback::Transient(reason),
         CallError::OutcomeUnknown(reason) => Setback::Unknown(reason),
-        CallError::Rejected(reason) => Setback::Failed(rejection(ErrorCode::InvalidRequest, reason)),
+        CallError::Rejected(code, reason) => Setback::Failed(rejection(code, reason)),
     })?;
     Err(match (code_of(response.error), response.conflict) {
         (ErrorCode::None, _) => return Ok(response.results),
@@ -271,7 +271,7 @@ fn classify(response: Result<v1::AppendResponse, CallError>) -> Result<Vec<v1::S
 }
 
 fn rejection(code: ErrorCode, reason: String) -> ProduceError {
-    ProduceError::Refused { code: rejection_code(code, &reason), reason, retryable: false }
+    ProduceError::Refused { code: code_name(code), reason, retryable: false }
 }
 
 fn new_record(record: &Record) -> v1::NewRecord {

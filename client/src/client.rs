@@ -7,12 +7,15 @@ use crate::{
     clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, check_address, cluster_client},
+    error::UnreachableCause,
     responsiveness::Responsiveness,
     retry::CONNECT_BACKOFF,
     routing::{self, Routing},
     security::TLS_FAILED,
 };
-use cairn_proto::{access::NOT_AUTHENTICATED, phrases::NO_CLIENT_SERVICE, v1::StatusRequest};
+use cairn_proto::v1::StatusRequest;
+use futures_util::TryFutureExt as _;
+use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::runtime;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -222,7 +225,7 @@ impl ClientBuilder {
         let probe = |channel| async move {
             let response = match cluster_client(channel).status(StatusRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented => {
-                    return Err(Status::unimplemented(NO_CLIENT_SERVICE));
+                    return Err(Status::unimplemented("this port does not serve clients"));
                 }
                 response => response?,
             };
@@ -234,17 +237,35 @@ impl ClientBuilder {
             connections.expect_cluster(&response.get_ref().cluster_id);
             Ok(response)
         };
+        let cause = &Mutex::new(UnreachableCause::NoResponse);
+        let probe = |channel| {
+            probe(channel).inspect_err(move |status| {
+                let mut cause = cause.lock();
+                *cause = unreachable_cause(status).max(*cause);
+            })
+        };
         while let Err(error) = core.request_any(true, probe).await {
+            let cause = std::mem::replace(&mut *cause.lock(), UnreachableCause::NoResponse);
             let wait = backoff.next_jittered(rand::random());
-            if matches!(error, CallError::Rejected(_)) || clock::now() + wait >= deadline {
+            if matches!(error, CallError::Rejected(..)) || clock::now() + wait >= deadline {
                 let attempts = error.reason();
                 let attempts = attempts.strip_prefix(NONE_REACHABLE).unwrap_or(attempts).to_owned();
-                return Err(ConnectError::Unreachable { attempts });
+                return Err(ConnectError::Unreachable { attempts, cause });
             }
             tokio::time::sleep(wait).await;
         }
         core.spawn(routing::run(Arc::clone(&core)));
         Ok(Client { handle })
+    }
+}
+
+fn unreachable_cause(status: &Status) -> UnreachableCause {
+    match status.code() {
+        // A GOAWAY frame that rejects the connection has this code too.
+        Code::ResourceExhausted => UnreachableCause::Busy,
+        Code::Unimplemented => UnreachableCause::NoClientService,
+        Code::Unauthenticated => UnreachableCause::Unauthenticated,
+        _ => UnreachableCause::NoResponse,
     }
 }
 
@@ -273,16 +294,16 @@ impl SecureClientBuilder {
         #[cfg(feature = "tls")]
         let connectors = self.0.connectors();
         let result = self.0.build().await.map_err(|error| match error {
-            ConnectError::Unreachable { attempts } if attempts.contains(NOT_AUTHENTICATED) => {
+            ConnectError::Unreachable { attempts, cause: UnreachableCause::Unauthenticated } => {
                 SecurityError::Authentication(attempts)
             }
-            ConnectError::Unreachable { attempts } if attempts.contains(TLS_FAILED) => {
+            ConnectError::Unreachable { attempts, .. } if attempts.contains(TLS_FAILED) => {
                 SecurityError::Tls(attempts)
             }
             error => SecurityError::Connect(error),
         });
         #[cfg(feature = "tls")]
-        if let Err(SecurityError::Connect(ConnectError::Unreachable { attempts })) = &result {
+        if let Err(SecurityError::Connect(ConnectError::Unreachable { attempts, .. })) = &result {
             for connector in connectors {
                 if let Some(reason) = connector.certificate_rejection(attempts).await {
                     return Err(SecurityError::Tls(reason));

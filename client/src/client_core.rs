@@ -8,10 +8,8 @@ use crate::{
     responsiveness::Responsiveness,
     routing::{RouteError, Routing, TopicRoute},
 };
-use cairn_proto::{
-    identity::OTHER_CLUSTER,
-    v1::{ErrorCode, StatusRequest},
-};
+use cairn_proto::v1::{ErrorCode, FailureCause, StatusRequest};
+use futures_util::TryFutureExt as _;
 use std::{sync::Arc, time::Duration};
 use tokio::{runtime, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -19,6 +17,19 @@ use tonic::{Response, Status};
 
 /// Starts the reason of a request that failed at every address.
 pub(crate) const NONE_REACHABLE: &str = "no broker reachable: ";
+
+/// Why a request failed at one address.
+pub(crate) struct AddressFailure {
+    pub(crate) address: String,
+    pub(crate) cause: FailureCause,
+    /// Names the address too.
+    pub(crate) reason: String,
+}
+
+/// Lists the reasons of a request that failed at every address.
+pub(crate) fn join_reasons(failures: Vec<AddressFailure>) -> String {
+    failures.into_iter().map(|failure| failure.reason).collect::<Vec<_>>().join("; ")
+}
 
 /// Shared by all public handles; dropping it stops the tasks. No task holds it, except that a group member's task holds
 /// it briefly to leave the group.
@@ -90,9 +101,13 @@ impl Core {
     /// Moves to a cluster that has replaced the known one, and returns whether it did. `failures` holds the errors of a request
     /// that failed at every address. At least half of the bootstrap addresses must lead to another cluster, so that one stale
     /// name during an outage does not move the client.
-    pub(crate) async fn rebootstrap(&self, failures: &[String]) -> bool {
+    pub(crate) async fn rebootstrap(&self, failures: &[AddressFailure]) -> bool {
         let bootstrap = &self.options.addresses;
-        let is_foreign = |address: &&String| failures.contains(&format!("{address}: {OTHER_CLUSTER}"));
+        let is_foreign = |address: &&String| {
+            failures
+                .iter()
+                .any(|failure| failure.address == **address && failure.cause == FailureCause::OtherCluster)
+        };
         let foreign: Vec<&String> = bootstrap.iter().filter(is_foreign).collect();
         let Some(address) = foreign.first().filter(|_| 2 * foreign.len() >= bootstrap.len()) else {
             return false;
@@ -145,7 +160,7 @@ impl Core {
                 Err(failures) => failures,
             };
             if !(std::mem::take(&mut may_rebootstrap) && self.rebootstrap(&failures).await) {
-                return Err(CallError::NotSent(format!("{NONE_REACHABLE}{}", failures.join("; "))));
+                return Err(CallError::NotSent(format!("{NONE_REACHABLE}{}", join_reasons(failures))));
             }
         }
     }
@@ -155,7 +170,7 @@ impl Core {
         &self,
         idempotent: bool,
         mut request: impl FnMut(BrokerChannel) -> F,
-    ) -> Result<Result<T, CallError>, Vec<String>>
+    ) -> Result<Result<T, CallError>, Vec<AddressFailure>>
     where
         T: Answer,
         F: Future<Output = Result<Response<T>, Status>>,
@@ -164,15 +179,19 @@ impl Core {
         let attempts = self.addresses().into_iter().map(|address: String| {
             let prepared = self.connections.channel(&address).map(&mut request);
             async move {
-                match self.request_at(&address, prepared).await {
+                let mut cause = FailureCause::Unspecified;
+                let prepared =
+                    prepared.map(|call| call.inspect_err(|status| cause = FailureCause::of(status)));
+                let reason = match self.request_at(&address, prepared).await {
                     // The broker is shutting down and did not execute the request.
                     Ok(response) if response.error().0 == ErrorCode::ShuttingDown => {
-                        Err(format!("{address}: {}", response.error().1))
+                        format!("{address}: {}", response.error().1)
                     }
-                    Err(CallError::NotSent(reason)) => Err(reason),
-                    Err(CallError::OutcomeUnknown(reason)) if idempotent => Err(reason),
-                    result => Ok(result),
-                }
+                    Err(CallError::NotSent(reason)) => reason,
+                    Err(CallError::OutcomeUnknown(reason)) if idempotent => reason,
+                    result => return Ok(result),
+                };
+                Err(AddressFailure { address, cause, reason })
             }
         });
         let hedge_delay = if idempotent { HEDGE_DELAY } else { Duration::MAX };

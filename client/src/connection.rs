@@ -12,7 +12,7 @@ use crate::{
 };
 use cairn_proto::identity::is_misrouted;
 use cairn_proto::v1::{
-    admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
+    ErrorCode, admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
     log_client::LogClient, queues_client::QueuesClient, transactions_client::TransactionsClient,
 };
 use parking_lot::Mutex;
@@ -263,7 +263,7 @@ pub(crate) enum CallError {
     /// The request definitely had no effect.
     NotSent(String),
     /// The broker rejected the request before processing it. A retry would be rejected too.
-    Rejected(String),
+    Rejected(ErrorCode, String),
     /// The request was sent and its outcome is unknown.
     OutcomeUnknown(String),
 }
@@ -272,7 +272,7 @@ impl CallError {
     /// Returns the error text.
     pub(crate) fn reason(&self) -> &str {
         match self {
-            Self::NotSent(reason) | Self::Rejected(reason) | Self::OutcomeUnknown(reason) => reason,
+            Self::NotSent(reason) | Self::Rejected(_, reason) | Self::OutcomeUnknown(reason) => reason,
         }
     }
 }
@@ -297,11 +297,11 @@ pub(crate) fn classify(address: &str, status: &Status) -> CallError {
         _ if never_connected(status) || is_misrouted(status) => CallError::NotSent(reason),
         Code::InvalidArgument
         | Code::Unimplemented
-        | Code::PermissionDenied
-        | Code::Unauthenticated
         | Code::FailedPrecondition
         | Code::OutOfRange
-        | Code::NotFound => CallError::Rejected(reason),
+        | Code::NotFound => CallError::Rejected(ErrorCode::InvalidRequest, reason),
+        Code::PermissionDenied => CallError::Rejected(ErrorCode::NotAuthorized, reason),
+        Code::Unauthenticated => CallError::Rejected(ErrorCode::Unauthenticated, reason),
         Code::ResourceExhausted => CallError::NotSent(reason),
         _ => CallError::OutcomeUnknown(reason),
     }
@@ -349,6 +349,20 @@ mod tests {
         }
         for address in ["localhost:9095", "127.0.0.1:1", "[::1]:9095"] {
             check_address(address).unwrap();
+        }
+    }
+
+    #[test]
+    fn rejection_gets_its_code_from_the_status_and_not_from_the_message() {
+        for (status, expected) in [
+            (Status::permission_denied("no"), ErrorCode::NotAuthorized),
+            (Status::unauthenticated("no"), ErrorCode::Unauthenticated),
+            (Status::invalid_argument("not authorized: no"), ErrorCode::InvalidRequest),
+        ] {
+            assert!(
+                matches!(classify("host:1", &status), CallError::Rejected(code, _) if code == expected),
+                "{status}"
+            );
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{
     clock,
     connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
     response::Answer,
-    retry::{RETRY_BACKOFF, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, code_name, is_retryable},
 };
 use cairn_pacing::Backoff;
 use cairn_proto::v1::{
@@ -180,7 +180,7 @@ impl Coordinator {
     pub(crate) fn queue_error(&self, error: RequestError) -> GroupError {
         match error {
             RequestError::Rejected(code @ ErrorCode::GroupOfOtherKind, reason) => {
-                GroupError::Refused { code: rejection_code(code, &reason), reason }
+                GroupError::Refused { code: code_name(code), reason }
             }
             error => self.group_error(error),
         }
@@ -194,7 +194,7 @@ impl Coordinator {
             ErrorCode::GroupNotEmpty => GroupError::NotEmpty { group },
             ErrorCode::GroupOfOtherKind => GroupError::OtherKind { group },
             ErrorCode::FencedInstance => GroupError::Fenced { group },
-            code => GroupError::Refused { code: rejection_code(code, &reason), reason },
+            code => GroupError::Refused { code: code_name(code), reason },
         }
     }
 
@@ -276,7 +276,7 @@ fn is_outcome_unknown<T: Answer>(result: &Result<T, CallError>) -> bool {
 pub(crate) fn classify<T: Answer>(result: Result<T, CallError>) -> Result<T, AttemptError> {
     let response = result.map_err(|error| match error {
         CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => AttemptError::Retry(reason),
-        CallError::Rejected(reason) => AttemptError::Rejected(ErrorCode::InvalidRequest, reason),
+        CallError::Rejected(code, reason) => AttemptError::Rejected(code, reason),
     })?;
     match response.error() {
         (ErrorCode::None, _) => Ok(response),

@@ -22,7 +22,23 @@ pub enum ConnectError {
     Unreachable {
         /// Each address that was tried, with its error.
         attempts: String,
+        /// The most informative result among the addresses.
+        cause: UnreachableCause,
     },
+}
+
+/// Why a client could use none of its addresses. A later variant is more informative.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum UnreachableCause {
+    /// No server responded.
+    NoResponse,
+    /// A broker runs, but is starting, has lost the quorum or has reached a limit.
+    Busy,
+    /// A gRPC server responded that has no service for clients, such as a broker's internal listener.
+    NoClientService,
+    /// A broker needs credentials, or rejected them.
+    Unauthenticated,
 }
 
 impl ConnectError {
@@ -99,7 +115,7 @@ pub enum ProduceError {
     },
     /// The record was sent, but the producer cannot determine whether it was appended. Sending it again may create a
     /// duplicate.
-    #[error("{}; the record may have been appended. Read the partition to find out", crate::error_text::unknown_outcome(.reason))]
+    #[error("the record may have been appended, so read the partition to find out: {reason}")]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,
@@ -107,7 +123,7 @@ pub enum ProduceError {
     /// The broker rejected the record and did not append it.
     #[error("rejected by the broker ({code}): {reason}")]
     Refused {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message.
         reason: String,
@@ -234,7 +250,7 @@ pub enum ConsumeError {
         topic: String,
         /// The partition number.
         partition: u32,
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message.
         reason: String,
@@ -314,7 +330,7 @@ pub enum GroupError {
     /// The broker rejected the request and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
     Refused {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message, which states the problem and the allowed values.
         reason: String,
@@ -339,7 +355,7 @@ impl GroupError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     /// The topic does not exist.
-    #[error("{}", crate::error_text::unknown_topic(.topic, .reason))]
+    #[error("topic {topic:?} does not exist")]
     UnknownTopic {
         /// The topic name.
         topic: String,
@@ -365,7 +381,7 @@ pub enum AdminError {
     /// The broker rejected the request and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
     Refused {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message, which states the problem and the allowed values.
         reason: String,
@@ -376,7 +392,7 @@ pub enum AdminError {
     #[error("{0}")]
     Unreachable(String),
     /// The request was sent but got no response. It may have taken effect.
-    #[error("{}", crate::error_text::unknown_change(.reason))]
+    #[error("the change may have been made, so check before you retry: {reason}")]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,

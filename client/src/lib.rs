@@ -52,7 +52,6 @@ pub mod dead_letter;
 #[doc(hidden)]
 pub mod epochs;
 mod error;
-mod error_text;
 mod hedge;
 pub mod link;
 mod partitioner;
@@ -117,7 +116,7 @@ pub use consumer::{
     ConsumedRecord, Consumer, ConsumerBuilder, RecordRun,
     group::{Commit, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition},
 };
-pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError};
+pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, UnreachableCause};
 pub use payload::PayloadError;
 pub use producer::{Delivered, Delivery, Producer, ProducerBuilder};
 pub use queue::{Ack, AckError, QueueConsumer, QueueConsumerBuilder, QueueMessage};

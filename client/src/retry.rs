@@ -1,14 +1,8 @@
 //! Retry policy: backoff times, and the meaning of each error code for a batch.
 
 use cairn_pacing::Backoff;
-use cairn_proto::{
-    access::{NOT_AUTHENTICATED, NOT_AUTHORIZED},
-    v1::ErrorCode,
-};
+use cairn_proto::v1::ErrorCode;
 use std::time::Duration;
-
-/// The `code` of an error that an ACL caused.
-pub(crate) const DENIED: &str = "NOT_AUTHORIZED";
 
 /// The backoff for reconnecting. Callers add jitter, so that clients do not all reconnect at once after a broker restart.
 pub(crate) const CONNECT_BACKOFF: Backoff =
@@ -58,6 +52,8 @@ pub(crate) fn produce_outcome(code: ErrorCode) -> ProduceOutcome {
         | ErrorCode::InvalidTimestamp
         | ErrorCode::InvalidRecord
         | ErrorCode::InvalidRequest
+        | ErrorCode::NotAuthorized
+        | ErrorCode::Unauthenticated
         | ErrorCode::UnsupportedCompression
         // These are not produce errors. A broker that returns one did not append the batch.
         | ErrorCode::OffsetOutOfRange
@@ -106,19 +102,6 @@ pub(crate) fn code_name(code: ErrorCode) -> &'static str {
     name.strip_prefix("ERROR_CODE_").unwrap_or(name)
 }
 
-/// Returns the `code` of a `Refused` error. The protocol marks a denial and a failed login by the start of the message, which
-/// may follow the broker's address.
-pub(crate) fn rejection_code(code: ErrorCode, reason: &str) -> &'static str {
-    let starts_with = |prefix| {
-        reason.starts_with(prefix) || reason.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(prefix))
-    };
-    match code {
-        ErrorCode::InvalidRequest if starts_with(NOT_AUTHORIZED) => DENIED,
-        ErrorCode::InvalidRequest if starts_with(NOT_AUTHENTICATED) => "UNAUTHENTICATED",
-        code => code_name(code),
-    }
-}
-
 /// Decodes an error code. Numbers that this client does not know become [`ErrorCode::Unknown`].
 pub(crate) fn code_of(number: i32) -> ErrorCode {
     ErrorCode::try_from(number).unwrap_or(ErrorCode::Unknown)
@@ -139,6 +122,16 @@ mod tests {
         ] {
             assert_eq!(produce_outcome(code), ProduceOutcome::Unknown, "{code:?}");
         }
+    }
+
+    #[test]
+    fn denial_is_a_final_rejection_with_its_documented_name() {
+        assert_eq!(produce_outcome(ErrorCode::NotAuthorized), ProduceOutcome::Rejected);
+        assert!(!is_retryable(ErrorCode::NotAuthorized));
+        assert_eq!(
+            [ErrorCode::NotAuthorized, ErrorCode::Unauthenticated].map(code_name),
+            ["NOT_AUTHORIZED", "UNAUTHENTICATED"]
+        );
     }
 
     #[test]

@@ -4,13 +4,18 @@ use crate::v1;
 use cairn_access::{Acl, AclFilter, Pattern, QuotaEntity, UnknownName};
 use std::{fmt, str::FromStr};
 
-/// Starts the message of a response that an ACL denied. Its code is `ERROR_CODE_INVALID_REQUEST`, or the status
-/// `PERMISSION_DENIED` where the response has no code.
-pub const NOT_AUTHORIZED: &str = "not authorized: ";
-/// Starts the message of the status `UNAUTHENTICATED`.
-pub const NOT_AUTHENTICATED: &str = "authentication failed: ";
+/// The name and value of the request header with which a caller accepts `ERROR_CODE_NOT_AUTHORIZED`. Other callers get
+/// `ERROR_CODE_INVALID_REQUEST` for a denial, because the client of 0.3.0 takes a code that it does not know for an unknown outcome.
+pub const ERROR_CODES_HEADER: (&str, &str) = ("cairn-error-codes", "2");
 /// With the value `true`, this request header lets a change of users or ACLs remove the last administrator.
 pub const FORCE_HEADER: &str = "cairn-force";
+
+impl v1::StatusResponse {
+    /// Returns the denial if this is the reduced status for a caller that may not describe the cluster.
+    pub fn denial(&self) -> Option<&str> {
+        self.problems.first().filter(|_| self.quorum.is_none()).map(String::as_str)
+    }
+}
 
 impl fmt::Debug for v1::SetPasswordRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,12 +1,13 @@
 //! Checks that a gRPC call reaches the broker that it is meant for. A stale DNS name can lead to any other.
 //!
 //! The caller names the cluster and the broker in request headers. Any other broker rejects the call without reading it, and the
-//! caller replaces the connection. Both headers are optional, and older brokers ignore them.
+//! caller replaces the connection. Both headers are optional.
 //!
 //! A handshake for each connection would not hold through a proxy that routes each call. A request that any broker may
 //! serve names only the cluster, because its address may be a load balancer. The check detects misrouted calls. It does not
 //! authenticate the caller or the broker.
 
+use crate::v1::FailureCause;
 use std::{
     sync::{Arc, OnceLock},
     task::{Context, Poll},
@@ -27,8 +28,6 @@ pub const CLUSTER_HEADER: &str = "cairn-cluster-id";
 pub const BROKER_HEADER: &str = "cairn-broker-id";
 /// Marks the `UNAVAILABLE` status of a call that reached the wrong broker and had no effect.
 pub const MISROUTED_HEADER: &str = "cairn-misrouted";
-/// The message of that status if the cluster differs. It omits the cluster's id, because the caller has not logged in.
-pub const OTHER_CLUSTER: &str = "the address leads to a broker of another cluster";
 
 /// Checks a request's headers at the broker that received it. `cluster` is `None` until that broker has joined one.
 ///
@@ -42,7 +41,9 @@ pub fn check(headers: &HeaderMap, cluster: Option<&str>, broker: u32) -> Result<
     let is_other_cluster =
         headers.get(CLUSTER_HEADER).zip(cluster).is_some_and(|(expected, own)| expected != own);
     let mut status = match headers.get(BROKER_HEADER).map(parse).transpose()? {
-        _ if is_other_cluster => Status::unavailable(OTHER_CLUSTER),
+        // The message omits the cluster's id, because the caller has not logged in.
+        _ if is_other_cluster => FailureCause::OtherCluster
+            .attach_to(Status::unavailable("the address leads to a broker of another cluster")),
         Some(expected) if expected != broker => Status::unavailable(format!(
             "the address leads to broker {broker}, not to broker {expected}; if this lasts, check DNS and the configured addresses"
         )),

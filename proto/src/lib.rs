@@ -5,15 +5,14 @@
 
 pub mod access;
 mod arrival;
-#[doc(hidden)]
 pub mod dead_letter;
+pub mod failure_cause;
 pub mod framing;
 pub mod fuzz;
 pub mod identity;
 pub mod kafka;
 pub mod keepalive;
 pub mod partitioning;
-pub mod phrases;
 pub mod schemas;
 pub mod tiering;
 pub mod transactions;
@@ -68,9 +67,7 @@ pub const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 
 /// A last header of the first record in an `Append` request, with which the HTTP API passes the digest of a request whose records
 /// it has encoded. The broker removes it.
-#[doc(hidden)]
 pub const ENCODED_REQUEST_HEADER: &str = "cairn-encoded-request";
 
 /// Like [`ENCODED_REQUEST_HEADER`], for records that could not be encoded. The broker only looks for an earlier attempt.
-#[doc(hidden)]
 pub const UNENCODED_REQUEST_HEADER: &str = "cairn-unencoded-request";

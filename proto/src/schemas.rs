@@ -142,7 +142,6 @@ schema_responses!(
 );
 
 /// Converts a message to its namesake in the other version of the API. The result lacks the fields that only `message` has.
-#[doc(hidden)]
 pub fn convert<T: prost::Message + Default>(message: &impl prost::Message) -> T {
     T::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
 }

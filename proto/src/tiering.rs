@@ -4,10 +4,6 @@ use crate::v1::{self, PendingAdoption, StoreCondition, TierMode};
 use serde::{Serialize, Serializer};
 use std::{collections::BTreeMap, ops::Range};
 
-/// How the problem begins that a broker reports in its status while it waits for the restore of `restore-from`.
-#[doc(hidden)]
-pub const PENDING_RESTORE: &str = "the restore of cluster ";
-
 macro_rules! names {
     ($($type:ident { $($variant:ident $name:literal),* })*) => {$(
         impl $type {
@@ -259,7 +255,6 @@ impl TierStatus {
     }
 
     /// Merges the reports, each with its broker's id.
-    #[doc(hidden)]
     pub fn merge(mut reports: Vec<(u32, v1::BackupReport)>, unreachable: BTreeMap<u32, String>) -> Self {
         reports.sort_by_key(|(_, report)| report.tiering.as_ref().map(|tiering| tiering.metadata_index));
         let mut status = Self { unreachable, ..Self::default() };

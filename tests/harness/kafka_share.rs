@@ -2,21 +2,18 @@
 
 use crate::kafka::{KafkaConnection, expect_code};
 use anyhow::{Context as _, Result};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
-        share_fetch::{
-            AcknowledgementBatch, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse,
-            SharePartition, ShareTopic,
-        },
-        share_group::ShareGroupHeartbeatRequest,
-        share_offsets::{
-            AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
-            NewStartOffset, NewTopicOffsets, RequestedGroup, TopicToDelete,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
+    share_fetch::{
+        AcknowledgementBatch, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse, SharePartition,
+        ShareTopic,
     },
-    kafka_message,
+    share_group::ShareGroupHeartbeatRequest,
+    share_offsets::{
+        AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+        NewStartOffset, NewTopicOffsets, RequestedGroup, TopicToDelete,
+    },
 };
 use uuid::Uuid;
 
@@ -55,12 +52,13 @@ impl ShareMember {
     #[must_use]
     pub fn heartbeat(&self, member_epoch: i32, topics: &[&str]) -> ShareGroupHeartbeatRequest {
         let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-        kafka_message!(ShareGroupHeartbeatRequest {
+        ShareGroupHeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.id.clone(),
             member_epoch,
-            subscribed_topic_names: (member_epoch == 0).then_some(topics)
-        })
+            subscribed_topic_names: (member_epoch == 0).then_some(topics),
+            ..Default::default()
+        }
     }
 
     /// Builds the session's next request, which waits for at most `max_records` records unless that is 0. Version 1
@@ -68,7 +66,7 @@ impl ShareMember {
     pub fn fetch(&mut self, max_records: i32, acks: Acks<'_>) -> ShareFetchRequest {
         let acknowledge = self.acknowledge(acks);
         let waits = i32::from(max_records > 0);
-        kafka_message!(ShareFetchRequest {
+        ShareFetchRequest {
             group_id: acknowledge.group_id,
             member_id: acknowledge.member_id,
             share_session_epoch: acknowledge.share_session_epoch,
@@ -79,28 +77,28 @@ impl ShareMember {
             max_bytes: waits << 20,
             max_records,
             batch_size: max_records,
-            share_acquire_mode: 1
-        })
+            share_acquire_mode: 1,
+            ..Default::default()
+        }
     }
 
     /// Builds the session's next request, which only acknowledges.
     pub fn acknowledge(&mut self, acks: Acks<'_>) -> ShareAcknowledgeRequest {
-        let batches = acks.iter().map(|&(first_offset, last_offset, types)| {
-            kafka_message!(AcknowledgementBatch {
-                first_offset,
-                last_offset,
-                acknowledge_types: types.into()
-            })
+        let batches = acks.iter().map(|&(first_offset, last_offset, types)| AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: types.into(),
         });
-        let partitions = vec![kafka_message!(SharePartition { acknowledgement_batches: batches.collect() })];
+        let partitions =
+            vec![SharePartition { acknowledgement_batches: batches.collect(), ..Default::default() }];
         self.epoch += 1;
-        kafka_message!(ShareAcknowledgeRequest {
+        ShareAcknowledgeRequest {
             group_id: Some(self.group.clone()),
             member_id: Some(self.id.clone()),
             share_session_epoch: self.epoch - 1,
             is_renew_ack: acks.iter().any(|(.., types)| types.contains(&RENEW)),
-            topics: vec![kafka_message!(ShareTopic { topic_id: self.topic_id, partitions })]
-        })
+            topics: vec![ShareTopic { topic_id: self.topic_id, partitions }],
+        }
     }
 
     /// Builds the request that closes the session. The next fetch opens another one.
@@ -123,8 +121,8 @@ pub fn acquired(response: &ShareFetchResponse) -> Vec<(i64, i16)> {
 /// Builds a request for all of a group's start offsets.
 #[must_use]
 pub fn describe_offsets(group: &str) -> DescribeShareGroupOffsetsRequest {
-    let groups = vec![kafka_message!(RequestedGroup { group_id: group.into(), topics: None })];
-    kafka_message!(DescribeShareGroupOffsetsRequest { groups })
+    let groups = vec![RequestedGroup { group_id: group.into(), topics: None }];
+    DescribeShareGroupOffsetsRequest { groups }
 }
 
 /// Builds a request that sets the start offset of one partition.
@@ -135,16 +133,16 @@ pub fn reset_offset(
     partition_index: i32,
     start_offset: i64,
 ) -> AlterShareGroupOffsetsRequest {
-    let partitions = vec![kafka_message!(NewStartOffset { partition_index, start_offset })];
-    let topics = vec![kafka_message!(NewTopicOffsets { topic_name: topic.into(), partitions })];
-    kafka_message!(AlterShareGroupOffsetsRequest { group_id: group.into(), topics })
+    let partitions = vec![NewStartOffset { partition_index, start_offset }];
+    let topics = vec![NewTopicOffsets { topic_name: topic.into(), partitions }];
+    AlterShareGroupOffsetsRequest { group_id: group.into(), topics }
 }
 
 /// Builds a request that deletes a group's offsets in one topic.
 #[must_use]
 pub fn delete_offsets(group: &str, topic: &str) -> DeleteShareGroupOffsetsRequest {
-    let topics = vec![kafka_message!(TopicToDelete { topic_name: topic.into() })];
-    kafka_message!(DeleteShareGroupOffsetsRequest { group_id: group.into(), topics })
+    let topics = vec![TopicToDelete { topic_name: topic.into() }];
+    DeleteShareGroupOffsetsRequest { group_id: group.into(), topics }
 }
 
 /// Changes a group's settings.

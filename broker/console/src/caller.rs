@@ -190,7 +190,7 @@ impl Caller {
                 Err(problem) if problem.rejects_caller() => return Err(problem),
                 // gRPC gives no message for an unknown method.
                 Err(problem) if problem.detail.is_empty() => {
-                    let reason = "it gave no reason, and may run an older version".into();
+                    let reason = "it gave no reason".into();
                     gathered.missing.push(MissingBroker { broker, reason, cause: Absence::Failed });
                 }
                 Err(problem) => {

@@ -6,10 +6,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use cairn_proto::{
-    access::NOT_AUTHORIZED,
-    v1::{ErrorCode, SchemaError},
-};
+use cairn_proto::v1::{ErrorCode, SchemaError};
 use serde::Serialize;
 use std::fmt::Display;
 use tonic::{Code, Status};
@@ -88,7 +85,6 @@ impl Problem {
     pub(crate) fn check(code: i32, message: &str) -> Result<()> {
         match ErrorCode::try_from(code).unwrap_or(ErrorCode::Unknown) {
             ErrorCode::None => Ok(()),
-            _ if message.starts_with(NOT_AUTHORIZED) => Err(Self::forbidden(message)),
             code => Err(Self::new(code, message)),
         }
     }
@@ -98,7 +94,7 @@ impl Problem {
     }
 
     pub(crate) fn forbidden(detail: impl Display) -> Self {
-        Self::of_status(StatusCode::FORBIDDEN, "NOT_AUTHORIZED", detail)
+        Self::new(ErrorCode::NotAuthorized, detail)
     }
 
     pub(crate) fn not_found(detail: impl Display) -> Self {
@@ -141,6 +137,7 @@ impl Problem {
 fn http_status(code: ErrorCode) -> StatusCode {
     use ErrorCode as E;
     match code {
+        E::NotAuthorized => StatusCode::FORBIDDEN,
         E::UnknownTopicOrPartition | E::UnknownGroup => StatusCode::NOT_FOUND,
         E::InvalidRequest
         | E::InvalidTopic

@@ -5,10 +5,7 @@ use super::{
     frame_reader::FrameError,
 };
 use bytes::Buf as _;
-use cairn_proto::{
-    kafka::{ApiKey, DecodeError},
-    phrases::OLD_RECORD_FORMAT,
-};
+use cairn_proto::kafka::{ApiKey, DecodeError};
 use cairn_service::{
     AdmissionError, Security,
     security::{Client, ClientProblem, LoginError, SessionEnd},
@@ -93,7 +90,10 @@ impl CloseReason {
         let name = format!("{principal} at {} with client id {client_id:?}", client.address.ip());
         let request = format!("{} version {version}", api_name(*api));
         if needs_old_record_format(*api, *version) {
-            security.record_outdated_client(&name, format!("{request} {OLD_RECORD_FORMAT}"));
+            security.record_outdated_client(
+                &name,
+                format!("{request} needs a record format from before Kafka 0.11"),
+            );
         } else {
             let fault = if matches!(self, Self::Unsupported { .. }) {
                 "is not supported"

@@ -7,12 +7,9 @@ use super::{
     connection::Connection,
 };
 use bytes::{Buf as _, Bytes};
-use cairn_proto::{
-    access::NOT_AUTHENTICATED,
-    kafka::{
-        ErrorCode, RequestBody, ResponseBody, SecretBytes,
-        sasl::{SaslAuthenticateResponse, SaslHandshakeResponse},
-    },
+use cairn_proto::kafka::{
+    ErrorCode, RequestBody, ResponseBody, SecretBytes,
+    sasl::{SaslAuthenticateResponse, SaslHandshakeResponse},
 };
 use cairn_service::security::{LoginError, SaslExchange, SaslStep};
 use tokio::time::timeout;
@@ -124,7 +121,7 @@ impl Connection {
         if let Some(header) = header.filter(|_| !error.is_transient()) {
             self.send(
                 header,
-                failure(ErrorCode::SASL_AUTHENTICATION_FAILED, format!("{NOT_AUTHENTICATED}{error}")),
+                failure(ErrorCode::SASL_AUTHENTICATION_FAILED, format!("authentication failed: {error}")),
             )
             .await?;
         }

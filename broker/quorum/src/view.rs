@@ -3,7 +3,6 @@
 //! `Handle::confirm_leadership`.
 
 use cairn_base::ids::BrokerId;
-use cairn_values::quorum::FORMING;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -67,7 +66,9 @@ impl QuorumLoss {
         let voters = format_ids(&self.voters);
         let seconds = self.since_last_contact.as_secs();
         if let Some(reason) = &self.formation_blocker {
-            return format!("{FORMING} all of its voters (brokers {voters}) are present: {reason}");
+            return format!(
+                "a new cluster forms only when all of its voters (brokers {voters}) are present: {reason}"
+            );
         }
         if self.has_majority() {
             return format!("the metadata quorum (brokers {voters}) has had no leader for {seconds} s");
@@ -150,6 +151,6 @@ mod tests {
         assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
 
         loss.formation_blocker = Some("broker 3 is missing".into());
-        assert!(loss.reason().starts_with(FORMING), "{}", loss.reason());
+        assert!(loss.reason().starts_with("a new cluster forms only when"), "{}", loss.reason());
     }
 }

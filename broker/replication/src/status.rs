@@ -62,7 +62,6 @@ pub struct Backlog {
 
 /// How far a follower is behind its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FollowerLag {
     /// Records in the leader's log that the follower has not replicated.
     pub records: u64,

@@ -13,7 +13,6 @@ use std::{
 
 /// The traffic of a partition or topic on this broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Traffic {
     /// Bytes of the batches that this broker appended as the leader, excluding duplicates.
     pub produced_bytes: u64,

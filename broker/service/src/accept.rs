@@ -13,7 +13,7 @@ use crate::{
     security::{Client, Security},
     socket::BoundListener,
 };
-use cairn_proto::phrases::{CONNECTION_LIMIT, CONNECTION_MEMORY_KEY, NO_MEMORY};
+use cairn_proto::v1::FailureCause;
 use cairn_telemetry::metrics::Metrics;
 use futures_util::{StreamExt as _, stream::select_all};
 use prometheus_client::metrics::gauge::Gauge;
@@ -165,7 +165,10 @@ impl Acceptor {
                 "rejecting connections: open connections and calls have used up connection-memory-bytes-max; give the broker more memory"
             );
         }
-        self.record_exhaustion(|| format!("this broker {NO_MEMORY} connection ({CONNECTION_MEMORY_KEY})"));
+        self.record_exhaustion(
+            FailureCause::ConnectionMemory,
+            "this broker has no memory for another connection (connection-memory-bytes-max)",
+        );
         if !is_same_host(peer.ip(), stream.local_addr().ok()?.ip()) {
             return None;
         }
@@ -173,9 +176,9 @@ impl Acceptor {
         Some(SlotMemory { _reservation: Some(permit), is_local_reserve: true })
     }
 
-    fn record_exhaustion(&self, reason: impl FnOnce() -> String) {
+    fn record_exhaustion(&self, cause: FailureCause, reason: &str) {
         if let Some(security) = &self.security {
-            security.record_exhaustion(reason);
+            security.record_exhaustion(cause, reason);
         }
     }
 }
@@ -285,7 +288,10 @@ impl Stream for Acceptor {
             let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
             if permits.is_none() || !leaves_files {
-                self.record_exhaustion(|| format!("this broker {CONNECTION_LIMIT}"));
+                self.record_exhaustion(
+                    FailureCause::ConnectionLimit,
+                    "this broker has reached its connection limit",
+                );
             }
             let memory = self.reserve_memory(&stream, peer);
             let rejection = if memory.is_some() { &self.rejection } else { &self.memory_rejection };

@@ -55,7 +55,6 @@ impl Pool {
 
 /// The kinds of gRPC calls that use memory differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CallKind {
     /// A produce stream.
     Produce,

@@ -177,12 +177,11 @@ impl Config {
     fn complete(&self, entry: Entry, key: &'static str) -> Result<ClientListener, String> {
         let Entry { kind, name, address, advertised, tls, auth } = entry;
         let is_secure = self.has_security_dir();
-        let auth = auth.unwrap_or_else(|| {
-            let mut methods = AuthMethods::default();
-            methods.scram = is_secure && kind == ListenerKind::Kafka;
-            methods.plain = is_secure;
-            methods.oauth = is_secure && !self.oauth_jwks.is_empty();
-            methods
+        let auth = auth.unwrap_or_else(|| AuthMethods {
+            scram: is_secure && kind == ListenerKind::Kafka,
+            plain: is_secure,
+            oauth: is_secure && !self.oauth_jwks.is_empty(),
+            mtls: false,
         });
         let policy = ListenerPolicy::new(kind, name, address, tls.unwrap_or(is_secure), auth);
         if auth.mtls && !policy.tls {

@@ -12,7 +12,6 @@ use std::time::Duration;
 /// The validated value of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-#[non_exhaustive]
 pub enum Value {
     /// Text, a path, an address or a fixed word.
     Text(String),

@@ -23,7 +23,7 @@ use cairn_grpc::{
     listener::{self as grpc, DelegatedServices, login_status},
     peers::Delegator,
 };
-use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
+use cairn_proto::{internal_v1::DelegatedCall, v1};
 use cairn_quorum::PeerAddress;
 use cairn_service::{
     Access, Context, ListenerKind, Principal, Readiness, admin_threads,
@@ -189,7 +189,7 @@ impl Caller {
     /// Fails once the caller's login has ended, which a stream may outlive.
     async fn check_login(&self) -> Result<(), Status> {
         let security = self.services.local.broker.security();
-        let ended = |reason: &str| Status::unauthenticated(format!("{NOT_AUTHENTICATED}{reason}"));
+        let ended = |reason: &str| Status::unauthenticated(format!("authentication failed: {reason}"));
         if let Some(ticket) = &self.ticket
             && !security.is_ticket_valid(&self.client, ticket).await
         {

@@ -11,7 +11,6 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use cairn_access::Operation;
-use cairn_proto::access::NOT_AUTHENTICATED;
 use cairn_service::{Access, Principal, security::LoginError};
 
 /// Middleware that demands Describe on the cluster.
@@ -46,6 +45,6 @@ fn login_failure(error: &LoginError, takes_passwords: bool) -> Response {
     }
     let challenge =
         if takes_passwords { r#"Basic realm="cairn", charset="UTF-8""# } else { r#"Bearer realm="cairn""# };
-    (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, challenge)], format!("{NOT_AUTHENTICATED}{error}\n"))
+    (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, challenge)], format!("authentication failed: {error}\n"))
         .into_response()
 }

@@ -61,8 +61,7 @@ mod tests {
     #[test]
     fn open_listener_serves_the_api_only_on_request() {
         let serves = |setting, address: &str, plain| {
-            let mut auth = AuthMethods::default();
-            auth.plain = plain;
+            let auth = AuthMethods { plain, ..AuthMethods::default() };
             let policy = ListenerPolicy::new(ListenerKind::Http, "a".into(), String::new(), false, auth);
             serves_api(setting, &policy, address.parse().unwrap())
         };

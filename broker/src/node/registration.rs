@@ -14,9 +14,9 @@ use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
 use cairn_metadata::{
     ClusterState, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
 };
-use cairn_proto::phrases::WAITING_FOR_QUORUM;
+use cairn_proto::v1::FailureCause;
 use cairn_quorum::{Handle, Heartbeats, JoinError, Joined, QuorumLoss};
-use cairn_service::{AppliedImages, Phase, Readiness};
+use cairn_service::{AppliedImages, Readiness};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
@@ -229,9 +229,12 @@ async fn join(
 
 /// Logs what startup is waiting for, with advice, and sets it as the readiness phase.
 async fn report_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
-    let message = wait_message(metadata.quorum_loss().await, error);
+    let loss = metadata.quorum_loss().await;
+    let is_forming = loss.as_ref().is_some_and(|loss| loss.formation_blocker.is_some());
+    let cause = if is_forming { FailureCause::ClusterForming } else { FailureCause::WaitingForQuorum };
+    let message = wait_message(loss, error);
     tracing::info!("{message}");
-    readiness.set(Phase::Starting(message.into()));
+    readiness.set_waiting(message, cause);
 }
 
 fn wait_message(loss: Option<QuorumLoss>, error: &ProposeError) -> String {
@@ -241,19 +244,9 @@ fn wait_message(loss: Option<QuorumLoss>, error: &ProposeError) -> String {
         (None, ProposeError::Unanswered) => "it has not responded yet".into(),
         (None, error) => error.to_string(),
     };
-    format!("{WAITING_FOR_QUORUM}: {cause}")
+    format!("waiting for the quorum: {cause}")
 }
 
 fn may_succeed_later(error: &ProposeError) -> bool {
     error.retryable() || matches!(error, ProposeError::Unanswered)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wait_message_has_the_phrase_that_the_doctor_searches_for() {
-        assert!(wait_message(None, &ProposeError::Unanswered).starts_with(WAITING_FOR_QUORUM));
-    }
 }

@@ -193,7 +193,6 @@ impl Bound {
                 &mut endpoints.named.entry(policy.name.clone()).or_default().kafka,
                 kafka_address(target, local),
             ),
-            (kind, _) => unreachable!("the configuration has no listener of the kind {kind:?}"),
         };
         *endpoint = Some(advertised_or(target.advertised.clone(), local));
         list.push(listener);

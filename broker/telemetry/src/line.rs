@@ -14,15 +14,16 @@ use tracing_subscriber::fmt::{
 
 /// A message with its level and fields.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Line {
+    /// The severity.
     pub level: Level,
+    /// The text.
     pub message: String,
+    /// The structured fields, by name.
     pub fields: Vec<(&'static str, Value)>,
 }
 
 /// The current time in RFC 3339 format, in UTC.
-#[doc(hidden)]
 pub fn timestamp() -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.

@@ -92,7 +92,6 @@ impl Metrics {
     }
 
     /// Renders the response to one scrape as OpenMetrics text.
-    #[doc(hidden)]
     pub fn render_snapshot(&self, snapshot: Snapshot) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Exposition { metrics: self.clone(), snapshot }));

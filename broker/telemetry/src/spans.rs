@@ -38,7 +38,6 @@ pub struct Tracer {
 
 impl Tracer {
     /// Starts the exporter that the `OTEL_*` variables describe. Returns `None` if they name none.
-    #[doc(hidden)]
     pub fn from_environment(broker_id: u32, clock: SharedClock) -> Result<Option<Self>, String> {
         let provider = export::provider(broker_id)?;
         Ok(provider.map(|provider| Self {
@@ -49,7 +48,6 @@ impl Tracer {
     }
 
     /// Begins to follow a batch.
-    #[doc(hidden)]
     pub fn begin(&self, topic: &str, request: &ProduceRequest) -> Arc<BatchTrace> {
         let attributes = vec![
             KeyValue::new("messaging.system", "cairn"),
@@ -68,7 +66,6 @@ impl Tracer {
     }
 
     /// Exports the remaining spans. Blocks.
-    #[doc(hidden)]
     pub fn shutdown(&self) {
         // The exporter has logged any failure.
         let _ = self.provider.shutdown_with_timeout(FLUSH_TIMEOUT);
@@ -84,7 +81,6 @@ struct Stages {
 }
 
 /// One batch in flight.
-#[doc(hidden)]
 pub struct BatchTrace {
     tracer: Tracer,
     attributes: Vec<KeyValue>,

@@ -52,16 +52,22 @@ pub fn current() -> Option<Timeline> {
 /// Something that happened. Stored as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
+    /// When it happened, in Unix milliseconds.
     pub time_ms: i64,
+    /// The level of its log line.
     pub level: String,
+    /// The name of the event.
     pub kind: String,
+    /// The text of its log line.
     pub message: String,
+    /// The other fields of that line.
     pub fields: BTreeMap<String, String>,
 }
 
 /// A position in the timeline of one broker process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
+    /// Identifies the process.
     pub incarnation: u64,
     /// The number of events before this position.
     pub position: u64,

@@ -48,18 +48,20 @@ pub enum Format {
 
 /// The log filter, in the syntax of the key `log-level`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LogLevel {
+    /// The filter in effect.
     pub current: String,
+    /// The filter of the configuration.
     pub configured: String,
 }
 
 /// Why the log level cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum LogLevelError {
+    /// The filter cannot be parsed.
     #[error("invalid log level: {0}")]
     Invalid(String),
+    /// The broker did not install the subscriber.
     #[error("this broker is embedded in a program that controls the logging")]
     Unmanaged,
 }
@@ -71,8 +73,8 @@ struct Filter {
 
 /// Writes lines to stderr.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Printer {
+    /// The format of each line.
     pub format: Format,
     /// `None` until the configuration is read.
     pub broker_id: Option<u32>,
@@ -129,7 +131,6 @@ pub fn start(format: Format, directives: &str) -> Result<(), String> {
 }
 
 /// Like [`start`], with the broker id for every line.
-#[doc(hidden)]
 pub fn start_with(printer: Printer, directives: &str) -> Result<(), String> {
     let filter =
         filter::parse(directives).map_err(|reason| format!("log-level is {directives:?}: {reason}"))?;
@@ -150,7 +151,6 @@ pub fn start_with(printer: Printer, directives: &str) -> Result<(), String> {
 }
 
 /// Prints panics as log lines. The hook bypasses the subscriber, whose locks the panicking thread may hold.
-#[doc(hidden)]
 pub fn print_panics(printer: Printer) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
@@ -164,13 +164,11 @@ pub fn print_panics(printer: Printer) {
 }
 
 /// Returns the log level of this process.
-#[doc(hidden)]
 pub fn level() -> Result<LogLevel, LogLevelError> {
     Ok(FILTER.get().ok_or(LogLevelError::Unmanaged)?.lock().level.clone())
 }
 
 /// Changes the log level of this process. `None` restores the configured level.
-#[doc(hidden)]
 pub fn set_level(directives: Option<&str>) -> Result<LogLevel, LogLevelError> {
     if directives.is_some_and(|text| text.len() > LEVEL_BYTES_MAX) {
         return Err(LogLevelError::Invalid(format!("it is longer than {LEVEL_BYTES_MAX} bytes")));
@@ -185,7 +183,6 @@ pub fn set_level(directives: Option<&str>) -> Result<LogLevel, LogLevelError> {
 
 /// Makes lines that have the field `topic_id` show the topic's name instead. The lower layers know only ids. Code that
 /// holds a borrow of `images` must not log that field.
-#[doc(hidden)]
 pub fn name_topics_from(images: watch::Receiver<Arc<ClusterState>>) {
     *IMAGES.lock() = Some(images);
 }

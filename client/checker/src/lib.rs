@@ -5,7 +5,6 @@ pub mod history;
 pub mod object_server;
 pub mod queue_workload;
 pub mod relay;
-#[doc(hidden)]
 pub mod stopwatch;
 pub mod transaction_workload;
 pub mod workload;

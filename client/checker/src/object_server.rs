@@ -29,7 +29,6 @@ const OBJECT_BYTES_MAX: usize = 256 << 20;
 
 /// A fault of an [`ObjectServer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoreFault {
     /// Every request takes this much longer.
     Slow(Duration),

@@ -49,7 +49,6 @@ pub struct Relay {
 }
 
 /// Chooses the link of a new connection by the address that it comes from. `None` selects the relay's own link.
-#[doc(hidden)]
 pub trait Router: Send + Sync + std::fmt::Debug {
     /// Returns the link of the connection from `source` to `relay`. May block.
     fn link_from(&self, source: SocketAddr, relay: SocketAddr) -> Option<Link>;
@@ -65,7 +64,6 @@ struct Shared {
 
 /// A simulated link. Clones share it. By default it has no delay and no rate limit.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Link(Arc<Mutex<LinkState>>);
 
 #[derive(Debug, Default)]
@@ -98,7 +96,6 @@ impl Relay {
     ///
     /// # Errors
     /// An address is not on loopback, or the port or the runtime cannot be created.
-    #[doc(hidden)]
     pub fn routed(address: &str, target: &str, router: impl Router + 'static) -> io::Result<Self> {
         let target = Mutex::new(Some(loopback(target)?));
         Self::listen(
@@ -183,13 +180,11 @@ impl Drop for Relay {
 
 impl Link {
     /// See [`Relay::set_round_trip`].
-    #[doc(hidden)]
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.0.lock().one_way_delay = round_trip / 2;
     }
 
     /// See [`Relay::set_silent`].
-    #[doc(hidden)]
     pub fn set_silent(&self, silent: bool) {
         self.0.lock().silent = silent;
     }

@@ -1,13 +1,12 @@
 //! The error of reading or changing a pool.
 
-use cairn_client::{AdminError, ConsumeError, GroupError, TransactionError};
+use cairn_client::{AdminError, ConsumeError, GroupError, ProduceError, TransactionError};
 use cairn_pool::{Conflict, Invalid, Unreadable};
 use cairn_values::ProbableTime;
 
 /// Why a pool could not be read or changed. A change has no effect unless the error
 /// [says otherwise](TransactionError::may_have_committed).
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PoolError {
     /// A name or the spec breaks a rule.
     #[error(transparent)]
@@ -109,4 +108,23 @@ pub enum PoolError {
     /// The change's transaction failed.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
+}
+
+impl PoolError {
+    /// Whether an ACL denied a request.
+    pub fn is_denial(&self) -> bool {
+        let (Self::Admin(AdminError::Refused { code, .. })
+        | Self::Consume(
+            ConsumeError::Refused { code, .. } | ConsumeError::Group(GroupError::Refused { code, .. }),
+        )
+        | Self::Group(GroupError::Refused { code, .. })
+        | Self::Transaction(
+            TransactionError::Refused { code, .. }
+            | TransactionError::Produce(ProduceError::Refused { code, .. }),
+        )) = self
+        else {
+            return false;
+        };
+        *code == "NOT_AUTHORIZED"
+    }
 }

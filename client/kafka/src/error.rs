@@ -9,7 +9,6 @@ const QUOTED_CHARACTERS_MAX: usize = 400;
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The broker is unreachable, closed the connection or did not respond in time. It may have executed the request.
     #[error("no response from the Kafka broker {address}: {reason}")]

@@ -5,15 +5,12 @@ use crate::{
     cluster::Metadata,
     error::{Error, check},
 };
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse},
-        describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse},
-        list_groups::{ListGroupsRequest, ListGroupsResponse},
-        share_group::{ShareGroupDescribeRequest, ShareGroupDescribeResponse},
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode,
+    consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse},
+    describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse},
+    list_groups::{ListGroupsRequest, ListGroupsResponse},
+    share_group::{ShareGroupDescribeRequest, ShareGroupDescribeResponse},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +144,7 @@ impl Client {
         if let Some(found) = if_served(self.call_coordinator(group, &request, read_consumer).await)? {
             return Ok(Some(found));
         }
-        let request = kafka_message!(ShareGroupDescribeRequest { group_ids });
+        let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
         if let Some(found) = if_served(self.call_coordinator(group, &request, read_share).await)? {
             return Ok(Some(found));
         }

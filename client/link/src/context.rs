@@ -23,6 +23,11 @@ const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DELETION_POLLS_MAX: usize = 50;
 const UNUSED_TOPIC_ID: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 
+/// Whether a check of a permission must count this error code as a failure. A broker of 0.3.0 denies with `INVALID_REQUEST`.
+pub(crate) fn may_be_denial(code: &str) -> bool {
+    matches!(code, "NOT_AUTHORIZED" | "INVALID_REQUEST")
+}
+
 /// A topic's name and a partition number.
 pub(crate) type PartitionKey = (String, u32);
 
@@ -164,7 +169,7 @@ impl Context {
         // The broker checks the permissions before it rejects this id.
         match Box::pin(self.link.link_topic(name, UNUSED_TOPIC_ID)).await {
             Err(AdminError::UnknownTopic { .. }) => Ok(()),
-            Err(AdminError::Refused { code, .. }) if code != "NOT_AUTHORIZED" => Ok(()),
+            Err(AdminError::Refused { code, .. }) if !may_be_denial(code) => Ok(()),
             checked => checked.map(drop).on(self.target.side),
         }
     }

@@ -7,7 +7,6 @@ use std::fmt::Display;
 
 /// Why a call or one of its parts failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LinkError {
     /// A request failed, and may succeed later.
     #[error("{side}: {reason}")]

@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, fmt};
 /// One event. Its JSON names the variant in the field `event`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Event {
     /// The link has passed its startup checks.
     Started {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 /// What a command did, or would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Whether nothing was changed.
     pub dry_run: bool,
@@ -23,7 +22,6 @@ pub struct Report {
 
 /// What a command did with one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct TopicReport {
     /// The topic's name.
     pub topic: String,

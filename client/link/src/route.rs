@@ -228,9 +228,10 @@ pub(crate) async fn follow(context: &Context, found: &mut Found) -> Result<(), L
             .keys()
             .any(|key| overrides.contains_key(key) && wanted.get(key) != route.binding.settings.get(key));
         let change = SettingsChange::topic(alteration(&name, &changes)).allow_data_loss(!has_new_override);
-        let changed = Box::pin(admin.change_settings(change)).await;
-        if let Some(reason) =
-            changed.as_ref().err().and_then(cairn_mirror::settings::explain_rejected_override)
+        let changed = Box::pin(admin.change_settings(change.clone())).await;
+        if let Err(error) = &changed
+            && let Some(reason) =
+                Box::pin(cairn_mirror::settings::explain_rejected_override(&admin, change, error)).await
         {
             return Err(LinkError::rejected(context.target.side, reason));
         }

@@ -23,7 +23,6 @@ pub struct Status {
 
 /// Counts since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Totals {
     /// Imported records, including those of aborted transactions.
     pub records: u64,
@@ -37,7 +36,6 @@ pub struct Totals {
 
 /// The progress at one moment. Times are milliseconds since the Unix epoch, and 0 until their first event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// Counts since the process started.
     pub totals: Totals,

@@ -24,7 +24,6 @@ impl fmt::Display for Side {
 
 /// Why a mirror cannot continue. A restart continues after the last committed record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MirrorError {
     /// Another instance with the same name has started, or an operator aborted the mirror's transaction.
     #[error(

@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, fmt};
 /// Something that an operator may want to know. `topic` is always the name on the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the `Display` text explains each field")]
 pub enum Event {
     /// The mirror has fenced earlier instances and loaded its state.
@@ -121,7 +120,6 @@ pub struct Loss {
 /// The cause of a [`Loss`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LossCause {
     /// Retention or an operator deleted the records before they were copied.
     Deleted,

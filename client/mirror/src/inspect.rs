@@ -21,7 +21,6 @@ const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A mirror as of its last commit. The JSON form is the output of `cairn mirror status`.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct MirrorReport {
     /// The mirror's name.
     pub name: String,
@@ -42,7 +41,6 @@ pub struct MirrorReport {
 
 /// One topic of a [`MirrorReport`].
 #[derive(Clone, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct TopicReport {
     /// The name on the source.
     pub topic: String,
@@ -60,7 +58,6 @@ pub struct TopicReport {
 
 /// A loss with its time.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct StoredLoss {
     /// When the mirror reported the loss, in milliseconds since the Unix epoch.
     pub timestamp_ms: u64,

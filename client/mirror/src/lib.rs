@@ -30,7 +30,6 @@ mod problem;
 mod reader;
 mod restored;
 mod schemas;
-#[doc(hidden)]
 pub mod settings;
 mod source;
 mod state;
@@ -46,9 +45,7 @@ pub use error::{MirrorError, Side};
 pub use event::{Event, Loss, LossCause};
 pub use inspect::{MirrorReport, StoredLoss, TopicReport};
 pub use options::{Options, STATE_TOPIC_PREFIX};
-#[doc(hidden)]
 pub use options::{is_local_group, is_local_topic};
-#[doc(hidden)]
 pub use pacing::RateLimiter;
 pub use problem::{Activity, Problem};
 pub use status::{PartitionLag, Snapshot, Status, Totals};

@@ -6,7 +6,6 @@ use std::fmt;
 /// What the mirror does with a topic or a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Activity {
     /// Copies a topic's records and settings.
     CopyTopic,
@@ -28,7 +27,6 @@ impl fmt::Display for Activity {
 
 /// A current failure of one topic or group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Problem {
     /// What failed.
     pub activity: Activity,

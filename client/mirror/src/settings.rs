@@ -1,6 +1,6 @@
-//! Decides which topic settings the mirror applies to the target. `cairn-link` shares the public items. Does no I/O.
+//! Decides which topic settings the mirror applies to the target. `cairn-link` shares the public items.
 
-use cairn_client::{AdminError, ConfigEntry, ConfigSource};
+use cairn_client::{Admin, AdminError, ConfigEntry, ConfigSource, SettingsChange};
 use std::{collections::BTreeMap, str::FromStr};
 
 /// Topic settings by name.
@@ -86,14 +86,22 @@ pub fn changes(
     changes
 }
 
-/// Rewords the target's rejection of a change that would delete records, because a mirror or a link has no option to confirm
-/// it. Returns `None` for other errors.
-pub fn explain_rejected_override(error: &AdminError) -> Option<String> {
-    let message = error.to_string();
-    let (_, rest) = message.split_once("the change would delete ")?;
-    let (records, _) = rest.split_once(". Nothing was changed")?;
+/// Explains that the target has rejected `change` because it would delete records, without advice to confirm it: a mirror or a link
+/// has no option for that. Returns `None` for other errors.
+pub async fn explain_rejected_override(
+    admin: &Admin,
+    change: SettingsChange,
+    error: &AdminError,
+) -> Option<String> {
+    if !matches!(error, AdminError::Refused { code: "INVALID_CONFIG", .. }) {
+        return None;
+    }
+    let deletion = admin.change_settings(change.dry_run(true).allow_data_loss(true)).await.ok()?.pop()?;
     Some(format!(
-        "--config would delete {records}: check the value and its unit, or first set it on the target with `cairn topic config`"
+        "--config would delete up to {} records of topic '{}' ({}): check the value and its unit, or first set it on the target with `cairn topic config`",
+        deletion.records,
+        deletion.topic,
+        deletion.settings.join(", ")
     ))
 }
 

@@ -39,7 +39,6 @@ pub(crate) struct Sample {
 
 /// Counts since the mirror started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Totals {
     /// Records in committed transactions.
     pub records: u64,
@@ -55,7 +54,6 @@ pub struct Totals {
 
 /// The progress at one moment. Times count from the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// Counts since the mirror started.
     pub totals: Totals,
@@ -75,7 +73,6 @@ pub struct Snapshot {
 
 /// The lag of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionLag {
     /// The topic's name on the source.
     pub topic: Arc<str>,

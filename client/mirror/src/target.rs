@@ -233,8 +233,11 @@ pub(crate) async fn change_settings(
     // The copy follows what its source deletes. An override is no consent, because it may be a typing error.
     let is_overridden = settings.keys().any(|key| context.options.settings.contains_key(key));
     let change = cairn_client::SettingsChange::topic(alteration).allow_data_loss(!is_overridden);
-    let changed = Box::pin(context.target.admin().change_settings(change)).await;
-    if let Some(reason) = changed.as_ref().err().and_then(settings::explain_rejected_override) {
+    let admin = context.target.admin();
+    let changed = Box::pin(admin.change_settings(change.clone())).await;
+    if let Err(error) = &changed
+        && let Some(reason) = Box::pin(settings::explain_rejected_override(&admin, change, error)).await
+    {
         return Err(MirrorError::Rejected { side: Target, reason }.into());
     }
     changed.on(Target)?;

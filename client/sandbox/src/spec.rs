@@ -159,7 +159,6 @@ pub type Outcome = Result<Vec<Output>, String>;
 
 /// A sandbox cannot run. No record has failed, so the caller keeps its position and may start another sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The code does not compile or start, or the schema of its outputs does not exist.
     #[error("{0}")]

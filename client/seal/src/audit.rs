@@ -64,7 +64,6 @@ pub struct Policy {
 
 /// An audit could not be completed, or a record cannot be proved.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AuditError {
     /// A file cannot be read or written, or an argument is invalid.
     #[error(transparent)]

@@ -8,7 +8,6 @@ use std::{
 
 /// The evidence cannot be read or written, or the sealer cannot continue.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SealError {
     /// A file operation failed.
     #[error("cannot {action} {}: {error}", path.display())]

@@ -11,7 +11,6 @@ use std::{
 /// Why the sealer started a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Cause {
     /// The partition had no tree.
     First,
@@ -28,7 +27,6 @@ pub enum Cause {
 /// Why offsets are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LossCause {
     /// The log start passed them before they were sealed.
     Deleted,
@@ -43,7 +41,6 @@ pub enum LossCause {
 /// An event of a running sealer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Event {
     /// The sealer has joined its consumer group.
     Joined {

@@ -13,7 +13,6 @@ const TYPE_COSIGNATURE: u8 = 4;
 
 /// A witness's statement that a checkpoint extends all those that it had seen of the tree.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Cosignature {
     /// The name of the witness's key.
     pub witness: String,

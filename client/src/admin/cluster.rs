@@ -243,8 +243,7 @@ fn quorum_check_request() -> Request<StatusRequest> {
 
 /// Returns the error for a caller that may not describe the cluster.
 fn denial(status: &v1::StatusResponse) -> Option<AdminError> {
-    let is_denial = |problem: &&String| problem.starts_with(cairn_proto::access::NOT_AUTHORIZED);
-    status.problems.iter().find(is_denial).cloned().map(super::invalid)
+    status.denial().map(|reason| super::denied(reason.to_owned()))
 }
 
 /// Adds what a broker reports about itself. Its view of the cluster replaces the current one if it is in contact with the quorum and

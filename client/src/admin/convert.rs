@@ -56,6 +56,7 @@ pub(super) fn partition(partition: v1::PartitionDescription) -> PartitionDescrip
         removing: partition.removing,
         loss_events: partition.loss_events.into_iter().map(loss_event).collect(),
         problems: partition.problems,
+        blocked_by_store: partition.blocked_by_store,
     }
 }
 
@@ -87,12 +88,12 @@ pub(super) fn cluster(status: v1::StatusResponse) -> ClusterStatus {
 }
 
 fn quorum_loss(loss: v1::QuorumLoss) -> QuorumLoss {
-    let v1::QuorumLoss { silent_for_ms, silent_voters, reason, advice } = loss;
+    let v1::QuorumLoss { silent_for_ms, silent_voters, reason, advice, .. } = loss;
     QuorumLoss { silent_for_ms, silent_voters, reason, advice }
 }
 
 fn degraded(partition: v1::DegradedPartition) -> DegradedPartition {
-    let v1::DegradedPartition { topic, partition, reason, advice } = partition;
+    let v1::DegradedPartition { topic, partition, reason, advice, .. } = partition;
     DegradedPartition { topic, partition, reason, advice }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     connection::groups_client,
     coordinator::{AttemptError, Coordinator, classify},
     response::Answer,
-    retry::{RETRY_BACKOFF, rejection_code},
+    retry::{RETRY_BACKOFF, code_name},
 };
 use cairn_proto::v1::{
     self, CommitOffsetsRequest, CommitOffsetsResponse, DeleteGroupRequest, DeleteGroupResponse,
@@ -151,7 +151,7 @@ impl Admin {
             let reason = match classify(result) {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Rejected(code, reason)) => {
-                    return Err(GroupError::Refused { code: rejection_code(code, &reason), reason });
+                    return Err(GroupError::Refused { code: code_name(code), reason });
                 }
                 Err(AttemptError::Retry(reason)) => reason,
             };
@@ -284,7 +284,7 @@ impl Admin {
         match response.refused.into_iter().next() {
             None => Ok(()),
             Some(entry) => Err(GroupError::Refused {
-                code: rejection_code(crate::retry::code_of(entry.error), &entry.message),
+                code: code_name(crate::retry::code_of(entry.error)),
                 reason: entry.message,
             }),
         }

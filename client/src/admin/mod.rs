@@ -67,7 +67,7 @@ use crate::{
     client_core::Handle,
     connection::{CallError, admin_client},
     response::Answer,
-    retry::{code_of, is_retryable, rejection_code},
+    retry::{code_name, code_of, is_retryable},
     routing::RouteError,
 };
 use cairn_proto::v1::{
@@ -325,7 +325,7 @@ impl Admin {
         leader_offsets(&self.handle.core, name, &queries).await.map_err(|error| match error {
             OffsetsError::Route(RouteError::Closed) => AdminError::Closed,
             OffsetsError::Route(RouteError::Unreachable(reason)) => AdminError::Unreachable(reason),
-            OffsetsError::Route(RouteError::Denied(reason)) => invalid(reason),
+            OffsetsError::Route(RouteError::Denied(reason)) => denied(reason),
             OffsetsError::Route(RouteError::Missing) => {
                 AdminError::UnknownTopic { topic: name.to_owned(), reason: "create it first".to_owned() }
             }
@@ -370,13 +370,17 @@ fn count(count: Option<u32>) -> Result<i32, AdminError> {
 }
 
 pub(crate) fn invalid(reason: String) -> AdminError {
-    AdminError::Refused { code: rejection_code(ErrorCode::InvalidRequest, &reason), reason, retryable: false }
+    AdminError::Refused { code: code_name(ErrorCode::InvalidRequest), reason, retryable: false }
+}
+
+fn denied(reason: String) -> AdminError {
+    rejection("", ErrorCode::NotAuthorized, reason)
 }
 
 fn call_error(error: &CallError) -> AdminError {
     match error {
         CallError::NotSent(reason) => AdminError::Unreachable(reason.clone()),
-        CallError::Rejected(reason) => invalid(reason.clone()),
+        CallError::Rejected(code, reason) => rejection("", *code, reason.clone()),
         CallError::OutcomeUnknown(reason) => AdminError::OutcomeUnknown { reason: reason.clone() },
     }
 }
@@ -394,8 +398,6 @@ fn rejection(topic: &str, code: ErrorCode, reason: String) -> AdminError {
         ErrorCode::UnknownTopicOrPartition => AdminError::UnknownTopic { topic, reason },
         ErrorCode::TopicExists => AdminError::TopicExists { topic },
         ErrorCode::OutcomeUnknown | ErrorCode::TimedOut => AdminError::OutcomeUnknown { reason },
-        code => {
-            AdminError::Refused { code: rejection_code(code, &reason), reason, retryable: is_retryable(code) }
-        }
+        code => AdminError::Refused { code: code_name(code), reason, retryable: is_retryable(code) },
     }
 }

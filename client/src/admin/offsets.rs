@@ -192,9 +192,7 @@ async fn call_leader(
     let reply = call(address, core.options.request_timeout, request).await;
     let results = reply.map(|reply| reply.answers).map_err(|error| match error {
         CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => retry(reason, true),
-        CallError::Rejected(reason) => {
-            LookupError::Final(OffsetsError::Rejected { code: ErrorCode::InvalidRequest, reason })
-        }
+        CallError::Rejected(code, reason) => LookupError::Final(OffsetsError::Rejected { code, reason }),
     })?;
     if results.len() != partitions.len() {
         let text = format!("{address} answered {} of {} queries", results.len(), partitions.len());

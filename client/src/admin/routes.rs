@@ -1,6 +1,6 @@
 //! Inspects and updates the client's routing table, for programs that must not act on outdated metadata.
 
-use super::{Admin, convert, invalid};
+use super::{Admin, convert, denied};
 use crate::{
     AdminError,
     routing::{RouteError, TopicRoute},
@@ -29,7 +29,7 @@ impl Admin {
         match self.handle.core.route(name).await {
             Ok(route) => Ok(Some(route)),
             Err(RouteError::Missing) => Ok(None),
-            Err(RouteError::Denied(reason)) => Err(invalid(reason)),
+            Err(RouteError::Denied(reason)) => Err(denied(reason)),
             Err(RouteError::Unreachable(reason)) => Err(AdminError::Unreachable(reason)),
             Err(RouteError::Closed) => Err(AdminError::Closed),
         }
@@ -48,7 +48,7 @@ impl Admin {
     /// #     stored_topic_id: String,
     /// # ) -> Result<(), cairn_client::Error> {
     /// if admin.sync_routes("orders").await? && admin.routed_topic_id("orders").await? != Some(stored_topic_id) {
-    ///     println!("the topic was deleted or recreated, so the stored offsets are invalid");
+    ///     println!("the topic was deleted or recreated, so the stored offsets are denied");
     /// }
     /// # Ok(())
     /// # }

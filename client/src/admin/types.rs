@@ -193,6 +193,8 @@ pub struct PartitionDescription {
     pub loss_events: Vec<LossEvent>,
     /// Why the partition is degraded and how to fix it. Empty if it is healthy.
     pub problems: Vec<String>,
+    /// Whether the leader waits for the remote store, or has diverged from its backup. `None` from a broker of 0.3.0.
+    pub blocked_by_store: Option<bool>,
 }
 
 /// An election that may have lost acknowledged records.

@@ -5,7 +5,7 @@ use crate::{
     ConsumeError, Isolation, OffsetAt, StartAt,
     admin::{Lookup, OffsetsError, leader_offsets},
     client_core::Core,
-    retry::rejection_code,
+    retry::code_name,
     routing::RouteError,
 };
 
@@ -67,7 +67,7 @@ pub(super) fn route_error(topic: &str, error: RouteError) -> ConsumeError {
         RouteError::Denied(reason) => ConsumeError::Refused {
             topic: topic.to_owned(),
             partition: 0,
-            code: crate::retry::DENIED,
+            code: code_name(cairn_proto::v1::ErrorCode::NotAuthorized),
             reason,
         },
         RouteError::Unreachable(reason) => ConsumeError::Unreachable(reason),
@@ -85,7 +85,7 @@ pub(crate) fn offsets_error(topic: &str, partitions: &[u32], error: OffsetsError
         OffsetsError::Rejected { code, reason } => ConsumeError::Refused {
             topic: topic.to_owned(),
             partition: partitions.first().copied().unwrap_or(0),
-            code: rejection_code(code, &reason),
+            code: code_name(code),
             reason,
         },
     }

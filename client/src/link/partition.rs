@@ -3,7 +3,7 @@
 use crate::{
     client_core::Core,
     connection::{CallError, StreamSlot, Traffic},
-    retry::{code_of, is_retryable, rejection_code},
+    retry::{code_name, code_of, is_retryable},
     routing::{RouteError, TopicRoute},
 };
 use bytes::Bytes;
@@ -70,7 +70,7 @@ pub enum PartitionError {
     /// The broker rejected the request, and would reject it again.
     #[error("rejected by the broker ({code}): {reason}")]
     Rejected {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message.
         reason: String,
@@ -88,13 +88,13 @@ impl PartitionError {
     }
 
     pub(super) fn rejected(code: ErrorCode, reason: String) -> Self {
-        Self::Rejected { code: rejection_code(code, &reason), reason }
+        Self::Rejected { code: code_name(code), reason }
     }
 
     /// Converts the failure of a whole call. A broker that does not respond may have lost its leaderships.
     pub(super) fn of_call(core: &Core, error: CallError) -> Self {
         match error {
-            CallError::Rejected(reason) => Self::rejected(ErrorCode::InvalidRequest, reason),
+            CallError::Rejected(code, reason) => Self::rejected(code, reason),
             CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
                 core.routing.refresh(None);
                 Self::Unavailable(reason)
@@ -200,7 +200,7 @@ pub(super) async fn route(
     match found {
         Ok(route) if has_id(&route) => Ok(route),
         Ok(_) | Err(RouteError::Missing) => Err(PartitionError::UnknownTopic { topic: topic.to_owned() }),
-        Err(RouteError::Denied(reason)) => Err(PartitionError::rejected(ErrorCode::InvalidRequest, reason)),
+        Err(RouteError::Denied(reason)) => Err(PartitionError::rejected(ErrorCode::NotAuthorized, reason)),
         Err(RouteError::Unreachable(reason)) => Err(PartitionError::Unavailable(reason)),
         Err(RouteError::Closed) => Err(PartitionError::Closed),
     }

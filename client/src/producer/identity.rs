@@ -6,7 +6,7 @@ use crate::{
     client_core::Core,
     clock,
     connection::{CallError, log_client},
-    retry::{RETRY_BACKOFF, code_of, is_retryable, rejection_code},
+    retry::{RETRY_BACKOFF, code_name, code_of, is_retryable},
 };
 use cairn_proto::v1::{ErrorCode, InitProducerIdRequest};
 
@@ -65,7 +65,7 @@ async fn init_producer_id(
             CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
                 ProduceError::Unreachable(reason)
             }
-            CallError::Rejected(reason) => rejection(ErrorCode::InvalidRequest, reason),
+            CallError::Rejected(code, reason) => rejection(code, reason),
         })?;
     match code_of(reply.error) {
         ErrorCode::None => {}
@@ -84,5 +84,5 @@ async fn init_producer_id(
 fn rejection(code: ErrorCode, reason: String) -> ProduceError {
     // An unknown outcome is retryable, because allocating an unused id is harmless.
     let retryable = is_retryable(code) || code == ErrorCode::OutcomeUnknown;
-    ProduceError::Refused { code: rejection_code(code, &reason), reason, retryable }
+    ProduceError::Refused { code: code_name(code), reason, retryable }
 }

@@ -336,5 +336,9 @@ impl Shared {
 }
 
 fn denied(reason: String) -> ProduceError {
-    ProduceError::Refused { code: crate::retry::DENIED, reason, retryable: false }
+    ProduceError::Refused {
+        code: crate::retry::code_name(cairn_proto::v1::ErrorCode::NotAuthorized),
+        reason,
+        retryable: false,
+    }
 }

@@ -349,10 +349,6 @@ fn rejection(code: ErrorCode, message: &str) -> ProduceError {
         ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => {
             ProduceError::InvalidRecord { reason: message.to_owned() }
         }
-        code => ProduceError::Refused {
-            code: crate::retry::rejection_code(code, message),
-            reason: message.to_owned(),
-            retryable: false,
-        },
+        code => ProduceError::Refused { code: code_name(code), reason: message.to_owned(), retryable: false },
     }
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     ConsumedRecord, clock,
-    retry::{code_of, rejection_code},
+    retry::{code_name, code_of},
 };
 use cairn_proto::v1::{AcknowledgementResult, AcknowledgementType, ErrorCode};
 use std::{
@@ -123,7 +123,7 @@ impl Future for Ack {
                 ErrorCode::None => Ok(()),
                 ErrorCode::NotAssigned => Err(AckError::LockLost),
                 ErrorCode::OutcomeUnknown | ErrorCode::Unknown => Err(AckError::OutcomeUnknown { reason }),
-                code => Err(AckError::Rejected { code: rejection_code(code, &reason), reason }),
+                code => Err(AckError::Rejected { code: code_name(code), reason }),
             }
         })
     }
@@ -145,7 +145,7 @@ pub enum AckError {
     /// The broker rejected the acknowledgement and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
     Rejected {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message.
         reason: String,

@@ -4,16 +4,13 @@
 use super::WatchSpec;
 use crate::{
     BrokerChannel,
-    client_core::Core,
+    client_core::{AddressFailure, Core, join_reasons},
     clock,
     connection::{StreamSlot, Traffic, cluster_client, describe},
     hedge::{HEDGE_DELAY, first_success},
     retry::CONNECT_BACKOFF,
 };
-use cairn_proto::{
-    phrases::WATCH_TOPICS_KEY,
-    v1::{WatchRequest, WatchResponse},
-};
+use cairn_proto::v1::{FailureCause, WatchRequest, WatchResponse};
 use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 use tonic::{Code, Status, Streaming};
 
@@ -139,7 +136,7 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
         Ok(opened) => opened,
         Err(failures) => {
             core.rebootstrap(&failures).await;
-            return Err(failures.join("; "));
+            return Err(join_reasons(failures));
         }
     };
     core.connections.expect_cluster(&image.cluster_id);
@@ -151,15 +148,23 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
     Ok(watch)
 }
 
-async fn open_at(core: &Core, address: String, spec: &WatchSpec) -> Result<(Watch, WatchResponse), String> {
-    let slot =
-        core.connections.stream_slot(None, &address, Traffic::Control).map_err(|error| error.to_string())?;
+async fn open_at(
+    core: &Core,
+    address: String,
+    spec: &WatchSpec,
+) -> Result<(Watch, WatchResponse), AddressFailure> {
+    let failure =
+        |reason| AddressFailure { address: address.clone(), cause: FailureCause::Unspecified, reason };
+    let slot = core
+        .connections
+        .stream_slot(None, &address, Traffic::Control)
+        .map_err(|error| failure(error.to_string()))?;
     let timeout = core.options.request_timeout;
     let names = spec.names.iter().cloned().collect();
     let opening = async {
         match start_watch(core, &slot.channel, names, spec.seen_index).await {
-            // An empty list means all topics.
-            Err(status) if !spec.all_topics && is_topic_limit_error(&status) => {
+            // The list is too large or too long. An empty one means all topics.
+            Err(status) if !spec.all_topics && status.code() == Code::OutOfRange => {
                 let result = start_watch(core, &slot.channel, Vec::new(), spec.seen_index).await;
                 result.map(|(stream, image)| (stream, image, true))
             }
@@ -174,16 +179,12 @@ async fn open_at(core: &Core, address: String, spec: &WatchSpec) -> Result<(Watc
             let version = spec.version;
             Ok((Watch { address, stream, _slot: slot, version, all_topics }, image))
         }
-        Ok(Ok((_, None, _))) => Err(format!("{address} ended the watch")),
-        Ok(Err(status)) => Err(describe(&address, &status)),
-        Err(_) => Err(format!("{address} did not respond within {timeout:?}")),
+        Ok(Ok((_, None, _))) => Err(failure(format!("{address} ended the watch"))),
+        Ok(Err(status)) => {
+            Err(AddressFailure { cause: FailureCause::of(&status), ..failure(describe(&address, &status)) })
+        }
+        Err(_) => Err(failure(format!("{address} did not respond within {timeout:?}"))),
     }
-}
-
-/// Whether the broker rejected the topic list as too large or too long. For too many topics, match the name of the
-/// setting: the status code alone can also mean too many connections, or a broker that is waiting for its quorum.
-fn is_topic_limit_error(status: &Status) -> bool {
-    status.code() == Code::OutOfRange || status.message().contains(WATCH_TOPICS_KEY)
 }
 
 async fn start_watch(

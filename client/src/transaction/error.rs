@@ -1,6 +1,6 @@
 //! [`TransactionError`], and the conversion of other errors into it.
 
-use crate::{ProduceError, coordinator::RequestError, retry::rejection_code};
+use crate::{ProduceError, coordinator::RequestError, retry::code_name};
 
 /// A transaction did not commit, or its outcome is unknown.
 ///
@@ -27,7 +27,7 @@ pub enum TransactionError {
     /// The commit was requested, but its result is not known. It cannot be aborted any more. Call
     /// [`retry_commit`](crate::TransactionalProducer::retry_commit); until that gets a result, new transactions fail with
     /// this error too.
-    #[error("{}; the transaction may have committed. Call `retry_commit`", crate::error_text::unknown_outcome(.reason))]
+    #[error("the transaction may have committed, so call `retry_commit`: {reason}")]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,
@@ -38,7 +38,7 @@ pub enum TransactionError {
     /// A coordinator rejected a request, and would reject it again.
     #[error("rejected by the broker ({code}): {reason}")]
     Refused {
-        /// The name of the protocol's error code, or `NOT_AUTHORIZED`, or `UNAUTHENTICATED`.
+        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
         code: &'static str,
         /// The broker's error message.
         reason: String,
@@ -84,9 +84,7 @@ impl TransactionError {
     pub(super) fn of_request(error: RequestError) -> Self {
         match error {
             RequestError::Unreachable(reason) => Self::Unreachable(reason),
-            RequestError::Rejected(code, reason) => {
-                Self::Refused { code: rejection_code(code, &reason), reason }
-            }
+            RequestError::Rejected(code, reason) => Self::Refused { code: code_name(code), reason },
             RequestError::Closed => Self::Closed,
         }
     }

@@ -16,7 +16,6 @@ const INTERNAL_TOPICS: [(&str, &str); 3] = [
 
 /// The effect of all faults on clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Effect {
     /// One line, or `None` if every partition works.
     pub summary: Option<String>,

@@ -33,7 +33,7 @@ pub use remedy::{Fix, plan_fixes};
 pub use rules::{diagnose, disrupts_replication};
 pub use runbook::explain;
 pub use snapshot::{
-    ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, SILENT_LISTENER, Snapshot,
+    AddressError, ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot,
     UnmatchableAcl,
 };
 pub use summary::summarize;

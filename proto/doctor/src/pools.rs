@@ -2,8 +2,8 @@
 
 use crate::snapshot::Snapshot;
 use cairn_pool::{
-    Counters, DEFINITIONS_PARTITION, EXPIRY_SUSPENDED, Fault, FunctionState, FunctionView, Loss, Pool,
-    TableLoss, TableProgress, TableView, definitions_topic, pool_of_topic, status_topic,
+    Counters, DEFINITIONS_PARTITION, Fault, FunctionState, FunctionView, Loss, Pool, TableLoss,
+    TableProgress, TableView, definitions_topic, pool_of_topic, status_topic,
 };
 use cairn_proto::v1::TopicOutage;
 use cairn_values::text::printable;
@@ -79,10 +79,7 @@ impl TableReport {
             state: view.state,
             input: view.definition.map(|definition| definition.spec.input),
             recent_failures,
-            has_failed_audit: view
-                .error
-                .as_ref()
-                .is_some_and(|error| error.message.starts_with(EXPIRY_SUSPENDED)),
+            has_failed_audit: view.error.as_ref().is_some_and(|error| error.is_failed_audit),
             error: view.error.map(shorten),
             losses,
             incomplete_since_ms,

@@ -187,6 +187,7 @@ mod tests {
                     address: format!("host{to}:1"),
                     error,
                     round_trip_us: result.unwrap_or(0),
+                    ..PeerProbe::default()
                 }
             };
             let brokers =

@@ -7,17 +7,50 @@ use crate::{
 use cairn_access::{Acl, AclMode, Operation, PatternType, Permission, ResourceType};
 use cairn_link_state::{LINK_TOPIC_PREFIX, unprivileged_writers};
 use cairn_proto::v1::{
-    AclsResponse, BackupCondition, BrokerReport, BrokerStatus, DiskActivity, HealthReport, OpenTransaction,
-    PeerProbe, StatusResponse, TransactionDescription,
+    AclsResponse, BackupCondition, BrokerReport, BrokerStatus, DiskActivity, FailureCause, HealthReport,
+    OpenTransaction, PeerProbe, StatusResponse, TransactionDescription,
 };
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The names of the state topics of links and mirrors, and a mirror's transactional id, begin with these.
 const STATE_PREFIXES: [&str; 2] = [LINK_TOPIC_PREFIX, "cairn-mirror-"];
 
-/// The error of an address at which the kernel accepts a connection, and the process sends nothing.
-pub const SILENT_LISTENER: &str = "it accepts connections but does not respond";
+/// Why the doctor's request to an address failed. A bundle has only the message.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct AddressError {
+    /// The error as text.
+    pub message: String,
+    /// The cause that the broker reported, or `NoResponse` if the kernel accepts a connection and the process sends nothing.
+    #[serde(skip)]
+    pub cause: FailureCause,
+    /// Whether a broker responded, and rejected the doctor's credentials or permissions.
+    #[serde(skip)]
+    pub is_rejected_login: bool,
+}
+
+impl AddressError {
+    /// Creates an error that is not about the doctor's login.
+    pub fn new(cause: FailureCause, message: impl Into<String>) -> Self {
+        Self { message: message.into(), cause, is_rejected_login: false }
+    }
+}
+
+impl From<String> for AddressError {
+    fn from(message: String) -> Self {
+        Self::new(FailureCause::Unspecified, message)
+    }
+}
+
+impl fmt::Display for AddressError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
 
 /// The responses of all brokers.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -31,7 +64,7 @@ pub struct Snapshot {
     /// The id of the broker that responded at each gRPC address.
     pub responders: BTreeMap<String, u32>,
     /// The error of each gRPC or Kafka address that failed.
-    pub errors: BTreeMap<String, String>,
+    pub errors: BTreeMap<String, AddressError>,
     /// The protocol of each advertised Kafka address that speaks another one.
     pub wrong_listeners: BTreeMap<String, String>,
     /// The open transactions that the coordinators reported.
@@ -106,7 +139,7 @@ pub struct PartitionTransaction {
 /// What one broker reported about itself.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Observation {
-    /// Its own entry in its status response, which brokers of every version send.
+    /// Its own entry in its status response.
     pub status: Option<BrokerStatus>,
     /// Whether it is still starting and waits for the metadata quorum.
     pub is_waiting: bool,

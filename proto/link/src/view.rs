@@ -81,7 +81,6 @@ impl TopicStatus {
 
 /// A link's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct LinkView {
     /// The link's name.
     pub name: String,
@@ -105,7 +104,6 @@ pub struct LinkView {
 
 /// A topic's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct TopicView {
     /// The topic's name.
     pub topic: String,
@@ -135,7 +133,6 @@ pub struct TopicView {
 
 /// A partition's offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct PartitionView {
     /// The partition number.
     pub partition: u32,

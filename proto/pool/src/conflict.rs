@@ -4,7 +4,6 @@ use crate::{Cycle, Pool, Spec, TableSpec, Unreadable, cycle::find_cycle};
 
 /// Why a pool's definitions rule out a deployment or a table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Conflict {
     /// A new version continues at the committed offsets, which exist only for the current input.
     #[error(

@@ -13,7 +13,6 @@ pub(crate) const BARE_UNIONS: u32 = 3;
 
 /// Why a record of a pool's topic cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Unreadable {
     /// A later release wrote the record.
     #[error("the record has format {0}, which needs a newer version of cairn")]

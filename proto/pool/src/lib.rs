@@ -59,7 +59,7 @@ pub use table::{
     COMMIT_INTERVAL_DEFAULT, PartitionBy, StartFrom, TableDefinition, TableFormat, TableSource, TableSpec,
     TableStart,
 };
-pub use table_status::{EXPIRY_SUSPENDED, LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
+pub use table_status::{LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
 pub use table_view::TableView;
 pub use topics::{
     DEAD_LETTER_LIMITS, DEAD_LETTER_MARKER, NeededTopic, can_store_definitions, limits_to_lift,

@@ -216,6 +216,9 @@ pub struct Fault {
     /// The reason, if it can quote a record.
     #[serde(default, skip_serializing_if = "Private::is_omitted")]
     pub private: Private,
+    /// Whether a table has failed its audit. Its writer still appends, but expires no snapshots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_failed_audit: bool,
 }
 
 impl Fault {

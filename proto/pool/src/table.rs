@@ -256,7 +256,6 @@ impl TableFormat {
 /// How a table partitions its rows by their `_timestamp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum PartitionBy {
     /// One partition for each day in UTC.
     Day,

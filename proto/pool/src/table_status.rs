@@ -7,9 +7,6 @@ use crate::TableSource;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Starts the error of a table that has failed its audit, and whose writer still appends.
-pub const EXPIRY_SUSPENDED: &str = "snapshot expiry is suspended";
-
 /// The part of a [`Status`](crate::Status) that only a table has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableStatus {

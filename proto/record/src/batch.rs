@@ -166,7 +166,6 @@ impl Batch {
     ///
     /// # Errors
     /// Returns the first violation.
-    #[doc(hidden)]
     pub fn validate_produced_with_headers(
         &self,
         limit: DecompressLimit,

@@ -35,13 +35,10 @@ mod marker;
 mod portable;
 mod records;
 mod retain;
-#[doc(hidden)]
 pub mod schema_id;
 mod stamp;
-#[doc(hidden)]
 pub mod subject;
 mod validate;
-#[doc(hidden)]
 pub mod varint;
 
 pub use arrival::Arrival;
@@ -56,7 +53,6 @@ pub use header::{
 };
 pub use headers::{Header, Headers, HeadersIter};
 pub use marker::Marker;
-#[doc(hidden)]
 pub use records::{RawRecord, RawRecordVisitor};
 pub use records::{Record, RecordIter};
 pub use retain::{KeyedRecord, Retained};

@@ -43,7 +43,6 @@ impl StampedBatch {
     }
 
     /// Returns the batch `sent` with another header, whose checksum this sets.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_header(sent: &BatchHeader, mut header: BatchHeader, body: Bytes) -> Self {
         let old = sent.encode();

@@ -94,7 +94,6 @@ pub enum Direction {
 
 /// One reason why a new schema cannot follow an old one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Incompatibility {
     /// The direction that fails.
     pub direction: Direction,

@@ -7,7 +7,6 @@ use crate::limits::MAX_DEPTH;
 
 /// A schema is invalid or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub struct SchemaError {
     /// The problem, without its position.
     pub message: String,
@@ -52,7 +51,6 @@ impl fmt::Display for SchemaError {
 
 /// A record does not match its schema or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub struct RecordError {
     /// The field that has the problem, such as `lines[2].price`. Empty for the record itself.
     pub path: String,

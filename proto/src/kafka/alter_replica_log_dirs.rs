@@ -4,14 +4,12 @@ use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// The wanted directories.
-    #[non_exhaustive]
     pub struct AlterReplicaLogDirsRequest {
         /// The directories.
         dirs: Vec<LogDir>,
     }
 
     /// One directory and the replicas that it should hold.
-    #[non_exhaustive]
     pub struct LogDir {
         /// The absolute path.
         path: String,
@@ -20,7 +18,6 @@ message! {
     }
 
     /// Replicas of one topic.
-    #[non_exhaustive]
     pub struct LogDirTopic {
         /// The topic name.
         name: String,
@@ -29,7 +26,6 @@ message! {
     }
 
     /// The result for each replica.
-    #[non_exhaustive]
     pub struct AlterReplicaLogDirsResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -38,7 +34,6 @@ message! {
     }
 
     /// The results of one topic.
-    #[non_exhaustive]
     pub struct TopicResult {
         /// The topic name.
         topic_name: String,
@@ -47,7 +42,6 @@ message! {
     }
 
     /// The result for one replica.
-    #[non_exhaustive]
     pub struct PartitionResult {
         /// The partition index.
         partition_index: i32,

@@ -15,7 +15,6 @@ pub struct DecodeError {
 
 /// The cause of a [`DecodeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeProblem {
     /// The input ends before the field does. For a length-prefixed field, the declared length counts.
     #[error("truncated: {wanted_bytes} bytes needed, {remaining_bytes} remain")]
@@ -106,7 +105,6 @@ pub struct EncodeError {
 
 /// The cause of an [`EncodeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum EncodeProblem {
     /// The value is null but the field is not nullable in this version.
     #[error("null is not allowed in this version")]

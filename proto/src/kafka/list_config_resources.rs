@@ -4,14 +4,12 @@ use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// The kinds of resources to list.
-    #[non_exhaustive]
     pub struct ListConfigResourcesRequest {
         /// The resource types; empty for all.
         resource_types: Vec<i8> [1+, else refuse],
     }
 
     /// The resources.
-    #[non_exhaustive]
     pub struct ListConfigResourcesResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -22,7 +20,6 @@ message! {
     }
 
     /// One resource.
-    #[non_exhaustive]
     pub struct ListedResource {
         /// The resource's name.
         resource_name: String,

@@ -11,7 +11,6 @@ use uuid::Uuid;
 
 message! {
     /// Acknowledgements, changes to the session's partitions, and limits for the records to acquire.
-    #[non_exhaustive]
     pub struct ShareFetchRequest {
         /// The group id.
         group_id: Option<String>,
@@ -40,7 +39,6 @@ message! {
     }
 
     /// Partitions of one topic.
-    #[non_exhaustive]
     pub struct ShareTopic {
         /// The topic id.
         topic_id: Uuid,
@@ -49,7 +47,6 @@ message! {
     }
 
     /// One partition and its acknowledgements.
-    #[non_exhaustive]
     pub struct SharePartition {
         /// The partition index.
         partition_index: i32,
@@ -58,7 +55,6 @@ message! {
     }
 
     /// Acknowledgements for a range of offsets.
-    #[non_exhaustive]
     pub struct AcknowledgementBatch {
         /// The first offset.
         first_offset: i64,
@@ -69,7 +65,6 @@ message! {
     }
 
     /// Partitions to remove from the session.
-    #[non_exhaustive]
     pub struct ForgottenShareTopic {
         /// The topic id.
         topic_id: Uuid,
@@ -78,7 +73,6 @@ message! {
     }
 
     /// The acquired records, and the results of the acknowledgements.
-    #[non_exhaustive]
     pub struct ShareFetchResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -95,7 +89,6 @@ message! {
     }
 
     /// The results for one topic.
-    #[non_exhaustive]
     pub struct FetchedTopic {
         /// The topic id.
         topic_id: Uuid,
@@ -104,7 +97,6 @@ message! {
     }
 
     /// The results for one partition.
-    #[non_exhaustive]
     pub struct FetchedPartition {
         /// The partition index.
         partition_index: i32,
@@ -125,7 +117,6 @@ message! {
     }
 
     /// A range of acquired offsets.
-    #[non_exhaustive]
     pub struct AcquiredRecords {
         /// The first offset.
         first_offset: i64,
@@ -136,7 +127,6 @@ message! {
     }
 
     /// Acknowledgements without a fetch.
-    #[non_exhaustive]
     pub struct ShareAcknowledgeRequest {
         /// The group id.
         group_id: Option<String>,
@@ -151,7 +141,6 @@ message! {
     }
 
     /// The results of the acknowledgements.
-    #[non_exhaustive]
     pub struct ShareAcknowledgeResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -168,7 +157,6 @@ message! {
     }
 
     /// The results for one topic.
-    #[non_exhaustive]
     pub struct AcknowledgedTopic {
         /// The topic id.
         topic_id: Uuid,
@@ -177,7 +165,6 @@ message! {
     }
 
     /// The result for one partition.
-    #[non_exhaustive]
     pub struct AcknowledgedPartition {
         /// The partition index.
         partition_index: i32,

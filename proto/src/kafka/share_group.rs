@@ -8,7 +8,6 @@ use super::{
 
 message! {
     /// A member's heartbeat. A null field has not changed since the previous one.
-    #[non_exhaustive]
     pub struct ShareGroupHeartbeatRequest {
         /// The group id.
         group_id: String,
@@ -23,7 +22,6 @@ message! {
     }
 
     /// The member's epoch and assignment.
-    #[non_exhaustive]
     pub struct ShareGroupHeartbeatResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -42,7 +40,6 @@ message! {
     }
 
     /// Share groups to describe.
-    #[non_exhaustive]
     pub struct ShareGroupDescribeRequest {
         /// The group ids.
         group_ids: Vec<String>,
@@ -51,7 +48,6 @@ message! {
     }
 
     /// The share groups.
-    #[non_exhaustive]
     pub struct ShareGroupDescribeResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -60,7 +56,6 @@ message! {
     }
 
     /// One share group.
-    #[non_exhaustive]
     pub struct DescribedShareGroup {
         /// The error code, or `NONE` on success.
         error_code: ErrorCode,
@@ -83,7 +78,6 @@ message! {
     }
 
     /// One member.
-    #[non_exhaustive]
     pub struct DescribedShareMember {
         /// The member id.
         member_id: String,

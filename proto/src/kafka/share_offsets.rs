@@ -6,14 +6,12 @@ use uuid::Uuid;
 
 message! {
     /// The groups whose start offsets to return.
-    #[non_exhaustive]
     pub struct DescribeShareGroupOffsetsRequest {
         /// The groups.
         groups: Vec<RequestedGroup>,
     }
 
     /// One group.
-    #[non_exhaustive]
     pub struct RequestedGroup {
         /// The group id.
         group_id: String,
@@ -22,7 +20,6 @@ message! {
     }
 
     /// Partitions of one topic.
-    #[non_exhaustive]
     pub struct RequestedTopic {
         /// The topic name.
         topic_name: String,
@@ -31,7 +28,6 @@ message! {
     }
 
     /// The start offsets.
-    #[non_exhaustive]
     pub struct DescribeShareGroupOffsetsResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -40,7 +36,6 @@ message! {
     }
 
     /// The start offsets of one group.
-    #[non_exhaustive]
     pub struct GroupOffsets {
         /// The group id.
         group_id: String,
@@ -53,7 +48,6 @@ message! {
     }
 
     /// The start offsets in one topic.
-    #[non_exhaustive]
     pub struct TopicOffsets {
         /// The topic name.
         topic_name: String,
@@ -64,7 +58,6 @@ message! {
     }
 
     /// The start offset in one partition.
-    #[non_exhaustive]
     pub struct PartitionOffset {
         /// The partition index.
         partition_index: i32,
@@ -81,7 +74,6 @@ message! {
     }
 
     /// New start offsets for a group without members.
-    #[non_exhaustive]
     pub struct AlterShareGroupOffsetsRequest {
         /// The group id.
         group_id: String,
@@ -90,7 +82,6 @@ message! {
     }
 
     /// The new start offsets in one topic.
-    #[non_exhaustive]
     pub struct NewTopicOffsets {
         /// The topic name.
         topic_name: String,
@@ -99,7 +90,6 @@ message! {
     }
 
     /// The new start offset in one partition.
-    #[non_exhaustive]
     pub struct NewStartOffset {
         /// The partition index.
         partition_index: i32,
@@ -108,7 +98,6 @@ message! {
     }
 
     /// The result for each partition.
-    #[non_exhaustive]
     pub struct AlterShareGroupOffsetsResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -121,7 +110,6 @@ message! {
     }
 
     /// The results for one topic.
-    #[non_exhaustive]
     pub struct AlteredTopic {
         /// The topic name.
         topic_name: String,
@@ -132,7 +120,6 @@ message! {
     }
 
     /// The result for one partition.
-    #[non_exhaustive]
     pub struct AlteredPartition {
         /// The partition index.
         partition_index: i32,
@@ -143,7 +130,6 @@ message! {
     }
 
     /// Topics whose state to remove from a group without members.
-    #[non_exhaustive]
     pub struct DeleteShareGroupOffsetsRequest {
         /// The group id.
         group_id: String,
@@ -152,14 +138,12 @@ message! {
     }
 
     /// One topic.
-    #[non_exhaustive]
     pub struct TopicToDelete {
         /// The topic name.
         topic_name: String,
     }
 
     /// The result for each topic.
-    #[non_exhaustive]
     pub struct DeleteShareGroupOffsetsResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -172,7 +156,6 @@ message! {
     }
 
     /// The result for one topic.
-    #[non_exhaustive]
     pub struct DeletedTopic {
         /// The topic name.
         topic_name: String,

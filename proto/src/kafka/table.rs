@@ -253,24 +253,4 @@ macro_rules! message {
     )*};
 }
 
-/// Builds a Kafka message whose other fields have their defaults. Unlike a struct expression, it also works for a
-/// `#[non_exhaustive]` message.
-///
-/// ```
-/// use cairn_proto::{kafka::update_features::UpdateFeaturesRequest, kafka_message};
-///
-/// let request = kafka_message!(UpdateFeaturesRequest { validate_only: true });
-/// assert_eq!(request.timeout_ms, 60_000);
-/// ```
-#[macro_export]
-macro_rules! kafka_message {
-    (@value $field:ident) => { $field };
-    (@value $field:ident $value:expr) => { $value };
-    ($name:path { $($field:ident $(: $value:expr)?),+ $(,)? }) => {{
-        let mut message = <$name>::default();
-        $(message.$field = $crate::kafka_message!(@value $field $($value)?);)+
-        message
-    }};
-}
-
 pub(super) use {default_of, message};

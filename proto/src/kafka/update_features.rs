@@ -4,7 +4,6 @@ use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Changes to apply together.
-    #[non_exhaustive]
     pub struct UpdateFeaturesRequest {
         /// How long to wait, in milliseconds.
         timeout_ms: i32 = 60_000,
@@ -15,7 +14,6 @@ message! {
     }
 
     /// A change to one feature.
-    #[non_exhaustive]
     pub struct FeatureUpdate {
         /// The feature name.
         feature: String,
@@ -28,7 +26,6 @@ message! {
     }
 
     /// The result of all changes.
-    #[non_exhaustive]
     pub struct UpdateFeaturesResponse {
         /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
@@ -41,7 +38,6 @@ message! {
     }
 
     /// The result for one feature.
-    #[non_exhaustive]
     pub struct FeatureResult {
         /// The feature name.
         feature: String,

@@ -14,7 +14,6 @@ const SEQUENCE: u8 = 0x30;
 
 /// Why a file cannot be used. The message is a predicate, to follow a subject such as "the key file".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum PemError {
     #[error("has no valid PEM certificate")]

@@ -42,7 +42,6 @@ impl Position {
 
 /// An offset that no partition has reached, and that is also a recent time, such as `20260131`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProbableTime {
     /// The number that the user gave.
     pub offset: i64,

@@ -1,8 +1,4 @@
-//! What the broker and the doctor share about the quorum: the meaning of `--quorum`, and the report of a cluster that is forming.
-
-/// Starts the reason of a quorum loss on a broker that knows no cluster. The doctor searches for these words and released
-/// brokers send them, so they must not change.
-pub const FORMING: &str = "a new cluster forms only when";
+//! What the broker and the doctor share about the quorum: the meaning of `--quorum`.
 
 /// Returns the id and the address of each voter in a valid `--quorum`.
 pub fn entries(flag: &str) -> impl Iterator<Item = (u32, &str)> {

@@ -62,7 +62,6 @@ pub struct PartitionOffsets<'a> {
 
 /// The old and new committed offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OffsetChange<'a> {
     /// The topic's name.
     pub topic: &'a str,

@@ -2,13 +2,10 @@
 
 use super::batch;
 use anyhow::{Result, bail};
-use cairn_proto::{
-    kafka::{
-        ErrorCode, ResponseBody,
-        alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
-        describe_log_dirs::DescribeLogDirsRequest,
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode, ResponseBody,
+    alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
+    describe_log_dirs::DescribeLogDirsRequest,
 };
 use cairn_tests::{fixture::stop_cleanly, kafka::KafkaConnection};
 use tokio::task::block_in_place;
@@ -26,9 +23,9 @@ async fn only_the_directory_that_holds_a_replica_is_confirmed() -> Result<()> {
     let before = kafka.call(3, &DescribeLogDirsRequest::default()).await?;
     assert_eq!(before.results.len(), 2);
     for directory in &before.results {
-        let topics = vec![kafka_message!(LogDirTopic { name: "t".into(), partitions: vec![0] })];
-        let dirs = vec![kafka_message!(LogDir { path: directory.log_dir.clone(), topics })];
-        let response = kafka.call_any(2, kafka_message!(AlterReplicaLogDirsRequest { dirs })).await?;
+        let topics = vec![LogDirTopic { name: "t".into(), partitions: vec![0] }];
+        let dirs = vec![LogDir { path: directory.log_dir.clone(), topics }];
+        let response = kafka.call_any(2, AlterReplicaLogDirsRequest { dirs }).await?;
         let ResponseBody::AlterReplicaLogDirs(altered) = &response else { bail!("{response:?}") };
         let expected =
             if directory.topics.is_empty() { ErrorCode::POLICY_VIOLATION } else { ErrorCode::NONE };

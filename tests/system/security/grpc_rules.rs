@@ -7,7 +7,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use cairn_client::{
     Channel, NewTopic, Operation, Operation::*, Pattern, PatternType, ResourceType, Security,
 };
-use cairn_proto::{access::NOT_AUTHORIZED, record::BatchOptions, v1};
+use cairn_proto::{record::BatchOptions, v1};
 use prost::Message;
 use std::collections::BTreeSet;
 use tonic::{
@@ -518,7 +518,7 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
             Ok(call(&channel, &method, message.clone())
                 .await?
                 .unwrap_or_else(|status| status.message().into())
-                .contains(NOT_AUTHORIZED))
+                .contains("not authorized: "))
         };
         secured.check_rule(&method, &needs, is_denied).await?;
     }

@@ -5,13 +5,10 @@ use super::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::Record;
-use cairn_proto::{
-    kafka::{
-        ErrorCode, ResponseBody,
-        api_versions::ApiVersionsRequest,
-        share_group::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode, ResponseBody,
+    api_versions::ApiVersionsRequest,
+    share_group::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
 };
 use cairn_tests::{
     cluster::Cluster,
@@ -24,10 +21,11 @@ const GROUP: &str = "workers";
 
 async fn connect_as_librdkafka(cluster: &Cluster, broker: u8) -> Result<KafkaConnection> {
     let mut connection = connect(cluster, broker.into()).await?;
-    let request = kafka_message!(ApiVersionsRequest {
+    let request = ApiVersionsRequest {
         client_software_name: "librdkafka".to_owned(),
-        client_software_version: "2.16.0".to_owned()
-    });
+        client_software_version: "2.16.0".to_owned(),
+        ..Default::default()
+    };
     expect_code(connection.call(3, &request).await?.error_code, ErrorCode::NONE, "ApiVersions")?;
     Ok(connection)
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::{Json, extract::Path, http::StatusCode};
 use cairn_doctor::{Effect, Severity, summarize, worst};
-use cairn_proto::{access::NOT_AUTHORIZED, v1};
+use cairn_proto::v1;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -130,7 +130,7 @@ impl Caller {
 
 /// Rejects the reduced status that a caller gets without the permission to describe the cluster.
 pub(super) fn require_describe(status: v1::StatusResponse) -> Result<v1::StatusResponse> {
-    match status.problems.iter().find(|problem| problem.starts_with(NOT_AUTHORIZED)) {
+    match status.denial() {
         Some(denial) => Err(Problem::forbidden(denial)),
         None => Ok(status),
     }

@@ -125,8 +125,7 @@ mod tests {
         let mut directory = DirectoryActivity::default();
         directory.set_saturated_by(DiskLimit::Operations);
         directory.topics.push(TopicActivity::default());
-        let mut client = ClientActivity::default();
-        client.client_id = "<script>".into();
+        let client = ClientActivity { client_id: "<script>".into(), ..Default::default() };
         let mut activity = DiskActivity::default();
         activity.directories.push(directory);
         activity.clients.push(client);

@@ -15,7 +15,6 @@ use axum::{
     http::{HeaderMap, HeaderName, StatusCode, header},
     response::{AppendHeaders, IntoResponse as _, Redirect, Response},
 };
-use cairn_proto::access::NOT_AUTHENTICATED;
 use maud::html;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
@@ -78,7 +77,7 @@ fn view(site: &Site, next: &str, failure: Option<&str>) -> View {
 /// The login page with the reason for a failure. Status 401 would redirect to the page without it.
 fn failure(site: &Site, next: &str, problem: &Problem) -> Response {
     let status = if problem.retryable { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::FORBIDDEN };
-    let view = view(site, next, Some(problem.detail.trim_start_matches(NOT_AUTHENTICATED)));
+    let view = view(site, next, Some(&problem.detail));
     (status, Extension(problem.clone()), view).into_response()
 }
 

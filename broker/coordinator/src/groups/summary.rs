@@ -10,7 +10,6 @@ pub(crate) const IN_USE: i64 = i64::MAX;
 
 /// The size, rebalances and committed offsets of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupSummary {
     /// The group's name.
     pub group: String,

@@ -23,7 +23,6 @@ mod state;
 
 pub use calls::{Outgoing, Route, route};
 pub use handle::{TransactionCoordinator, TransactionCounts, TransactionWorker};
-#[doc(hidden)]
 pub use record::{StoredFacts, inspect};
 
 use cairn_base::{

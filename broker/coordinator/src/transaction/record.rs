@@ -131,7 +131,6 @@ fn take_partitions(bytes: &mut Bytes) -> Result<BTreeSet<TopicPartition>, Record
 }
 
 /// What one stored record establishes, for the simulator's checks.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredFacts {
     /// The partitions of the open transaction.
@@ -141,7 +140,6 @@ pub struct StoredFacts {
 }
 
 /// Decodes a record of the transaction topic. Returns `None` if it holds no state.
-#[doc(hidden)]
 pub fn inspect(key: &Bytes, value: Option<&Bytes>) -> Option<StoredFacts> {
     let state = decode(key, value).ok()?.1?;
     let open = state.open.iter().flat_map(|open| &open.partitions);

@@ -366,6 +366,9 @@ fn partition(
         adding: numbers(&record.adding),
         removing: numbers(&record.removing),
         loss_events: record.loss_events.iter().map(loss_event).collect(),
+        blocked_by_store: Some(
+            reasons.iter().any(|reason| matches!(reason, Reason::WaitingForStore | Reason::BackupDiverged)),
+        ),
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn while_logged_in<T>(
     let Some(session) = context.principal.session() else { return task.await };
     tokio::select! {
         biased;
-        // Clients reopen a stream that ends without `NOT_AUTHENTICATED`, and then present their current credentials.
+        // Clients reopen the stream, and then present their current credentials.
         end = broker.security().session_ended(session) => Err(Status::unauthenticated(end.to_string())),
         outcome = task => outcome,
     }

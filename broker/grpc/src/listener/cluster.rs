@@ -15,12 +15,11 @@ use cairn_base::{
 use cairn_metadata::{BrokerRecord, ClusterState, Reason, Topic};
 use cairn_proto::{
     CHECK_QUORUM_HEADER,
-    access::NOT_AUTHORIZED,
     v1::{self, cluster_server::Cluster},
 };
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use cairn_service::{
-    Access, ClusterStatus, DirectoryUsage, MetadataUpdate, Principal, Security, WatchSession,
+    Access, AdmissionError, ClusterStatus, DirectoryUsage, MetadataUpdate, Principal, Security, WatchSession,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -46,7 +45,11 @@ impl Services {
         let view = self.broker.view(&context).map_err(|rejection| rejection_status(&rejection))?;
         let seen = if seen_cluster == view.cluster_id() { seen_index } else { 0 };
         let session = self.broker.reports().watch(&context, topics, MetadataIndex(seen));
-        let session = session.map_err(|rejection| rejection_status(&rejection))?;
+        let session = session.map_err(|rejection| match rejection {
+            // The client then watches all topics.
+            AdmissionError::LimitExceeded { .. } => Status::out_of_range(rejection.to_string()),
+            _ => rejection_status(&rejection),
+        })?;
         let (to_client, responses) = mpsc::channel(1);
         let services = self.clone();
         self.streams.spawn(async move {
@@ -176,7 +179,7 @@ pub(super) fn status_response(
         }
     });
     let problem = format!(
-        "{NOT_AUTHORIZED}{} needs the operation describe on the cluster to see its status",
+        "not authorized: {} needs the operation describe on the cluster to see its status",
         principal.name()
     );
     v1::StatusResponse {
@@ -242,6 +245,7 @@ fn full_status(
         moving_partitions: partitions.moving,
         quorum_loss: status.quorum_loss.as_ref().map(quorum_loss),
         is_waiting: false,
+        pending_restore: None,
         feature_level: image.feature_level.get(),
     }
 }
@@ -252,6 +256,7 @@ fn quorum_loss(loss: &QuorumLoss) -> v1::QuorumLoss {
         silent_voters: loss.unresponsive.iter().copied().map(BrokerId::get).collect(),
         reason: loss.reason(),
         advice: loss.advice(),
+        is_forming: loss.formation_blocker.is_some(),
     }
 }
 
@@ -277,6 +282,7 @@ fn degraded(entry: &(String, PartitionIndex, Reason)) -> v1::DegradedPartition {
         partition: partition.get(),
         reason: reason.to_string(),
         advice: reason.advice(),
+        waits_for_store: matches!(reason, Reason::WaitingForStore),
     }
 }
 

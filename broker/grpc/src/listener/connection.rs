@@ -2,7 +2,7 @@
 //! timeout.
 
 use super::silence::SilenceTimer;
-use cairn_proto::phrases::{CONNECTION_LIMIT, CONNECTION_MEMORY_KEY, NO_MEMORY};
+use cairn_proto::{failure_cause::encode_rejection, v1::FailureCause};
 use cairn_service::{
     accept::ConnectionSlot, response_memory::SendProgress, security::Client, socket::LazySocket,
 };
@@ -243,43 +243,20 @@ impl Connected for ServerSocket {
     }
 }
 
-/// The bytes sent to an excess connection before it is closed: the mandatory initial SETTINGS frame, then a GOAWAY with
-/// `ENHANCE_YOUR_CALM` and the reason as text.
+/// The bytes sent to an excess connection before it is closed.
 pub(super) fn goaway_frame(connections_max: usize) -> Vec<u8> {
-    goaway_with(&format!(
-        "this broker {CONNECTION_LIMIT} (at most {connections_max}, connections-max) or {CONNECTION_MEMORY_KEY}"
-    ))
+    let message = format!(
+        "this broker has reached its connection limit (at most {connections_max}, connections-max) or connection-memory-bytes-max"
+    );
+    encode_rejection(FailureCause::ConnectionLimit, &message)
 }
 
 /// The same for a connection that the memory budget does not admit.
 pub(super) fn memory_goaway_frame() -> Vec<u8> {
-    goaway_with(&no_memory_for("connection"))
+    encode_rejection(FailureCause::ConnectionMemory, &no_memory_for("connection"))
 }
 
 /// The message for a connection, call or response that the memory budget does not admit.
 pub(super) fn no_memory_for(subject: &str) -> String {
-    format!("this broker {NO_MEMORY} {subject} ({CONNECTION_MEMORY_KEY})")
-}
-
-fn goaway_with(message: &str) -> Vec<u8> {
-    const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
-    // The length fits in a byte, because the text is fixed except for one number.
-    let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
-    let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    [&settings, goaway.as_slice(), &ENHANCE_YOUR_CALM, message.as_bytes()].concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rejections_have_the_phrases_that_clients_search_for() {
-        for (frame, cause) in [(goaway_frame(9), CONNECTION_LIMIT), (memory_goaway_frame(), NO_MEMORY)] {
-            let text = String::from_utf8_lossy(&frame);
-            let start = text.find(cairn_proto::phrases::CONNECTION_REJECTED).unwrap();
-            assert!(text[start..].contains(cause) && text[start..].contains(CONNECTION_MEMORY_KEY), "{text}");
-        }
-    }
+    format!("this broker has no memory for another {subject} (connection-memory-bytes-max)")
 }

@@ -19,8 +19,8 @@ use tonic::{
 
 /// The client services, and those that only the HTTP API uses. Cheap to clone.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct DelegatedServices {
+    /// The broker that serves the calls.
     pub broker: Broker,
     routes: Routes,
 }

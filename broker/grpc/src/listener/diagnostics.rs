@@ -128,12 +128,13 @@ impl DiagnosticsService {
     async fn probe(&self, peers: Vec<PeerAddress>) -> Vec<v1::PeerProbe> {
         let broker = &self.services.broker;
         let probes = peers.into_iter().map(|peer| async move {
-            let (round_trip_us, error) =
-                match GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await {
-                    Ok(round_trip) => (microseconds(round_trip), String::new()),
-                    Err(error) => (0, error),
-                };
-            v1::PeerProbe { broker_id: peer.broker.get(), address: peer.address, error, round_trip_us }
+            let result = GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await;
+            let probe =
+                v1::PeerProbe { broker_id: peer.broker.get(), address: peer.address, ..Default::default() };
+            match result {
+                Ok(round_trip) => v1::PeerProbe { round_trip_us: microseconds(round_trip), ..probe },
+                Err(error) => v1::PeerProbe { error: error.message, cause: error.cause.into(), ..probe },
+            }
         });
         join_all(probes).await
     }

@@ -8,8 +8,12 @@ use axum::{
     response::Response,
 };
 use cairn_access::QuotaKey;
-use cairn_proto::access::NOT_AUTHENTICATED;
-use cairn_service::{Context, ListenerKind, Principal, Security, admin::audit::Caller, security::LoginError};
+use cairn_proto::access::ERROR_CODES_HEADER;
+use cairn_service::{
+    Context, ListenerKind, Principal, Security,
+    admin::audit::Caller,
+    security::{LoginError, denial_code},
+};
 use tonic::{Status, service::Routes};
 
 /// The only service that needs no authentication.
@@ -56,11 +60,12 @@ pub(super) async fn run_as<F: Future>(
     security.await_quota(&context, QuotaKey::RequestPercentage).await;
     request.extensions_mut().insert(context.clone());
     let caller = Caller { context: context.clone(), audit_log: security.audit_log().clone() };
-    security.run_metered(&context, caller.scope(call(request))).await.0
+    let accepted = request.headers().get(ERROR_CODES_HEADER.0).and_then(|value| value.to_str().ok());
+    let code = denial_code::choose(context.listener, accepted);
+    security.run_metered(&context, denial_code::scope(code, caller.scope(call(request)))).await.0
 }
 
 /// Builds the context of a call, without its deadline.
-#[doc(hidden)]
 pub fn context(headers: &HeaderMap, principal: Principal) -> Context {
     let header = |name| headers.get(name)?.to_str().ok();
     let name = header(CLIENT_ID_HEADER).or_else(|| header("user-agent"));
@@ -69,11 +74,10 @@ pub fn context(headers: &HeaderMap, principal: Principal) -> Context {
 }
 
 /// Converts a failed login to the status that the client receives.
-#[doc(hidden)]
 pub fn login_status(error: LoginError) -> Status {
     match error.is_transient() {
         // Clients treat this code as proof that the call had no effect, and retry.
         true => Status::resource_exhausted(error.to_string()),
-        false => Status::unauthenticated(format!("{NOT_AUTHENTICATED}{error}")),
+        false => Status::unauthenticated(format!("authentication failed: {error}")),
     }
 }

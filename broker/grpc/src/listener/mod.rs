@@ -113,7 +113,7 @@ pub struct ClientServices {
 }
 
 impl ClientServices {
-    #[doc(hidden)]
+    /// Builds the routes of all services.
     pub fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
         let services = Services { broker, streams: TaskTracker::new() };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);

@@ -100,7 +100,7 @@ impl HealthService {
             let _permit = self.probes.acquire().await;
             let probed = GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await;
             probed
-                .is_err_and(|error| error == cairn_proto::identity::OTHER_CLUSTER)
+                .is_err_and(|error| error.cause == v1::FailureCause::OtherCluster)
                 .then_some(peer.broker.get())
         });
         join_all(probes).await.into_iter().flatten().collect()
@@ -145,6 +145,10 @@ fn client_problem(entry: (String, ClientProblem, Occurrences)) -> v1::ClientProb
             });
         }
         ClientProblem::Rejected(reason) => converted.rejected = Some(reason),
+        ClientProblem::RejectedBecause(cause, reason) => {
+            converted.rejected = Some(reason);
+            converted.set_cause(cause);
+        }
     }
     converted
 }

@@ -265,6 +265,7 @@ impl Driver {
             // Clients treat this code as proof that the call had no effect, and retry.
             let status =
                 Status::resource_exhausted(format!("{}: retry later", connection::no_memory_for("call")));
+            let status = cairn_proto::v1::FailureCause::ConnectionMemory.attach_to(status);
             // This fails only if the client has cancelled the call.
             let _ = responder.send_response(status.into_http(), true);
             return;

@@ -81,10 +81,8 @@ fn explain_failed_login(
     }
     let reason = readiness.not_ready_reason().unwrap_or_default();
     let reason = reason.trim_end_matches('.');
-    Status::resource_exhausted(format!(
-        "this broker cannot confirm the login, because it is not ready: {reason}"
-    ))
-    .into_http()
+    let message = format!("this broker cannot confirm the login, because it is not ready: {reason}");
+    readiness.wait_cause().attach_to(Status::resource_exhausted(message)).into_http()
 }
 
 fn clone_listener(listener: &BoundListener) -> io::Result<BoundListener> {
@@ -146,6 +144,7 @@ impl WaitingService {
         let principal = &context_of(request.extensions()).principal;
         let response =
             status_response(broker.id, broker.metadata.level_limit(), status, &broker.security, principal);
-        Ok(Response::new(StatusResponse { is_waiting: true, ..response }))
+        let pending_restore = broker.readiness.pending_restore().filter(|_| response.denial().is_none());
+        Ok(Response::new(StatusResponse { is_waiting: true, pending_restore, ..response }))
     }
 }

@@ -14,10 +14,10 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// One connection to each other broker, opened on first use.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Delegator(pub(super) RoutedChannels);
 
 impl Delegator {
+    /// Creates a delegator without connections.
     pub fn new(broker: &Broker) -> Self {
         Self(RoutedChannels::of(broker))
     }

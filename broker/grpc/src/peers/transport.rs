@@ -41,7 +41,6 @@ impl GrpcTransport {
     }
 
     /// Like [`Self::new`], but the calls of the service layer take the routes that `router` chooses.
-    #[doc(hidden)]
     pub fn routed(certificates: Certificates, router: PeerRouter) -> Self {
         Self { channels: RoutedChannels::new(certificates, Some(router)) }
     }

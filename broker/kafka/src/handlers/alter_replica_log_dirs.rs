@@ -2,14 +2,11 @@
 
 use super::Call;
 use crate::error_code::ToErrorCode as _;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        alter_replica_log_dirs::{
-            AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, PartitionResult, TopicResult,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    alter_replica_log_dirs::{
+        AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, PartitionResult, TopicResult,
     },
-    kafka_message,
 };
 use cairn_service::{AdmissionError, LogDirError};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
@@ -39,16 +36,15 @@ pub(super) async fn handle(
         Ok(checked) => (checked.into_iter(), ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(rejection) => (Vec::new().into_iter(), rejection.code()),
     };
-    let mut encode = |partition_index| {
-        kafka_message!(PartitionResult { partition_index, error_code: checked.next().map_or(fallback, code) })
+    let mut encode = |partition_index| PartitionResult {
+        partition_index,
+        error_code: checked.next().map_or(fallback, code),
     };
-    let results = topics.into_iter().map(|(name, paths)| {
-        kafka_message!(TopicResult {
-            topic_name: name.to_string(),
-            partitions: paths.into_keys().map(&mut encode).collect()
-        })
+    let results = topics.into_iter().map(|(name, paths)| TopicResult {
+        topic_name: name.to_string(),
+        partitions: paths.into_keys().map(&mut encode).collect(),
     });
-    Ok(kafka_message!(AlterReplicaLogDirsResponse { results: results.collect() }))
+    Ok(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
 }
 
 fn code(result: Result<(), LogDirError>) -> ErrorCode {

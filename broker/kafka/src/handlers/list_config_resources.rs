@@ -7,12 +7,9 @@ use crate::{
     names::kafka_brokers,
 };
 use cairn_access::Operation;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse, ListedResource},
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode,
+    list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse, ListedResource},
 };
 use cairn_service::{Access, AdmissionError};
 use std::{collections::BTreeSet, ops::Bound};
@@ -26,7 +23,7 @@ pub(super) async fn handle(
     request: ListConfigResourcesRequest,
 ) -> Result<ListConfigResourcesResponse, AdmissionError> {
     let view = call.view()?;
-    let reject = |error_code| Ok(kafka_message!(ListConfigResourcesResponse { error_code }));
+    let reject = |error_code| Ok(ListConfigResourcesResponse { error_code, ..Default::default() });
     if let Err(denial) = call.authorize(Access::cluster(Operation::DescribeConfigs)) {
         return reject(denial.code());
     }
@@ -44,8 +41,8 @@ pub(super) async fn handle(
             BROKER_LOGGER | CLIENT_METRICS => continue,
             _ => return reject(ErrorCode::UNSUPPORTED_VERSION),
         };
-        let resource = |resource_name| kafka_message!(ListedResource { resource_name, resource_type });
+        let resource = |resource_name| ListedResource { resource_name, resource_type };
         config_resources.extend(names.into_iter().map(resource));
     }
-    Ok(kafka_message!(ListConfigResourcesResponse { config_resources }))
+    Ok(ListConfigResourcesResponse { config_resources, ..Default::default() })
 }

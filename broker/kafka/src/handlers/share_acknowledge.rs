@@ -9,16 +9,13 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_base::ids::{Offset, TopicPartition};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        leader::LeaderIdAndEpoch,
-        share_fetch::{
-            AcknowledgedPartition, AcknowledgedTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
-            ShareAcknowledgeResponse, ShareTopic,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    leader::LeaderIdAndEpoch,
+    share_fetch::{
+        AcknowledgedPartition, AcknowledgedTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
+        ShareAcknowledgeResponse, ShareTopic,
     },
-    kafka_message,
 };
 use cairn_service::{
     Access, AdmissionError, ClusterView, TopicAccessError,
@@ -136,7 +133,7 @@ pub(super) async fn handle(
 ) -> Result<ShareAcknowledgeResponse, AdmissionError> {
     let view = call.view()?;
     Ok(acknowledge(call, &view, request).await.unwrap_or_else(|(error_code, message)| {
-        kafka_message!(ShareAcknowledgeResponse { error_code, error_message: Some(message) })
+        ShareAcknowledgeResponse { error_code, error_message: Some(message), ..Default::default() }
     }))
 }
 
@@ -161,19 +158,21 @@ async fn acknowledge(
     // A closed session releases its locks now, not after the writes.
     drop(session);
 
-    let success = |key: PartitionKey| (key, kafka_message!(AcknowledgedPartition { partition_index: key.1 }));
+    let success =
+        |key: PartitionKey| (key, AcknowledgedPartition { partition_index: key.1, ..Default::default() });
     let mut results: BTreeMap<_, _> = applied.0.iter().map(|(key, _)| success(*key)).collect();
     let mut hints = LeaderHints::new(view.listener);
     for (key, failure) in applied.failures().await {
         let result = results.entry(key).or_default();
         (result.error_code, result.error_message, result.current_leader) = failure.encode(call, &mut hints);
     }
-    let topic = |(topic_id, partitions)| kafka_message!(AcknowledgedTopic { topic_id, partitions });
-    Ok(kafka_message!(ShareAcknowledgeResponse {
+    let topic = |(topic_id, partitions)| AcknowledgedTopic { topic_id, partitions };
+    Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms,
         responses: by_topic(results).map(topic).collect(),
-        node_endpoints: hints.endpoints
-    }))
+        node_endpoints: hints.endpoints,
+        ..Default::default()
+    })
 }
 
 /// Checks what `ShareFetch` and `ShareAcknowledge` have in common, before the request uses up an epoch.

@@ -12,11 +12,8 @@ use crate::{
 };
 use cairn_access::QuotaKey;
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
-use cairn_proto::{
-    kafka::share_fetch::{
-        AcquiredRecords, FetchedPartition, FetchedTopic, ShareFetchRequest, ShareFetchResponse,
-    },
-    kafka_message,
+use cairn_proto::kafka::share_fetch::{
+    AcquiredRecords, FetchedPartition, FetchedTopic, ShareFetchRequest, ShareFetchResponse,
 };
 use cairn_service::{
     AdmissionError, ClusterView,
@@ -40,7 +37,7 @@ struct Results(BTreeMap<PartitionKey, FetchedPartition>);
 
 impl Results {
     fn of(&mut self, key: PartitionKey) -> &mut FetchedPartition {
-        self.0.entry(key).or_insert_with(|| kafka_message!(FetchedPartition { partition_index: key.1 }))
+        self.0.entry(key).or_insert_with(|| FetchedPartition { partition_index: key.1, ..Default::default() })
     }
 }
 
@@ -58,7 +55,7 @@ pub(super) async fn handle(
 ) -> Result<ShareFetchResponse, AdmissionError> {
     let view = call.view()?;
     let response = fetch(call, &view, request).await.unwrap_or_else(|(error_code, message)| {
-        kafka_message!(ShareFetchResponse { error_code, error_message: Some(message) })
+        ShareFetchResponse { error_code, error_message: Some(message), ..Default::default() }
     });
     let broker = &call.shared.broker;
     let mut bytes = 0;
@@ -111,12 +108,13 @@ async fn fetch(
         let result = results.of(key);
         (result.error_code, result.error_message, result.current_leader) = failure.encode(call, &mut hints);
     }
-    let topic = |(topic_id, partitions)| kafka_message!(FetchedTopic { topic_id, partitions });
-    Ok(kafka_message!(ShareFetchResponse {
+    let topic = |(topic_id, partitions)| FetchedTopic { topic_id, partitions };
+    Ok(ShareFetchResponse {
         acquisition_lock_timeout_ms,
         responses: by_topic(results.0).map(topic).collect(),
-        node_endpoints: hints.endpoints
-    }))
+        node_endpoints: hints.endpoints,
+        ..Default::default()
+    })
 }
 
 fn find_session(
@@ -224,12 +222,10 @@ fn encode_records(
     {
         call.reads_remote.store(true, Ordering::Relaxed);
     }
-    let encode = |range: AcquiredRange| {
-        kafka_message!(AcquiredRecords {
-            first_offset: range.first.get(),
-            last_offset: range.last.get(),
-            delivery_count: i16::try_from(range.delivery_count).unwrap_or(i16::MAX)
-        })
+    let encode = |range: AcquiredRange| AcquiredRecords {
+        first_offset: range.first.get(),
+        last_offset: range.last.get(),
+        delivery_count: i16::try_from(range.delivery_count).unwrap_or(i16::MAX),
     };
     result.acquired_records = delivered.ranges.into_iter().map(encode).collect();
     result.records = delivered.batches;

@@ -10,15 +10,12 @@ use crate::{
 };
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::share::{ASSIGNOR, ShareHeartbeat, ShareMemberDescription};
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        share_group::{
-            DescribedShareGroup, DescribedShareMember, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-            ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    share_group::{
+        DescribedShareGroup, DescribedShareMember, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+        ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
     },
-    kafka_message,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -55,14 +52,15 @@ pub(super) async fn heartbeat(
         .await
         .map_err(api_error)
     {
-        Ok(update) => kafka_message!(ShareGroupHeartbeatResponse {
+        Ok(update) => ShareGroupHeartbeatResponse {
             member_id: Some(request.member_id),
             member_epoch: update.epoch,
             heartbeat_interval_ms: millis(update.interval),
-            assignment: update.assigned.map(encode)
-        }),
+            assignment: update.assigned.map(encode),
+            ..Default::default()
+        },
         Err((error_code, message)) => {
-            kafka_message!(ShareGroupHeartbeatResponse { error_code, error_message: Some(message) })
+            ShareGroupHeartbeatResponse { error_code, error_message: Some(message), ..Default::default() }
         }
     }
 }
@@ -73,7 +71,7 @@ pub(super) async fn describe(call: &Call, request: ShareGroupDescribeRequest) ->
     let mut groups = Vec::new();
     for group_id in request.group_ids.into_iter().filter(|name| seen.insert(name.clone())) {
         let mut group = describe_one(call, &group_id).await.unwrap_or_else(|(error_code, message)| {
-            kafka_message!(DescribedShareGroup { error_code, error_message: Some(message) })
+            DescribedShareGroup { error_code, error_message: Some(message), ..Default::default() }
         });
         if request.include_authorized_operations && group.error_code.is_none() {
             group.authorized_operations = authorized_operations(call, &group_id);
@@ -81,7 +79,7 @@ pub(super) async fn describe(call: &Call, request: ShareGroupDescribeRequest) ->
         group.group_id = group_id;
         groups.push(group);
     }
-    kafka_message!(ShareGroupDescribeResponse { groups })
+    ShareGroupDescribeResponse { groups, ..Default::default() }
 }
 
 async fn describe_one(call: &Call, group: &str) -> Result<DescribedShareGroup, ApiError> {
@@ -89,23 +87,24 @@ async fn describe_one(call: &Call, group: &str) -> Result<DescribedShareGroup, A
         call.shared.broker.queues().describe_share_group(&call.context, group).await.map_err(api_error)?;
     let group =
         found.ok_or_else(|| (ErrorCode::GROUP_ID_NOT_FOUND, "the group does not exist".to_owned()))?;
-    Ok(kafka_message!(DescribedShareGroup {
+    Ok(DescribedShareGroup {
         group_state: group.state.to_owned(),
         group_epoch: group.epoch,
         assignment_epoch: group.epoch,
         assignor_name: ASSIGNOR.to_owned(),
-        members: group.members.into_iter().map(encode_member).collect()
-    }))
+        members: group.members.into_iter().map(encode_member).collect(),
+        ..Default::default()
+    })
 }
 
 fn encode_member(member: ShareMemberDescription) -> DescribedShareMember {
-    kafka_message!(DescribedShareMember {
+    DescribedShareMember {
         member_id: member.id,
         rack_id: member.profile.rack,
         member_epoch: member.epoch,
         client_id: member.profile.client_id,
         client_host: member.profile.client_host,
         subscribed_topic_names: member.profile.topics.into_iter().collect(),
-        assignment: consumer_group_describe::encode_assignment(member.assigned)
-    })
+        assignment: consumer_group_describe::encode_assignment(member.assigned),
+    }
 }

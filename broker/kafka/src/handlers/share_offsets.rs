@@ -8,17 +8,14 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_base::ids::Offset;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        share_offsets::{
-            AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredPartition, AlteredTopic,
-            DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedTopic,
-            DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
-            NewStartOffset, PartitionOffset, RequestedTopic, TopicOffsets,
-        },
+use cairn_proto::kafka::{
+    ErrorCode,
+    share_offsets::{
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredPartition, AlteredTopic,
+        DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedTopic,
+        DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets, NewStartOffset,
+        PartitionOffset, RequestedTopic, TopicOffsets,
     },
-    kafka_message,
 };
 use cairn_service::{Access, AdmissionError, ClusterView, ShareOffset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,15 +50,17 @@ pub(super) async fn describe(
             other => other,
         };
         groups.push(match offsets.map(Option::unwrap_or_default) {
-            Ok(offsets) => {
-                kafka_message!(GroupOffsets { group_id, topics: encode_topics(&view, &offsets, requested) })
-            }
+            Ok(offsets) => GroupOffsets {
+                group_id,
+                topics: encode_topics(&view, &offsets, requested),
+                ..Default::default()
+            },
             Err((error_code, message)) => {
-                kafka_message!(GroupOffsets { group_id, error_code, error_message: Some(message) })
+                GroupOffsets { group_id, error_code, error_message: Some(message), ..Default::default() }
             }
         });
     }
-    Ok(kafka_message!(DescribeShareGroupOffsetsResponse { groups }))
+    Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
 }
 
 /// Returns the requested partitions, or else all that have an offset. `offsets` is sorted by topic name and index.
@@ -76,7 +75,7 @@ fn encode_topics(
         let request = |same: &[ShareOffset]| {
             let topic_name = same.first()?.topic.clone();
             let partitions = same.iter().map(index_of).collect();
-            Some(kafka_message!(RequestedTopic { topic_name, partitions }))
+            Some(RequestedTopic { topic_name, partitions })
         };
         topics.filter_map(request).collect()
     });
@@ -92,19 +91,20 @@ fn encode_topics(
         };
         let partitions = partitions.into_iter().map(encode).collect();
         let topic_id = view.visible_topic(&topic_name).map(|topic| topic.id.0).unwrap_or_default();
-        kafka_message!(TopicOffsets { topic_name, topic_id, partitions })
+        TopicOffsets { topic_name, topic_id, partitions }
     };
     requested.into_iter().map(encode_topic).collect()
 }
 
 fn encode_partition(partition_index: i32, offset: Option<&ShareOffset>) -> PartitionOffset {
     let lag = offset.and_then(|offset| i64::try_from(offset.lag.as_ref()?.records()).ok());
-    kafka_message!(PartitionOffset {
+    PartitionOffset {
         partition_index,
         start_offset: offset.map_or(UNKNOWN.into(), |offset| offset.progress.start.get()),
         leader_epoch: offset.map_or(UNKNOWN, |offset| offset.leader_epoch.get()),
-        lag: lag.unwrap_or(UNKNOWN.into())
-    })
+        lag: lag.unwrap_or(UNKNOWN.into()),
+        ..Default::default()
+    }
 }
 
 pub(super) async fn alter(
@@ -112,7 +112,7 @@ pub(super) async fn alter(
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<AlterShareGroupOffsetsResponse, AdmissionError> {
     Ok(reset(call, &call.view()?, request).await.unwrap_or_else(|(error_code, message)| {
-        kafka_message!(AlterShareGroupOffsetsResponse { error_code, error_message: Some(message) })
+        AlterShareGroupOffsetsResponse { error_code, error_message: Some(message), ..Default::default() }
     }))
 }
 
@@ -138,17 +138,13 @@ async fn reset(
         };
         let partitions = requested.partitions.iter().map(|new| {
             let (error_code, error_message) = error_fields(add(new));
-            kafka_message!(AlteredPartition {
-                partition_index: new.partition_index,
-                error_code,
-                error_message
-            })
+            AlteredPartition { partition_index: new.partition_index, error_code, error_message }
         });
-        responses.push(kafka_message!(AlteredTopic {
+        responses.push(AlteredTopic {
             partitions: partitions.collect(),
             topic_id: topic.map(|topic| topic.id.0).unwrap_or_default(),
-            topic_name: requested.topic_name
-        }));
+            topic_name: requested.topic_name,
+        });
     }
     call.shared
         .broker
@@ -156,7 +152,7 @@ async fn reset(
         .reset_share_offsets(&call.context, &request.group_id, offsets)
         .await
         .map_err(api_error)?;
-    Ok(kafka_message!(AlterShareGroupOffsetsResponse { responses }))
+    Ok(AlterShareGroupOffsetsResponse { responses, ..Default::default() })
 }
 
 pub(super) async fn delete(
@@ -164,7 +160,7 @@ pub(super) async fn delete(
     request: DeleteShareGroupOffsetsRequest,
 ) -> Result<DeleteShareGroupOffsetsResponse, AdmissionError> {
     Ok(delete_topics(call, &call.view()?, request).await.unwrap_or_else(|(error_code, message)| {
-        kafka_message!(DeleteShareGroupOffsetsResponse { error_code, error_message: Some(message) })
+        DeleteShareGroupOffsetsResponse { error_code, error_message: Some(message), ..Default::default() }
     }))
 }
 
@@ -188,11 +184,11 @@ async fn delete_topics(
         let unread =
             || (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "the group has no offsets in this topic".to_owned());
         match id.and_then(|id| deleted.get(&id).ok_or_else(unread)) {
-            Ok(id) => kafka_message!(DeletedTopic { topic_name, topic_id: id.0 }),
+            Ok(id) => DeletedTopic { topic_name, topic_id: id.0, ..Default::default() },
             Err((error_code, message)) => {
-                kafka_message!(DeletedTopic { topic_name, error_code, error_message: Some(message) })
+                DeletedTopic { topic_name, error_code, error_message: Some(message), ..Default::default() }
             }
         }
     });
-    Ok(kafka_message!(DeleteShareGroupOffsetsResponse { responses: responses.collect() }))
+    Ok(DeleteShareGroupOffsetsResponse { responses: responses.collect(), ..Default::default() })
 }

@@ -5,12 +5,9 @@ use super::{Call, api_versions::FEATURES};
 use crate::error_code::{ApiError, api_error};
 use cairn_access::Operation;
 use cairn_base::levels::FeatureLevel;
-use cairn_proto::{
-    kafka::{
-        ErrorCode,
-        update_features::{FeatureResult, FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse},
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ErrorCode,
+    update_features::{FeatureResult, FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse},
 };
 use cairn_service::Access;
 
@@ -20,12 +17,13 @@ pub(super) async fn handle(call: &Call, request: UpdateFeaturesRequest) -> Updat
     let authorized = call.authorize(Access::cluster(Operation::Alter)).map_err(api_error);
     match authorized.and_then(|()| updates.iter().try_for_each(|update| check(update, level))) {
         Ok(()) => {
-            let results =
-                updates.into_iter().map(|update| kafka_message!(FeatureResult { feature: update.feature }));
-            kafka_message!(UpdateFeaturesResponse { results: results.collect() })
+            let results = updates
+                .into_iter()
+                .map(|update| FeatureResult { feature: update.feature, ..Default::default() });
+            UpdateFeaturesResponse { results: results.collect(), ..Default::default() }
         }
         Err((error_code, message)) => {
-            kafka_message!(UpdateFeaturesResponse { error_code, error_message: Some(message) })
+            UpdateFeaturesResponse { error_code, error_message: Some(message), ..Default::default() }
         }
     }
 }

@@ -58,10 +58,10 @@ pub enum Reason {
         /// Whether a leader is elected automatically once enough replicas have reported their log ends.
         is_automatic: bool,
     },
-    /// The leader serves nothing until it has read the store. The doctor and the command line recognize this text.
+    /// The leader serves nothing until it has read the store.
     #[error("unavailable: the leader lacks uploaded records, and waits for the remote store")]
     WaitingForStore,
-    /// The leader keeps a backup that its log does not continue. The command line recognizes this text.
+    /// The leader keeps a backup that its log does not continue.
     #[error("not backed up: the log has diverged from its backup")]
     BackupDiverged,
     /// The ISR is below its minimum, so writes with `acks=all` are rejected.

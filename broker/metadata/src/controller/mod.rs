@@ -5,7 +5,6 @@ mod feature_level;
 pub(crate) mod fence_gate;
 pub(crate) mod liveness;
 mod new_cluster;
-#[doc(hidden)]
 pub mod plan;
 pub(crate) mod preferred_backoff;
 pub(crate) mod reachability;

@@ -111,14 +111,13 @@ impl Acls {
     }
 
     /// Returns `Deny` if any ACL denies the operation, else `Allow` if any allows it, else `None`.
-    // Released with this signature: `Broker::image` exposes it.
     pub fn decide(
         &self,
         subject: Subject<'_>,
         operation: Operation,
-        resource: (ResourceType, &str),
+        resource_type: ResourceType,
+        name: &str,
     ) -> Option<Permission> {
-        let (resource_type, name) = resource;
         let applies = |acl: &&Acl| {
             acl.pattern.resource_type == resource_type
                 && acl.pattern.covers(name)
@@ -135,9 +134,7 @@ impl Acls {
     }
 
     /// Whether any ACL covers the resource, whatever its principal, host and operation.
-    // Released with this signature: `Broker::image` exposes it.
-    pub fn covers(&self, resource: (ResourceType, &str)) -> bool {
-        let (resource_type, name) = resource;
+    pub fn covers(&self, resource_type: ResourceType, name: &str) -> bool {
         let mut patterns =
             prefixes(&self.patterns, name).chain(self.patterns.get("*")).flat_map(BTreeMap::keys);
         patterns.any(|pattern| pattern.resource_type == resource_type && pattern.covers(name))
@@ -172,7 +169,7 @@ impl Acls {
             };
             *permission == Permission::Allow
                 && name.starts_with(prefix)
-                && self.decide(subject, operation, (resource_type, name.as_str())) == Some(Permission::Allow)
+                && self.decide(subject, operation, resource_type, name.as_str()) == Some(Permission::Allow)
         })
     }
 
@@ -268,7 +265,7 @@ mod tests {
             let acls = named.iter().map(|(group, permission)| Acl::new(*permission, group, Operation::Read, Pattern::topic("t")));
             let expected = groups.iter().filter_map(|group| named.get(group)).min().copied();
             let subject = Subject { groups: &Vec::from_iter(groups), ..ALICE };
-            let decision = Acls::from(Vec::from_iter(acls)).decide(subject, Operation::Read, (ResourceType::Topic, "t"));
+            let decision = Acls::from(Vec::from_iter(acls)).decide(subject, Operation::Read, ResourceType::Topic, "t");
             prop_assert_eq!(decision, expected);
         }
 
@@ -285,9 +282,9 @@ mod tests {
                 .map(|acl| acl.permission)
                 .collect();
             let expected = [Permission::Deny, Permission::Allow].into_iter().find(|found| matching.contains(found));
-            prop_assert_eq!(set.decide(ALICE, Operation::Describe, (ResourceType::Topic, &name)), expected);
+            prop_assert_eq!(set.decide(ALICE, Operation::Describe, ResourceType::Topic, &name), expected);
             let covers = |acl: &Acl| acl.pattern.resource_type == ResourceType::Topic && acl.pattern.covers(&name);
-            prop_assert_eq!(set.covers((ResourceType::Topic, &name)), kept.iter().any(covers));
+            prop_assert_eq!(set.covers(ResourceType::Topic, &name), kept.iter().any(covers));
             prop_assert_eq!(set, Acls::from(kept));
         }
     }
@@ -310,7 +307,7 @@ mod tests {
                 Acl::allow(principal, Operation::Write, Pattern::topic("t")),
             ]);
             let decide = |operation| {
-                acls.decide(Subject { groups: &groups, ..ALICE }, operation, (ResourceType::Topic, "t"))
+                acls.decide(Subject { groups: &groups, ..ALICE }, operation, ResourceType::Topic, "t")
             };
             let expected = if is_denied { Permission::Deny } else { Permission::Allow };
             assert_eq!(decide(Operation::Read), Some(expected), "{entry} and {principal}");

@@ -263,13 +263,11 @@ impl Replicas {
     }
 
     /// Returns a partition's log, for test checkers and the schema registry's repair, which must see what consumers cannot.
-    #[doc(hidden)]
     pub fn log(&self, partition: TopicPartition) -> Option<Log> {
         self.inner.table.get(partition)?.log.clone()
     }
 
     /// Returns a stored log whether or not it is assigned to this broker, for test checkers.
-    #[doc(hidden)]
     pub fn stored_log(&self, log: cairn_base::ids::LogId) -> Option<Log> {
         self.inner.stores.log(log)
     }

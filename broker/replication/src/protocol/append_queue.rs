@@ -21,7 +21,6 @@ const REFILL_STEPS: usize = 4;
 
 /// Whether a partition can take an append now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Room {
     /// It can.
     Free {

@@ -14,7 +14,6 @@ use cairn_metadata::{
 
 /// The cluster-wide defaults.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct DescribedDefaults {
     /// The name of each topic setting, and its default under Kafka's broker-level name.
     pub defaults: Vec<(&'static str, DescribedConfig)>,

@@ -99,13 +99,14 @@ pub(super) fn topics(
     let sums: Vec<(TopicId, TopicLoad)> = sums.into_iter().collect();
     let mut activities = Vec::new();
     for (id, sum) in heaviest(sums, |(_, sum)| sum.bytes(), |(_, sum)| sum.traffic.accesses) {
-        let mut topic = v1::TopicActivity::default();
-        topic.name = name(id).unwrap_or_default();
-        topic.partitions = sum.partitions;
-        topic.produced_bytes_per_second = per_second(sum.traffic.produced_bytes, window);
-        topic.replicated_bytes_per_second = per_second(sum.traffic.replicated_bytes, window);
-        topic.read_bytes_per_second = per_second(sum.traffic.read_bytes, window);
-        topic.accesses_per_second = per_second(sum.traffic.accesses, window);
+        let topic = v1::TopicActivity {
+            name: name(id).unwrap_or_default(),
+            partitions: sum.partitions,
+            produced_bytes_per_second: per_second(sum.traffic.produced_bytes, window),
+            replicated_bytes_per_second: per_second(sum.traffic.replicated_bytes, window),
+            read_bytes_per_second: per_second(sum.traffic.read_bytes, window),
+            accesses_per_second: per_second(sum.traffic.accesses, window),
+        };
         activities.push(topic);
     }
     activities
@@ -116,12 +117,13 @@ pub(super) fn clients(loads: HashMap<ClientName, ClientLoad>, window: Duration) 
     let loads: Vec<(ClientName, ClientLoad)> = loads.into_iter().collect();
     let mut activities = Vec::new();
     for (name, load) in heaviest(loads, |(_, load)| load.bytes(), |(_, load)| load.requests) {
-        let mut client = v1::ClientActivity::default();
-        client.principal = name.principal.to_string();
-        client.client_id = name.client_id.to_string();
-        client.produced_bytes_per_second = per_second(load.produced_bytes, window);
-        client.read_bytes_per_second = per_second(load.read_bytes, window);
-        client.requests_per_second = per_second(load.requests, window);
+        let client = v1::ClientActivity {
+            principal: name.principal.to_string(),
+            client_id: name.client_id.to_string(),
+            produced_bytes_per_second: per_second(load.produced_bytes, window),
+            read_bytes_per_second: per_second(load.read_bytes, window),
+            requests_per_second: per_second(load.requests, window),
+        };
         activities.push(client);
     }
     activities
@@ -132,8 +134,7 @@ pub(super) fn directory(
     load: DiskLoad,
     topics: Vec<v1::TopicActivity>,
 ) -> v1::DirectoryActivity {
-    let mut directory = v1::DirectoryActivity::default();
-    directory.path = path;
+    let mut directory = v1::DirectoryActivity { path, ..Default::default() };
     directory.set_saturated_by(match load.saturated_by {
         None => v1::DiskLimit::None,
         Some(DiskLimit::Bytes) => v1::DiskLimit::Bytes,

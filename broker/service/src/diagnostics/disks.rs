@@ -8,11 +8,13 @@ use cairn_proto::v1::{DiskActivity, StateMemory};
 use std::collections::BTreeMap;
 
 fn state_memory(usage: cairn_base::budget::Usage) -> StateMemory {
-    let mut memory = StateMemory::default();
-    memory.kind = usage.kind.into();
-    memory.bytes = usage.bytes as u64;
-    memory.limit_bytes = usage.bytes_max as u64;
-    memory.rejections = usage.rejections;
+    let mut memory = StateMemory {
+        kind: usage.kind.into(),
+        bytes: usage.bytes as u64,
+        limit_bytes: usage.bytes_max as u64,
+        rejections: usage.rejections,
+        ..Default::default()
+    };
     if let Some((client, bytes)) = usage.largest {
         memory.largest_client = client.to_string();
         memory.largest_client_bytes = bytes as u64;

@@ -91,9 +91,8 @@ impl Schemas {
         let mut options = subjects.map(describing);
         let access = options.clone().find(|access| permissions.has(*access)).or_else(|| options.next());
         permissions.check(access.unwrap_or(Access::cluster(Operation::Describe))).map_err(|_denial| {
-            let prefix = cairn_proto::access::NOT_AUTHORIZED;
             let name = principal.name();
-            rejected(code::DENIED, format!("{prefix}{name} needs the operation describe on the topic of a subject that uses schema {id}"))
+            rejected(code::DENIED, format!("not authorized: {name} needs the operation describe on the topic of a subject that uses schema {id}"))
         })
     }
 

@@ -46,12 +46,13 @@ fn is_write(acl: &Acl) -> bool {
 /// A principal whose ACLs were removed still counts, unless it could once write the topic. The order of the removals is ignored here,
 /// because retiring a team's old user must not hide the team's schemas.
 pub(super) fn has_foreign_writer(state: &SecurityState, subject: &str) -> bool {
-    let topic = (ResourceType::Topic, topic_of(subject));
+    let topic = topic_of(subject);
     let is_foreign = |acl: &Acl| {
         let host = acl.host.split('/').next().and_then(|address| address.parse().ok());
         let writer = Subject { principal: &acl.principal, groups: &[], host };
         !state.super_users.contains(&acl.principal)
-            && state.acls.decide(writer, Operation::Write, topic) != Some(Permission::Allow)
+            && state.acls.decide(writer, Operation::Write, ResourceType::Topic, topic)
+                != Some(Permission::Allow)
     };
     if grants(state, subject).any(|acl| is_write(acl) && is_foreign(acl)) {
         return true;
@@ -66,7 +67,7 @@ pub(super) fn has_foreign_writer(state: &SecurityState, subject: &str) -> bool {
     if former.peek().is_none() {
         return false;
     }
-    let topic_writers = removed().filter(|acl| acl.pattern.covers(topic.1)).map(|acl| &acl.principal);
+    let topic_writers = removed().filter(|acl| acl.pattern.covers(topic)).map(|acl| &acl.principal);
     let topic_writers: HashSet<&String> = topic_writers.collect();
     former.any(|acl| !topic_writers.contains(&acl.principal))
 }

@@ -1,7 +1,6 @@
 //! The calls of `cairn.v1.Schemas` that `cairn.v2.Schemas` extends. Each converts its messages.
 //!
-//! Released messages cannot gain fields. Both versions use the same field numbers, so brokers of either can forward to each
-//! other. A leader of level 3 would ignore the new fields, so a request that uses them needs level 4.
+//! Both versions use the same field numbers.
 
 use super::Result;
 use crate::{Context, Schemas};

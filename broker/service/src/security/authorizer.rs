@@ -13,7 +13,6 @@ const NAME_CHARACTERS_MAX: usize = 260;
 
 /// What a call needs permission for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access<'a> {
     /// Nothing beyond a login. The call filters its result, or works on resources that its caller got from a checked view.
     Authenticated,
@@ -79,8 +78,11 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { principal, operation, is_explicit, token_hint, .. } = self;
         let cause = if *is_explicit { "an ACL denies" } else { "no ACL allows" };
-        let prefix = cairn_proto::access::NOT_AUTHORIZED;
-        write!(f, "{prefix}{cause} {principal} the operation {operation} on {}{token_hint}", self.resource())
+        write!(
+            f,
+            "not authorized: {cause} {principal} the operation {operation} on {}{token_hint}",
+            self.resource()
+        )
     }
 }
 
@@ -205,7 +207,7 @@ impl Permissions<'_> {
         match access {
             Access::Authenticated => None,
             Access::Resource(operation, resource_type, name) => {
-                let decision = self.state.acls.decide(subject, operation, (resource_type, name));
+                let decision = self.state.acls.decide(subject, operation, resource_type, name);
                 let is_allowed = decision == Some(Permission::Allow) || self.is_open(resource_type, name);
                 (!is_allowed).then_some((operation, (resource_type, name), decision))
             }
@@ -228,7 +230,7 @@ impl Permissions<'_> {
 
     fn missing_on_schema_subject<'n>(&self, operation: Operation, name: &'n str) -> Option<Missing<'n>> {
         let decide =
-            |name: &str| self.state.acls.decide(self.subject(), operation, (ResourceType::Topic, name));
+            |name: &str| self.state.acls.decide(self.subject(), operation, ResourceType::Topic, name);
         let topic = topic_of(name);
         let own_name = Some(name).filter(|name| !is_topic_name(name));
         let own_decision = own_name.and_then(decide);
@@ -240,7 +242,7 @@ impl Permissions<'_> {
     }
 
     fn is_open(&self, resource_type: ResourceType, name: &str) -> bool {
-        self.security.0.options.allow_if_no_acl && !self.state.acls.covers((resource_type, name))
+        self.security.0.options.allow_if_no_acl && !self.state.acls.covers(resource_type, name)
     }
 
     fn record(&self, denial: &Denial, is_enforced: bool) {

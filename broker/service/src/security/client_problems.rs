@@ -2,6 +2,7 @@
 
 use super::Security;
 use cairn_access::{Operation, QuotaEntity, QuotaKey, ResourceType};
+use cairn_proto::v1::FailureCause;
 use std::collections::HashMap;
 
 /// Clients choose their names and what they request, so each table limits all three of its dimensions.
@@ -39,6 +40,8 @@ pub enum ClientProblem {
     },
     /// The broker rejected the client, for the given reason.
     Rejected(String),
+    /// Like [`Self::Rejected`], with a cause for which the doctor has its own rule.
+    RejectedBecause(FailureCause, String),
 }
 
 /// When a problem occurred.
@@ -108,7 +111,7 @@ impl<const KEPT_SECONDS: u32> Table<KEPT_SECONDS> {
             return;
         }
         // The listeners and the authorizer limit the names in the other problems.
-        if let ClientProblem::Rejected(reason) = &mut problem {
+        if let ClientProblem::Rejected(reason) | ClientProblem::RejectedBecause(_, reason) = &mut problem {
             *reason = truncated(reason);
         }
         let problems = self.clients.entry(client).or_default();
@@ -137,11 +140,12 @@ impl Security {
     /// Records a client that cannot work without an upgrade. It may exit after its first attempt.
     pub fn record_outdated_client(&self, client: &str, reason: String) {
         let second = self.0.clock.now().0.as_secs();
-        self.0.client_problems.lock().outdated.record(client, ClientProblem::Rejected(reason), second);
+        let problem = ClientProblem::RejectedBecause(FailureCause::OldRecordFormat, reason);
+        self.0.client_problems.lock().outdated.record(client, problem, second);
     }
 
     /// Records that the broker has reached a limit on connections, and which address has the most of them.
-    pub(crate) fn record_exhaustion(&self, reason: impl FnOnce() -> String) {
+    pub(crate) fn record_exhaustion(&self, cause: FailureCause, reason: &str) {
         let second = self.0.clock.now().0.as_secs();
         // The search visits every address, so it runs once per second at most.
         if self.0.client_problems.lock().exhausted_at.replace(second) == Some(second) {
@@ -150,7 +154,8 @@ impl Security {
         let busiest = self.0.connections.busiest_address();
         let client =
             busiest.map_or_else(|| "a client".to_owned(), |address| format!("a client at {address}"));
-        self.0.client_problems.lock().exhausting.record(&client, ClientProblem::Rejected(reason()), second);
+        let problem = ClientProblem::RejectedBecause(cause, reason.to_owned());
+        self.0.client_problems.lock().exhausting.record(&client, problem, second);
     }
 
     /// The current problems, each with a description of its client.

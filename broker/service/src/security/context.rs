@@ -6,7 +6,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 /// The caller's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Principal {
     /// A call from within the process. ACLs treat it as `User:ANONYMOUS`.
     Anonymous,

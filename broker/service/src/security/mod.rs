@@ -9,6 +9,7 @@ mod client_loads;
 mod client_problems;
 mod connections;
 mod context;
+pub mod denial_code;
 mod issuer;
 mod login;
 mod passwords;

@@ -20,7 +20,6 @@ pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// The ways in which a client may authenticate. With none, every client is anonymous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AuthMethods {
     /// SASL SCRAM.
     pub scram: bool,
@@ -60,7 +59,6 @@ impl fmt::Display for AuthMethods {
 
 /// The listener that received a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ListenerKind {
     /// The gRPC listener for clients.
     Grpc,
@@ -92,7 +90,6 @@ impl ListenerKind {
 
 /// One client listener and what it demands of its clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListenerPolicy {
     /// Its protocol.
     pub kind: ListenerKind,

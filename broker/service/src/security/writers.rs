@@ -70,8 +70,7 @@ impl<'a> Writers<'a> {
 
     /// Whether each of them may do `operation`, which is `Read` or `Write`, on the topic `target`.
     pub(crate) fn all_may(&self, operation: Operation, target: &str) -> bool {
-        let is_open =
-            |name: &str| self.allow_if_no_acl && !self.state.acls.covers((ResourceType::Topic, name));
+        let is_open = |name: &str| self.allow_if_no_acl && !self.state.acls.covers(ResourceType::Topic, name);
         if self.state.acl_mode != AclMode::Enforce || is_open(target) {
             return true;
         }
@@ -103,7 +102,7 @@ fn may_share_a_client(left: &Acl, right: &Acl) -> bool {
 fn decide(acls: &Acls, acl: &Acl, operation: Operation, topic: &str) -> Option<Permission> {
     let host = acl.host.split('/').next().and_then(|address| address.parse().ok());
     let client = Subject { principal: &acl.principal, groups: &[], host };
-    acls.decide(client, operation, (ResourceType::Topic, topic))
+    acls.decide(client, operation, ResourceType::Topic, topic)
 }
 
 #[cfg(test)]

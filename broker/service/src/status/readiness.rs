@@ -4,6 +4,7 @@
 //! Readiness ignores later lag, because an orchestrator would take leaders out of service under load. It also ignores
 //! partitions without a leader, so it does not protect a rollout that begins on a degraded cluster.
 
+use cairn_proto::v1::FailureCause;
 use parking_lot::Mutex;
 use std::{
     borrow::Cow,
@@ -27,7 +28,8 @@ pub enum Phase {
 /// The lifecycle state, shared between the code that sets it and the probes that report it.
 #[derive(Clone, Debug)]
 pub struct Readiness {
-    phase: Arc<Mutex<Phase>>,
+    /// The phase, and what a starting broker waits for.
+    phase: Arc<Mutex<(Phase, FailureCause)>>,
     caught_up: Arc<AtomicBool>,
     stop_pending: Arc<AtomicBool>,
     pending_restore: Arc<Mutex<Option<String>>>,
@@ -36,7 +38,10 @@ pub struct Readiness {
 impl Default for Readiness {
     fn default() -> Self {
         Self {
-            phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))),
+            phase: Arc::new(Mutex::new((
+                Phase::Starting("opening the data directory".into()),
+                FailureCause::Unspecified,
+            ))),
             caught_up: Arc::default(),
             stop_pending: Arc::default(),
             pending_restore: Arc::default(),
@@ -47,12 +52,22 @@ impl Default for Readiness {
 impl Readiness {
     /// Sets the phase.
     pub fn set(&self, phase: Phase) {
-        *self.phase.lock() = phase;
+        *self.phase.lock() = (phase, FailureCause::Unspecified);
+    }
+
+    /// Sets a startup step that waits for other brokers.
+    pub fn set_waiting(&self, step: String, cause: FailureCause) {
+        *self.phase.lock() = (Phase::Starting(step.into()), cause);
+    }
+
+    /// What the current startup step waits for.
+    pub fn wait_cause(&self) -> FailureCause {
+        self.phase.lock().1
     }
 
     /// The current phase.
     pub fn phase(&self) -> Phase {
-        self.phase.lock().clone()
+        self.phase.lock().0.clone()
     }
 
     /// Records that the broker has caught up since its start. This is never undone.

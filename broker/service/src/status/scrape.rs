@@ -20,7 +20,6 @@ use std::{
 
 /// Cumulative totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Totals {
     /// Completed syncs that committed records.
     pub syncs: u64,

@@ -40,9 +40,10 @@ impl Status {
         for topic in visible {
             let queues = queues.get(topic.name.as_str()).map_or(&[][..], Vec::as_slice);
             let role = TopicRole::of(&topic.name, topic.accepts_dead_letters());
-            let mut backup = v1::TopicBackup::default();
-            backup.contents = role.contents(queues).unwrap_or_default();
-            backup.missing_offsets = self.missing_offsets(&view.image, topic);
+            let backup = v1::TopicBackup {
+                contents: role.contents(queues).unwrap_or_default(),
+                missing_offsets: self.missing_offsets(&view.image, topic),
+            };
             if backup != v1::TopicBackup::default() {
                 report.topics.insert(topic.name.clone(), backup);
             }
@@ -54,10 +55,12 @@ impl Status {
     pub fn backup_condition(&self, context: &Context) -> Result<v1::BackupCondition, AdmissionError> {
         self.base.admission.admit(context, Access::cluster(Operation::Describe))?;
         let age = self.backup_age();
-        let mut condition = v1::BackupCondition::default();
-        condition.problem = age.problem.unwrap_or_default();
-        condition.exceeds_age_limit = age.exceeds_limit;
-        condition.is_metadata_stale = age.is_metadata_stale;
+        let mut condition = v1::BackupCondition {
+            problem: age.problem.unwrap_or_default(),
+            exceeds_age_limit: age.exceeds_limit,
+            is_metadata_stale: age.is_metadata_stale,
+            ..Default::default()
+        };
         if let Some(restore) = &self.base.image().tiering.restore {
             condition.restored_from = restore.source.to_string();
         } else if let Some(tier) = self.tier.get() {

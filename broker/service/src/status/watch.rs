@@ -60,7 +60,7 @@ impl Status {
                 subject: "topic names",
                 actual: given,
                 max,
-                limit: cairn_proto::phrases::WATCH_TOPICS_KEY,
+                limit: "watch-topics-max",
             });
         }
         let names = (!names.is_empty()).then(|| names.into_iter().collect());

@@ -83,8 +83,7 @@ mod tests {
         let ms = Duration::from_millis;
         syncs.record(ms(900));
         let before = syncs.read();
-        let mut now = SyncStats::default();
-        now.durations = before;
+        let mut now = SyncStats { durations: before, ..SyncStats::default() };
         assert_eq!(sync_time(&before, &now), None);
         [2, 4].into_iter().for_each(|time| syncs.record(ms(time)));
         now.durations = syncs.read();

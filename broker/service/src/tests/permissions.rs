@@ -6,7 +6,6 @@ use cairn_access::{Acl, Operation, Pattern, PatternType, ResourceType};
 use cairn_base::ids::{MetadataIndex, Offset, TopicPartition};
 use cairn_coordinator::group::Description;
 use cairn_metadata::{Command, SecurityChange};
-use cairn_proto::access::NOT_AUTHORIZED;
 use futures_util::future::LocalBoxFuture;
 use std::{collections::BTreeMap, fmt::Display, panic::Location, rc::Rc};
 use uuid::Uuid;
@@ -36,7 +35,7 @@ pub(super) fn transactional_id(operation: Operation, name: &str) -> Permission {
 
 /// Whether a client would take the error for a denial.
 pub(super) fn is_denial(error: &impl Display) -> bool {
-    error.to_string().starts_with(NOT_AUTHORIZED)
+    error.to_string().starts_with("not authorized: ")
 }
 
 type Outcome<'a> = LocalBoxFuture<'a, Result<(), String>>;

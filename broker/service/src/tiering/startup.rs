@@ -9,7 +9,6 @@ use crate::{
     audit::Audit,
     security::{AuditEntry, AuditLog},
 };
-use cairn_proto::tiering::PENDING_RESTORE;
 use cairn_tier::restore::StartupState;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -53,7 +52,7 @@ impl Admin {
     }
 
     fn report_restore(&self, request: &StartupRestore, state: StartupState, logged: &mut Logged) {
-        let subject = format!("{PENDING_RESTORE}{}", request.source);
+        let subject = format!("the restore of cluster {}", request.source);
         let problem = match state {
             StartupState::Waiting(reason) => {
                 logged.problem = None;

@@ -11,7 +11,6 @@ use std::{
 
 /// The syncs that commit groups have waited for since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SyncStats {
     /// The durations of the completed syncs. Segments that are synced together count as one sync.
     pub durations: Distribution,

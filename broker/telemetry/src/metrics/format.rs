@@ -2,8 +2,8 @@
 
 /// An exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Format {
+    /// OpenMetrics text, version 1.0.0.
     OpenMetrics,
     /// The Prometheus text format, version 0.0.4.
     Prometheus,
@@ -11,15 +11,14 @@ pub enum Format {
 
 impl Format {
     /// Chooses the format that an `Accept` header gives the higher quality. On a tie, a format that the header names
-    /// wins over one that matches a wildcard. Otherwise the result is OpenMetrics, which the first release always sent.
-    #[doc(hidden)]
+    /// wins over one that matches a wildcard. Otherwise the result is OpenMetrics.
     pub fn negotiate(accept: &str) -> Self {
         let prometheus = preference(accept, ["*/*", "text/*", "text/plain"]);
         let open_metrics = preference(accept, ["*/*", "application/*", "application/openmetrics-text"]);
         if prometheus > open_metrics { Self::Prometheus } else { Self::OpenMetrics }
     }
 
-    #[doc(hidden)]
+    /// The value of the `Content-Type` header.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -29,7 +28,6 @@ impl Format {
 
     /// Converts OpenMetrics text to this format. The samples are the same in both. The Prometheus format has no `UNIT`
     /// and `EOF` lines, and it declares a counter under the name of its samples, with `_total`.
-    #[doc(hidden)]
     pub fn convert(self, open_metrics: String) -> String {
         if self == Self::OpenMetrics {
             return open_metrics;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 /// The values of the standard `process_*` metrics.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ProcessUsage {
     pub(super) cpu: Duration,
     pub(super) threads: u64,

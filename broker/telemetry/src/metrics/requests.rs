@@ -14,7 +14,6 @@ use std::{
 
 /// The counters of one API of one listener.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct ApiMeter {
     durations: Histogram,
     untimed: AtomicU64,
@@ -43,7 +42,6 @@ impl ApiMeter {
 
 /// The totals of one [`ApiMeter`].
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ApiTotals {
     pub(super) listener: &'static str,
     pub(super) api: String,
@@ -54,7 +52,6 @@ pub struct ApiTotals {
 
 /// The meters of one listener, by API name.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ListenerMeters {
     listener: &'static str,
     pub produce: Arc<ApiMeter>,
@@ -92,9 +89,10 @@ impl ListenerMeters {
 
 /// The meters of both client listeners.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct RequestMeters {
+    /// By gRPC method.
     pub grpc: ListenerMeters,
+    /// By Kafka API.
     pub kafka: ListenerMeters,
 }
 

@@ -1,5 +1,7 @@
 //! The values that the broker reads from its components at scrape time.
 
+#![expect(missing_docs, reason = "the catalog describes the metric of each field")]
+
 use super::{ApiTotals, ProcessUsage};
 use cairn_base::{budget::Usage, histogram::Distribution, ids::BrokerId};
 use cairn_replication::{DiskLoad, FollowerLag, SyncStats, Traffic};
@@ -69,7 +71,6 @@ pub struct PartitionScrape {
 
 /// One broker's use of the remote store. The catalog describes the values.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TierValues {
     /// `None` if neither the broker nor its cluster has a store. The scrape then has no sample of these metrics.
     pub condition: Option<&'static str>,
@@ -92,7 +93,6 @@ pub struct TierValues {
 
 /// The transactions that a broker coordinates, and those that are open in the partitions that it leads.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TransactionValues {
     pub counts: cairn_coordinator::transaction::TransactionCounts,
     pub oldest_open: Duration,
@@ -102,7 +102,6 @@ pub struct TransactionValues {
 
 /// Everything that one scrape reports, other than the counters in [`Metrics`](super::Metrics).
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Snapshot {
     pub scrape: Scrape,
     /// Leaves out the series of individual partitions.
@@ -143,7 +142,6 @@ pub struct Snapshot {
 
 /// The state of the whole cluster, according to this broker's metadata.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ClusterValues {
     pub brokers: Vec<(BrokerId, BrokerState)>,
     pub topics: usize,
@@ -168,7 +166,6 @@ pub struct ClusterValues {
 
 /// Each registered broker is in exactly one of these states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum BrokerState {
     Live,
     ShuttingDown,
@@ -177,7 +174,6 @@ pub enum BrokerState {
 
 /// Changes of the partitions that this broker led once the change was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct PartitionChanges {
     pub elections: usize,
     pub isr_shrinks: usize,
@@ -186,7 +182,6 @@ pub struct PartitionChanges {
 
 /// A topic that has replicas on this broker.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TopicValues {
     pub topic: String,
     pub traffic: Traffic,
@@ -195,7 +190,6 @@ pub struct TopicValues {
 
 /// A group that this broker coordinates.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct GroupValues {
     pub group: String,
     pub members: usize,
@@ -204,7 +198,6 @@ pub struct GroupValues {
 
 /// One group's lag in one topic. A value is `None` if it is known for no partition.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LagValues {
     pub group: String,
     pub topic: String,
@@ -216,7 +209,6 @@ pub struct LagValues {
 
 /// One queue's records in one topic. A value is `None` if it is known for no partition.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct QueueValues {
     pub group: String,
     pub topic: String,
@@ -237,7 +229,6 @@ pub(super) const LABEL_SETS_MAX: usize = 10_000;
 
 /// At most [`LABEL_SETS_MAX`] entries, and the number of those that did not fit.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Limited<T> {
     pub(super) kept: Vec<T>,
     pub(super) omitted: usize,

@@ -7,7 +7,6 @@ const LOOKUP_ATTEMPTS: usize = 3;
 
 /// The connecting end of a connection, by its name in `/proc/PID/fd`.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SourceSocket(PathBuf);
 
 impl SourceSocket {

@@ -27,7 +27,6 @@ use tokio::{
 };
 
 /// The number of the standalone consumer that reads everything from the beginning after sending has stopped.
-#[doc(hidden)]
 pub const FINAL_CONSUMER: u32 = 1;
 
 /// The parameters of a workload.
@@ -174,7 +173,6 @@ impl Workload {
     }
 
     /// Returns the longest time from a send to its acknowledgement since the previous call.
-    #[doc(hidden)]
     pub fn take_max_ack_latency(&self) -> Duration {
         self.shared.tally.take_max_ack_latency()
     }

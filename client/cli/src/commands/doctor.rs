@@ -105,9 +105,12 @@ fn explain(id: &str, output: Output) -> Result<(), Failure> {
 async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<String>>) -> Result<(), Failure> {
     let snapshot = collect::collect_with(global, Coverage::AllPairs, args.bundle.is_some()).await;
     // A broker that rejects the doctor's login is not an outage.
-    let is_rejection = |error: &&String| collect::is_rejected_login(error);
-    if let Some(rejection) = snapshot.errors.values().find(is_rejection).filter(|_| snapshot.view.is_none()) {
-        return Err(Failure::failed(rejection).advise("log in as a principal that may describe the cluster"));
+    if let Some(rejection) =
+        snapshot.errors.values().find(|error| error.is_rejected_login).filter(|_| snapshot.view.is_none())
+    {
+        return Err(
+            Failure::failed(&rejection.message).advise("log in as a principal that may describe the cluster")
+        );
     }
     let mut findings = diagnose(&snapshot);
     let output = Output::new(global.output);

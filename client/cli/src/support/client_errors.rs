@@ -3,13 +3,9 @@
 use crate::support::{exit::Exit, failure::Failure};
 use cairn_client::{
     AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SchemaError, SecurityError,
-    single_record::ReadError,
+    UnreachableCause, single_record::ReadError,
 };
-use cairn_proto::phrases::{CONNECTION_MEMORY_KEY, LOGIN_QUORUM_TIMEOUT_KEY, NO_CLIENT_SERVICE};
 use cairn_values::text::{operand, operand_with};
-
-/// A running broker names one of these keys when it rejects a connection. A restart would not help it.
-const REJECTING_KEYS: [&str; 2] = [LOGIN_QUORUM_TIMEOUT_KEY, CONNECTION_MEMORY_KEY];
 
 /// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started
 /// without them creates a new, empty cluster.
@@ -41,15 +37,13 @@ fn unknown_partition(topic: &str, partition: u32, partitions: u32) -> Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
-            ConnectError::Unreachable { .. } => {
-                let message = error.to_string();
-                let is_running = REJECTING_KEYS.iter().any(|key| message.contains(key));
-                if message.contains(NO_CLIENT_SERVICE) {
-                    unreachable(message).advise(INTERNAL_PORT_ADVICE)
-                } else if is_running {
-                    unreachable(message)
-                } else {
-                    unreachable(message).advise(START_BROKER_ADVICE)
+            ConnectError::Unreachable { cause, .. } => {
+                let failure = unreachable(error.to_string());
+                match cause {
+                    UnreachableCause::NoResponse => failure.advise(START_BROKER_ADVICE),
+                    UnreachableCause::NoClientService => failure.advise(INTERNAL_PORT_ADVICE),
+                    // A restart would not help a broker that runs.
+                    _ => failure,
                 }
             }
             _ => Failure::usage(error.to_string()),
@@ -206,7 +200,10 @@ mod tests {
         let topic = || "t".to_owned();
         let cases = [
             (Failure::from(ConnectError::NoAddress), Exit::Usage),
-            (ConnectError::Unreachable { attempts: topic() }.into(), Exit::Unreachable),
+            (
+                ConnectError::Unreachable { attempts: topic(), cause: UnreachableCause::NoResponse }.into(),
+                Exit::Unreachable,
+            ),
             (AdminError::UnknownTopic { topic: topic(), reason: topic() }.into(), Exit::NotFound),
             (
                 AdminError::UnknownPartition { topic: topic(), partition: 9, partitions: 4 }.into(),
@@ -237,10 +234,12 @@ mod tests {
     #[test]
     fn advice_to_start_a_broker_appears_only_when_none_is_reachable() {
         let reason = || "broker 7 is the controller, and takes no clients like this one".to_owned();
-        let no_broker =
-            Failure::from(ConnectError::Unreachable { attempts: "10.0.0.1:9095: refused".into() });
+        let failure =
+            |cause| Failure::from(ConnectError::Unreachable { attempts: "10.0.0.1:9095: no".into(), cause });
+        assert!(!failure(UnreachableCause::Busy).text().contains("restart"));
+        let no_broker = failure(UnreachableCause::NoResponse);
         assert!(no_broker.text().contains("with its original options"), "{}", no_broker.text());
-        let internal = Failure::from(ConnectError::Unreachable { attempts: NO_CLIENT_SERVICE.into() }).text();
+        let internal = failure(UnreachableCause::NoClientService).text();
         assert!(internal.contains("internal port") && !internal.contains("restart"), "{internal}");
         let failures: [Failure; 4] = [
             AdminError::Unreachable(reason()).into(),

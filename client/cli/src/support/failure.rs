@@ -69,7 +69,7 @@ impl Failure {
 
     /// The message without those parts of the client's wording that the broker's reason or the advice repeats.
     fn short_message(&self) -> String {
-        let message = self.message.replace(" (NOT_AUTHORIZED): not authorized", ": not authorized");
+        let message = self.message.replace(" (NOT_AUTHORIZED)", "");
         match self.advice {
             Some(_) => message.replace(". Check that a broker is running and that this is its gRPC port", ""),
             None => message,
@@ -118,7 +118,10 @@ mod tests {
             retryable: false,
         };
         assert_eq!(Failure::from(denial).text(), "error: rejected by the broker: not authorized: no ACL\n");
-        let unreachable = Failure::from(cairn_client::ConnectError::Unreachable { attempts: "a".into() });
+        let unreachable = Failure::from(cairn_client::ConnectError::Unreachable {
+            attempts: "a".into(),
+            cause: cairn_client::UnreachableCause::NoResponse,
+        });
         assert!(unreachable.text().starts_with("error: no broker reachable: a\n"));
     }
 

@@ -156,6 +156,7 @@ mod tests {
             removing: vec![],
             loss_events: vec![],
             problems: vec![],
+            blocked_by_store: Some(false),
         }
     }
 

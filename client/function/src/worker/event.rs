@@ -4,7 +4,6 @@ use serde::Serialize;
 
 /// One line of a worker's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Event {
     /// What happened.
     #[serde(rename = "event")]
@@ -32,7 +31,6 @@ impl Event {
 /// The kind of an [`Event`]. Those that describe a function apply to a table too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum EventKind {
     /// The worker has begun to run a revision of a function.
     Started,

@@ -28,11 +28,13 @@ pub(super) struct Failure {
     pub(super) summary: Option<String>,
     /// The input partition and offset that the function cannot pass.
     pub(super) position: Option<(u32, i64)>,
+    /// See [`Fault::is_failed_audit`].
+    pub(super) is_failed_audit: bool,
 }
 
 impl Failure {
     pub(super) fn new(cause: Cause, message: String) -> Self {
-        Self { cause, message, summary: None, position: None }
+        Self { cause, message, summary: None, position: None, is_failed_audit: false }
     }
 
     /// Returns the failure for an error of the client. `action` continues the word "cannot".
@@ -52,7 +54,14 @@ impl Failure {
     /// Returns the error with its complete message.
     pub(super) fn fault(&self, timestamp_ms: i64) -> Fault {
         let (partition, offset) = self.position.unzip();
-        Fault { message: self.message.clone(), partition, offset, timestamp_ms, ..Fault::default() }
+        Fault {
+            message: self.message.clone(),
+            partition,
+            offset,
+            timestamp_ms,
+            is_failed_audit: self.is_failed_audit,
+            ..Fault::default()
+        }
     }
 
     /// Returns the pause after `earlier` failed attempts, or `None` if only a changed offset can help.

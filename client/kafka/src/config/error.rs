@@ -5,7 +5,6 @@ use std::{fmt::Display, path::Path};
 
 /// Why a properties file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// The file, or a file that it names, cannot be read.
     #[error("cannot read {path}: {reason}")]

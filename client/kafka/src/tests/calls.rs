@@ -32,7 +32,6 @@ use cairn_proto::{
         scram_credentials::DescribeUserScramCredentialsResponse,
         share_group::{DescribedShareGroup, ShareGroupDescribeResponse},
     },
-    kafka_message,
     record::Batch,
 };
 use std::time::Duration;
@@ -147,8 +146,8 @@ fn respond_to_admin(request: &RequestBody) -> Reply {
             reply(ConsumerGroupDescribeResponse { groups, ..Default::default() })
         }
         RequestBody::ShareGroupDescribe(_) => {
-            let groups = vec![kafka_message!(DescribedShareGroup { error_code })];
-            reply(kafka_message!(ShareGroupDescribeResponse { groups }))
+            let groups = vec![DescribedShareGroup { error_code, ..Default::default() }];
+            reply(ShareGroupDescribeResponse { groups, ..Default::default() })
         }
         RequestBody::DescribeAcls(_) => {
             let entry = |operation| AclDescription {

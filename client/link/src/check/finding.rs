@@ -20,7 +20,6 @@ macro_rules! rules {
         /// A kind of finding. Its name in JSON is stable.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
         #[serde(rename_all = "snake_case")]
-        #[non_exhaustive]
         pub enum Rule {
             $($(#[$about])* $name,)*
         }

@@ -24,7 +24,6 @@ pub struct Proof {
 
 /// What a valid proof shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProvenRecord {
     /// The checkpoint, whose origin names the topic and partition.
     pub checkpoint: Checkpoint,

@@ -11,7 +11,6 @@ const PROBLEMS_MAX: usize = 20;
 /// How the log differs from the evidence at some offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     /// The record differs from the sealed one.
     Changed,
@@ -54,7 +53,6 @@ impl Kind {
 
 /// Consecutive offsets with the same kind of difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// The kind of difference.
     pub kind: Kind,
@@ -68,7 +66,6 @@ pub struct Finding {
 
 /// A tree whose checkpoint has a valid signature.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct TreeReport {
     /// The tree's name.
     pub origin: String,
@@ -84,7 +81,6 @@ pub struct TreeReport {
 
 /// The result for one partition.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct PartitionReport {
     /// The partition number.
     pub partition: u32,
@@ -115,7 +111,6 @@ pub struct PartitionReport {
 
 /// The result for a topic.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// The topic name.
     pub topic: String,

@@ -316,7 +316,7 @@ impl v1::cluster_server::Cluster for Services {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let names = request.into_inner().topics;
         if self.state.lock().watch_topics_max.is_some_and(|max| names.len() > max) {
-            return Err(Status::resource_exhausted("too many names (watch-topics-max)"));
+            return Err(Status::out_of_range("too many names"));
         }
         let delay = self.state.lock().watch_delay.clone();
         if let Some(mut delay) = delay {

@@ -6,10 +6,7 @@ use crate::{
     remedy::joined,
     snapshot::Snapshot,
 };
-use cairn_proto::{
-    phrases::OLD_RECORD_FORMAT,
-    v1::{ClientProblem, DeniedOperation, ExceededQuota},
-};
+use cairn_proto::v1::{ClientProblem, DeniedOperation, ExceededQuota, FailureCause};
 use cairn_values::{
     format,
     text::{operand_with, shell_word},
@@ -30,7 +27,7 @@ fn problems(snapshot: &Snapshot) -> impl Iterator<Item = (u32, &ClientProblem)> 
 
 /// Returns the reason if the client sent a request that needs an old record format.
 fn outdated_request(problem: &ClientProblem) -> Option<&str> {
-    problem.rejected.as_deref().filter(|reason| reason.ends_with(OLD_RECORD_FORMAT))
+    problem.rejected.as_deref().filter(|_| problem.cause() == FailureCause::OldRecordFormat)
 }
 
 /// One request is enough, because no retry can succeed.

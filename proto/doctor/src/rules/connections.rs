@@ -1,16 +1,13 @@
 //! Names the cause of a failed connection to a running process: a certificate, a limit, or a pause.
 //!
-//! Probes and older brokers report only the text of an error, so the rules match on it.
+//! A rejected certificate has no code, so the rules match on the text of rustls's error.
 
 use super::partitions::impact_of;
 use crate::{
     finding::{Finding, FindingId, Severity},
-    snapshot::{SILENT_LISTENER, Snapshot},
+    snapshot::{AddressError, Snapshot},
 };
-use cairn_proto::{
-    phrases::{CONNECTION_LIMIT, CONNECTION_REJECTED, NO_MEMORY, PROBE_TIMED_OUT, WAITING_FOR_QUORUM},
-    v1::{BrokerStatus, ClientProblem},
-};
+use cairn_proto::v1::{BrokerStatus, ClientProblem, FailureCause};
 use cairn_values::format;
 
 pub(super) const RESUME_ADVICE: &str = "Its process exists, so do not start another. If it is paused, resume it (`kill -CONT PID`, `docker unpause`). \
@@ -36,8 +33,8 @@ fn certificate_fault(error: &str) -> Option<&'static str> {
     Some(known.map_or("is not valid", |(_, fault)| fault))
 }
 
-fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
-    let summary = format!("the certificate of {broker} {}", certificate_fault(error)?);
+fn server_certificate(broker: &str, error: &AddressError) -> Option<Finding> {
+    let summary = format!("the certificate of {broker} {}", certificate_fault(&error.message)?);
     Some(
         Finding::new(FindingId::CertificateRejected, summary)
             .impact("clients with the same address and CA file cannot connect to it")
@@ -48,19 +45,21 @@ fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
     )
 }
 
-/// Returns what a broker did to the limit that `error` names, and the settings that raise that limit.
-fn reached_limit(error: &str) -> Option<(&'static str, &'static str)> {
-    if error.contains(NO_MEMORY) {
-        Some(("used up its memory for connections", "connection-memory-bytes-max"))
-    } else if error.contains(CONNECTION_LIMIT) {
-        Some(("reached its connection limit", "connections-max and limit of open files"))
-    } else {
-        None
+/// Returns what a broker did to the limit behind `cause`, and the settings that raise that limit.
+fn reached_limit(cause: FailureCause) -> Option<(&'static str, &'static str)> {
+    match cause {
+        FailureCause::ConnectionMemory => {
+            Some(("used up its memory for connections", "connection-memory-bytes-max"))
+        }
+        FailureCause::ConnectionLimit => {
+            Some(("reached its connection limit", "connections-max and limit of open files"))
+        }
+        _ => None,
     }
 }
 
-fn limit(broker: &str, error: &str) -> Option<Finding> {
-    let (state, remedy) = reached_limit(error)?;
+fn limit(broker: &str, cause: FailureCause) -> Option<Finding> {
+    let (state, remedy) = reached_limit(cause)?;
     Some(
         Finding::new(FindingId::ConnectionsExhausted, format!("{broker} has {state}"))
             .impact("it runs and replicates, but rejects new client connections")
@@ -73,7 +72,7 @@ fn limit(broker: &str, error: &str) -> Option<Finding> {
 
 /// Whether the broker reached a limit on connections. The problem's client is then the address that had the most.
 pub(super) fn is_exhaustion(problem: &ClientProblem) -> bool {
-    problem.rejected.as_ref().is_some_and(|reason| reason.starts_with(CONNECTION_REJECTED))
+    reached_limit(problem.cause()).is_some()
 }
 
 /// Reports the limit that the broker itself remembers. It covers a burst that has ended, and a doctor on the broker's own host.
@@ -83,12 +82,11 @@ fn remembered_limit(snapshot: &Snapshot, id: u32) -> Option<Finding> {
         health.clients.iter().filter(|found| is_exhaustion(found)).collect();
     problems.sort_by_key(|found| found.seconds_since_last);
     let latest = problems.first()?;
-    let reason = latest.rejected.as_deref()?;
     let age = |found: &ClientProblem| format::duration(u64::from(found.seconds_since_last.max(1)) * 1000);
     let finding = if latest.seconds_since_last < EXHAUSTED_SECONDS {
-        limit(&format!("broker {id}"), reason)?
+        limit(&format!("broker {id}"), latest.cause())?
     } else {
-        let (state, remedy) = reached_limit(reason)?;
+        let (state, remedy) = reached_limit(latest.cause())?;
         Finding::new(FindingId::ConnectionsExhausted, format!("broker {id} {state} {} ago", age(latest)))
             .severity(Severity::Warning)
             .impact("it rejected new client connections at that time")
@@ -104,18 +102,20 @@ fn remembered_limit(snapshot: &Snapshot, id: u32) -> Option<Finding> {
 
 /// The one finding of a snapshot without any status.
 pub(super) fn no_response(snapshot: &Snapshot) -> Finding {
-    let has_error = |text| snapshot.errors.values().any(|error| error.contains(text));
+    let has_error = |cause| snapshot.errors.values().any(|error| error.cause == cause);
     let specific = snapshot.errors.iter().find_map(|(address, error)| {
         let broker = format!("the broker at {address}");
-        server_certificate(&broker, error).or_else(|| limit(&broker, error))
+        server_certificate(&broker, error).or_else(|| limit(&broker, error.cause))
     });
-    let (id, summary, advice) = if has_error(WAITING_FOR_QUORUM) {
+    let (id, summary, advice) = if has_error(FailureCause::WaitingForQuorum)
+        || has_error(FailureCause::ClusterForming)
+    {
         (
             FindingId::QuorumLost,
             "the brokers that run are waiting for the metadata quorum",
             "Start the voters that the evidence names.",
         )
-    } else if has_error(SILENT_LISTENER) {
+    } else if has_error(FailureCause::NoResponse) {
         (
             FindingId::ClusterUnreachable,
             "no broker responds: a process is paused, blocked or still starting",
@@ -139,10 +139,10 @@ pub(super) fn no_response(snapshot: &Snapshot) -> Finding {
 /// Whether the broker's host accepts connections that its process does not serve.
 pub(super) fn is_paused(snapshot: &Snapshot, broker: &BrokerStatus) -> bool {
     match snapshot.errors.get(&broker.grpc_address) {
-        Some(error) => error == SILENT_LISTENER,
+        Some(error) => error.cause == FailureCause::NoResponse,
         // A probe that cannot connect fails sooner, with another error.
         None => {
-            snapshot.probes_to(broker.broker_id).any(|(_, probe)| probe.error.starts_with(PROBE_TIMED_OUT))
+            snapshot.probes_to(broker.broker_id).any(|(_, probe)| probe.cause() == FailureCause::NoResponse)
         }
     }
 }
@@ -151,7 +151,7 @@ pub(super) fn is_paused(snapshot: &Snapshot, broker: &BrokerStatus) -> bool {
 fn from_here(
     snapshot: &Snapshot,
     broker: &BrokerStatus,
-    rule: fn(&str, &str) -> Option<Finding>,
+    rule: fn(&str, &AddressError) -> Option<Finding>,
 ) -> Option<Finding> {
     let id = broker.broker_id;
     let address = &broker.grpc_address;
@@ -165,7 +165,8 @@ fn from_here(
 
 pub(super) fn exhausted(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |broker: &BrokerStatus| {
-        from_here(snapshot, broker, limit).or_else(|| remembered_limit(snapshot, broker.broker_id))
+        from_here(snapshot, broker, |name, error| limit(name, error.cause))
+            .or_else(|| remembered_limit(snapshot, broker.broker_id))
     };
     snapshot.registered().iter().filter_map(finding).collect()
 }

@@ -146,9 +146,12 @@ pub(super) fn client_addresses(snapshot: &Snapshot) -> Vec<Finding> {
             Some(responder) => {
                 (*responder != id).then(|| format!("broker {responder} responds at this address"))
             }
-            None => snapshot.errors.get(grpc).cloned(),
+            None => snapshot.errors.get(grpc).map(ToString::to_string),
         };
-        let errors = [("gRPC", grpc, grpc_error), ("Kafka", kafka, snapshot.errors.get(kafka).cloned())];
+        let errors = [
+            ("gRPC", grpc, grpc_error),
+            ("Kafka", kafka, snapshot.errors.get(kafka).map(ToString::to_string)),
+        ];
         for (protocol, address, error) in errors {
             let Some(error) = error else { continue };
             let flag = format!("--advertise-{}", protocol.to_lowercase());

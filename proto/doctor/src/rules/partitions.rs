@@ -10,9 +10,6 @@ use cairn_values::format::counted;
 use cairn_values::setting::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use cairn_values::text::operand_with;
 
-/// Part of a broker's explanation of a partition that serves nothing until its leader has read the store.
-const WAITS_FOR_STORE: &str = "waits for the remote store";
-
 /// Whether this cause can keep the replicas on its brokers out of sync.
 pub fn disrupts_replication(cause: &Finding) -> bool {
     use FindingId as Id;
@@ -121,7 +118,7 @@ pub(super) fn unexplained(snapshot: &Snapshot, causes: &[Finding]) -> Vec<Findin
         Some(leader) => blamed.contains(&leader) || shortage.missing.iter().all(|id| blamed.contains(id)),
     };
     let listed = snapshot.view.iter().flat_map(|view| &view.degraded);
-    let waiting: Vec<_> = listed.filter(|found| found.reason.contains(WAITS_FOR_STORE)).collect();
+    let waiting: Vec<_> = listed.filter(|found| found.waits_for_store).collect();
     let is_waiting =
         |name: &String| waiting.iter().any(|found| *name == format!("{}/{}", found.topic, found.partition));
     let (offline, degraded): (Vec<_>, Vec<_>) = shortages(snapshot)

@@ -19,8 +19,8 @@ fn report(id: u32) -> BrokerReport {
     let probe = |peer: u32| v1::PeerProbe {
         broker_id: peer,
         address: format!("host{peer}:9096"),
-        error: String::new(),
         round_trip_us: 300,
+        ..Default::default()
     };
     let sample = |step: u64| HistorySample {
         age_ms: (119 - step) * 5000,
@@ -128,7 +128,7 @@ impl Snapshot {
     fn hide(&mut self, id: u32) {
         self.brokers.remove(&id);
         self.responders.retain(|_, responder| *responder != id);
-        self.errors.insert(format!("host{id}:9095"), "refused".into());
+        self.errors.insert(format!("host{id}:9095"), "refused".to_owned().into());
     }
 
     fn kill(&mut self, id: u32) {

@@ -6,20 +6,14 @@ use crate::{
     remedy::{FIX_ADVICE, command_line, fixes_for},
     snapshot::Snapshot,
 };
-use cairn_values::quorum::FORMING;
+use cairn_proto::v1::FailureCause;
 
 /// A secure broker has no users yet, so it gives this reason in its response to the login instead of in a status.
 pub(super) fn forming(snapshot: &Snapshot) -> Option<Finding> {
     let reason = match &snapshot.view {
-        Some(view) => view
-            .quorum_loss
-            .as_ref()
-            .map(|loss| loss.reason.as_str())
-            .filter(|reason| reason.starts_with(FORMING)),
-        None => {
-            snapshot.errors.values().find_map(|error| error.get(error.find(FORMING)?..)?.split(". ").next())
-        }
-    }?;
+        Some(view) => &view.quorum_loss.as_ref().filter(|loss| loss.is_forming)?.reason,
+        None => &snapshot.errors.values().find(|error| error.cause == FailureCause::ClusterForming)?.message,
+    };
     Some(
         Finding::new(FindingId::ClusterForming, "the cluster has not formed yet: it waits for all of its voters")
             .evidence([reason.to_owned()])

@@ -2,10 +2,7 @@
 
 use super::Observer;
 use anyhow::{Context as _, Result, bail};
-use cairn_proto::{
-    kafka::{ErrorCode, ResponseBody, share_group::ShareGroupDescribeRequest},
-    kafka_message,
-};
+use cairn_proto::kafka::{ErrorCode, ResponseBody, share_group::ShareGroupDescribeRequest};
 use cairn_tests::{kafka::expect_code, kafka_share};
 
 impl Observer {
@@ -19,7 +16,7 @@ impl Observer {
 
     /// Returns how many of a share group's members have received their current assignment.
     pub(crate) fn assigned_share_members(&mut self, group: &str) -> Result<usize> {
-        let request = kafka_message!(ShareGroupDescribeRequest { group_ids: vec![group.into()] });
+        let request = ShareGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let response = self.call_any(1, request)?;
         let ResponseBody::ShareGroupDescribe(response) = response else { bail!("{response:?}") };
         // A group that does not exist yet has no members.

@@ -2,22 +2,19 @@
 
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
-use cairn_proto::{
-    kafka::{
-        ApiKey, ResponseBody,
-        alter_partition_reassignments::{
-            AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-        },
-        alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
-        api_versions::ApiVersionsRequest,
-        delete_groups::DeleteGroupsRequest,
-        describe_cluster::DescribeClusterRequest,
-        describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest},
-        list_config_resources::ListConfigResourcesRequest,
-        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
-        update_features::{FeatureUpdate, UpdateFeaturesRequest},
+use cairn_proto::kafka::{
+    ApiKey, ResponseBody,
+    alter_partition_reassignments::{
+        AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
     },
-    kafka_message as message,
+    alter_replica_log_dirs::{AlterReplicaLogDirsRequest, LogDir, LogDirTopic},
+    api_versions::ApiVersionsRequest,
+    delete_groups::DeleteGroupsRequest,
+    describe_cluster::DescribeClusterRequest,
+    describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest},
+    list_config_resources::ListConfigResourcesRequest,
+    list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+    update_features::{FeatureUpdate, UpdateFeaturesRequest},
 };
 use cairn_tests::kafka::{common_versions, metadata_request};
 
@@ -31,7 +28,8 @@ pub(crate) async fn added_fields(side: &mut Side) -> Result<()> {
         for timestamp in [-1, -5, -6, -7] {
             let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
             let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
-            let request = message!(ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 1000 });
+            let request =
+                ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 1000, ..Default::default() };
             side.call_any(&format!("timestamp {timestamp}"), version, request).await?;
         }
     }
@@ -42,14 +40,17 @@ pub(crate) async fn added_fields(side: &mut Side) -> Result<()> {
     side.call_any(
         "with fenced brokers",
         2,
-        message!(DescribeClusterRequest { include_fenced_brokers: true }),
+        DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() },
     )
     .await?;
     for (case, replicas) in [("the same factor", vec![1]), ("another factor", vec![1, 2])] {
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas) }];
         let topics = vec![ReassignableTopic { name: topic.into(), partitions }];
-        let request =
-            message!(AlterPartitionReassignmentsRequest { allow_replication_factor_change: false, topics });
+        let request = AlterPartitionReassignmentsRequest {
+            allow_replication_factor_change: false,
+            topics,
+            ..Default::default()
+        };
         side.call_any(case, 1, request).await?;
     }
     Ok(())
@@ -59,12 +60,12 @@ pub(crate) async fn expected_broker(side: &mut Side) -> Result<()> {
     let own = side.kafka.call(0, &DescribeClusterRequest::default()).await?.cluster_id;
     for (case, cluster) in [("no", None), ("this", Some(own)), ("another", Some("other".into()))] {
         for node_id in [-1, 1, 2] {
-            let request = message!(ApiVersionsRequest {
+            let request = ApiVersionsRequest {
                 client_software_name: "raw".into(),
                 client_software_version: "1.0".into(),
                 cluster_id: cluster.clone(),
-                node_id
-            });
+                node_id,
+            };
             let only_the_error = |response: &mut ResponseBody| {
                 if let ResponseBody::ApiVersions(body) = response {
                     body.error_code = std::mem::take(body).error_code;
@@ -89,21 +90,17 @@ pub(crate) async fn config_resources(side: &mut Side) -> Result<()> {
     side.call_any("client metrics", 0, ListConfigResourcesRequest::default()).await?;
     for resource_types in [vec![], vec![2], vec![4, 4], vec![8], vec![16], vec![2, 3]] {
         let case = format!("types {resource_types:?}");
-        side.call_any_with(
-            &case,
-            1,
-            message!(ListConfigResourcesRequest { resource_types }),
-            without_other_scenarios,
-        )
-        .await?;
+        side.call_any_with(&case, 1, ListConfigResourcesRequest { resource_types }, without_other_scenarios)
+            .await?;
     }
     Ok(())
 }
 
 pub(crate) async fn updating_features(side: &mut Side) -> Result<()> {
     let request = |name: &str, max_version_level, upgrade_type| {
-        let update = message!(FeatureUpdate { feature: name.into(), max_version_level, upgrade_type });
-        message!(UpdateFeaturesRequest { feature_updates: vec![update] })
+        let update =
+            FeatureUpdate { feature: name.into(), max_version_level, upgrade_type, ..Default::default() };
+        UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }
     };
     for version in ApiKey::UpdateFeatures.served() {
         side.call_any("no features", version, UpdateFeaturesRequest::default()).await?;
@@ -131,9 +128,9 @@ pub(crate) async fn replica_directories(side: &mut Side) -> Result<()> {
             ("an unknown partition", &own, "placed", 7),
             ("an unknown topic", &own, "absent", 0),
         ] {
-            let topics = vec![message!(LogDirTopic { name: name.into(), partitions: vec![index] })];
-            let dirs = vec![message!(LogDir { path: path.into(), topics })];
-            side.call_any(case, version, message!(AlterReplicaLogDirsRequest { dirs })).await?;
+            let topics = vec![LogDirTopic { name: name.into(), partitions: vec![index] }];
+            let dirs = vec![LogDir { path: path.into(), topics }];
+            side.call_any(case, version, AlterReplicaLogDirsRequest { dirs }).await?;
         }
     }
     Ok(())

@@ -8,18 +8,15 @@ use super::{
 };
 use crate::kafka_oracle::side::{Side, poll_until};
 use anyhow::{Result, bail, ensure};
-use cairn_proto::{
-    kafka::{
-        ApiKey, ResponseBody,
-        delete_groups::DeleteGroupsRequest,
-        describe_groups::DescribeGroupsRequest,
-        find_coordinator::FindCoordinatorRequest,
-        incremental_alter_configs::IncrementalAlterConfigsRequest,
-        list_groups::{ListGroupsRequest, ListGroupsResponse},
-        share_group::ShareGroupDescribeRequest,
-        share_offsets::RequestedTopic,
-    },
-    kafka_message,
+use cairn_proto::kafka::{
+    ApiKey, ResponseBody,
+    delete_groups::DeleteGroupsRequest,
+    describe_groups::DescribeGroupsRequest,
+    find_coordinator::FindCoordinatorRequest,
+    incremental_alter_configs::IncrementalAlterConfigsRequest,
+    list_groups::{ListGroupsRequest, ListGroupsResponse},
+    share_group::ShareGroupDescribeRequest,
+    share_offsets::RequestedTopic,
 };
 use cairn_tests::kafka_share::{ShareMember, delete_offsets, describe_offsets, reset_offset};
 use uuid::Uuid;
@@ -54,7 +51,7 @@ pub(super) async fn create_filled_topic(side: &mut Side, topic: &str, batches: u
 
 fn describe(groups: &[&str]) -> ShareGroupDescribeRequest {
     let group_ids = groups.iter().map(|group| (*group).into()).collect();
-    kafka_message!(ShareGroupDescribeRequest { group_ids, include_authorized_operations: true })
+    ShareGroupDescribeRequest { group_ids, include_authorized_operations: true }
 }
 
 pub(crate) async fn share_group_membership(side: &mut Side) -> Result<()> {
@@ -145,8 +142,7 @@ pub(crate) async fn share_group_offsets(side: &mut Side) -> Result<()> {
         side.call_any(case, 0, request).await?;
     }
     let mut by_name = describe_offsets(group);
-    let requested =
-        |name: &str| kafka_message!(RequestedTopic { topic_name: name.into(), partitions: vec![0] });
+    let requested = |name: &str| RequestedTopic { topic_name: name.into(), partitions: vec![0] };
     by_name.groups[0].topics = Some([topic, "never-read", "absent"].map(requested).into());
     for version in ApiKey::DescribeShareGroupOffsets.served() {
         side.call_any("all topics", version, describe_offsets(group)).await?;

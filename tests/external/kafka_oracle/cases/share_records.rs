@@ -8,7 +8,6 @@ use cairn_proto::{
         ApiKey, ResponseBody,
         share_fetch::{ForgottenShareTopic, ShareFetchRequest},
     },
-    kafka_message,
     record::{Batch, DecompressLimit},
 };
 use cairn_tests::{
@@ -74,8 +73,7 @@ pub(crate) async fn share_sessions(side: &mut Side) -> Result<()> {
         fetch(side, "no changes", version, incremental).await?;
         let mut forgetting = a.fetch(3, &[]);
         forgetting.topics.clear();
-        forgetting.forgotten_topics_data =
-            vec![kafka_message!(ForgottenShareTopic { topic_id, partitions: vec![0] })];
+        forgetting.forgotten_topics_data = vec![ForgottenShareTopic { topic_id, partitions: vec![0] }];
         fetch(side, "forgetting the partition", version, forgetting).await?;
         side.call_any("closing", version, a.close(&[(0, 2, &[ACCEPT])])).await?;
         side.call_any("after closing", version, in_epoch(3, &a).acknowledge(&[])).await?;

@@ -7,16 +7,11 @@ use super::{
 };
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
-use cairn_proto::{
-    kafka::{
-        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics},
-        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
-        transactions::{
-            TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-        },
-    },
-    kafka_message as message,
+use cairn_proto::kafka::{
+    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics},
+    produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    transactions::{TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic},
 };
 use uuid::Uuid;
 
@@ -26,16 +21,19 @@ fn offsets(ids: &[Uuid], partition_index: i32, committed_offset: i64) -> Vec<Off
     let partitions =
         || vec![OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
     ids.iter()
-        .map(|id| message!(OffsetCommitRequestTopic { topic_id: *id, partitions: partitions() }))
+        .map(|id| OffsetCommitRequestTopic { topic_id: *id, partitions: partitions(), ..Default::default() })
         .collect()
 }
 
 fn fetch(ids: Option<&[Uuid]>, index: i32) -> OffsetFetchRequest {
-    let topic =
-        |id: &Uuid| message!(OffsetFetchRequestTopics { topic_id: *id, partition_indexes: vec![index] });
+    let topic = |id: &Uuid| OffsetFetchRequestTopics {
+        topic_id: *id,
+        partition_indexes: vec![index],
+        ..Default::default()
+    };
     let topics = ids.map(|ids| ids.iter().map(topic).collect());
-    let group = message!(OffsetFetchRequestGroup { group_id: GROUP.into(), topics });
-    message!(OffsetFetchRequest { groups: vec![group], require_stable: true })
+    let group = OffsetFetchRequestGroup { group_id: GROUP.into(), topics, ..Default::default() };
+    OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() }
 }
 
 fn commit_in(
@@ -44,16 +42,22 @@ fn commit_in(
     partition_index: i32,
     committed_offset: i64,
 ) -> TxnOffsetCommitRequest {
-    let partitions = || vec![message!(TxnOffsetCommitRequestPartition { partition_index, committed_offset })];
-    let topic = |id: &Uuid| message!(TxnOffsetCommitRequestTopic { topic_id: *id, partitions: partitions() });
+    let partitions =
+        || vec![TxnOffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
+    let topic = |id: &Uuid| TxnOffsetCommitRequestTopic {
+        topic_id: *id,
+        partitions: partitions(),
+        ..Default::default()
+    };
     let topics = ids.iter().map(topic).collect();
-    message!(TxnOffsetCommitRequest {
+    TxnOffsetCommitRequest {
         transactional_id: producer.name.clone(),
         group_id: GROUP.into(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        topics
-    })
+        topics,
+        ..Default::default()
+    }
 }
 
 pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
@@ -68,11 +72,23 @@ pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
     ];
     for (case, ids, index) in cases {
         let data = vec![PartitionProduceData { index, records: Some(batch(&[b"x"])?) }];
-        let topics =
-            ids.iter().map(|id| message!(TopicProduceData { topic_id: *id, partition_data: data.clone() }));
-        let produce = message!(ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: topics.collect() });
+        let topics = ids.iter().map(|id| TopicProduceData {
+            topic_id: *id,
+            partition_data: data.clone(),
+            ..Default::default()
+        });
+        let produce = ProduceRequest {
+            acks: -1,
+            timeout_ms: 10_000,
+            topic_data: topics.collect(),
+            ..Default::default()
+        };
         side.call_any(case, 13, produce).await?;
-        let commit = message!(OffsetCommitRequest { group_id: GROUP.into(), topics: offsets(ids, index, 1) });
+        let commit = OffsetCommitRequest {
+            group_id: GROUP.into(),
+            topics: offsets(ids, index, 1),
+            ..Default::default()
+        };
         side.call_any(case, 10, commit).await?;
         side.call_any(case, 10, fetch(Some(ids), index)).await?;
     }
@@ -87,12 +103,13 @@ pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
     let mut member = Consumer::new(1, GROUP, "member");
     member.send_unrecorded(side, member.join(&["by-id"])).await?;
     for (case, epoch) in [("a member", member.epoch), ("a wrong member epoch", member.epoch + 5)] {
-        let commit = message!(OffsetCommitRequest {
+        let commit = OffsetCommitRequest {
             group_id: GROUP.into(),
             member_id: "member".into(),
             generation_id_or_member_epoch: epoch,
-            topics: offsets(&[id], 0, 3)
-        });
+            topics: offsets(&[id], 0, 3),
+            ..Default::default()
+        };
         side.call_any(case, 10, commit).await?;
         let mut commit = commit_in(&producer, &[id], 0, 4);
         commit.member_id = "member".into();

@@ -17,7 +17,7 @@ use write::{Write, invalid};
 
 /// How long a request waits for its quota before the broker checks whether it repeats a stored write.
 const THROTTLE_BEFORE_LOOKUP: Duration = Duration::from_secs(1);
-/// The label of a conflict in the error metrics. The released enum of error codes cannot get a value for it.
+/// The label of a conflict in the error metrics. A response reports it in `conflict`, and has no error code for it.
 const CONFLICT: &str = "OFFSET_CONFLICT";
 
 grpc_service! {

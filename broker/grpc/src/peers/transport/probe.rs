@@ -7,7 +7,7 @@ use crate::peers::{
     dialer::Dialer,
 };
 use cairn_base::clock::SharedClock;
-use cairn_proto::{identity::is_misrouted, phrases::PROBE_TIMED_OUT};
+use cairn_proto::{identity::is_misrouted, v1::FailureCause};
 use cairn_quorum::PeerAddress;
 use cairn_service::Certificates;
 use std::{error::Error, time::Duration};
@@ -21,16 +21,29 @@ const ROUND_TRIPS_MAX: usize = 8;
 /// A round trip below this ends the probe.
 const FAST_ROUND_TRIP: Duration = Duration::from_millis(10);
 
+/// Why a probe failed.
+#[derive(Debug)]
+pub(crate) struct ProbeError {
+    pub(crate) cause: FailureCause,
+    pub(crate) message: String,
+}
+
+impl From<String> for ProbeError {
+    fn from(message: String) -> Self {
+        Self { cause: FailureCause::Unspecified, message }
+    }
+}
+
 impl GrpcTransport {
     /// Returns the shortest round trip to a broker.
     ///
     /// # Errors
-    /// A description of the failure, if no round trip completed.
+    /// No round trip completed.
     pub(crate) async fn probe(
         peer: &PeerAddress,
         certificates: &Certificates,
         clock: &SharedClock,
-    ) -> Result<Duration, String> {
+    ) -> Result<Duration, ProbeError> {
         let mut shortest: Option<Duration> = None;
         let measure = async {
             let endpoint = Endpoint::from_shared(format!("http://{}", peer.address))
@@ -40,15 +53,20 @@ impl GrpcTransport {
             let mut client = HealthClient::new(expecting(&channel, peer));
             for _ in 0..ROUND_TRIPS_MAX {
                 let sent = clock.now();
-                // The internal listener of every version rejects this call at once, which is a round trip without side effects.
+                // The internal listener rejects this call at once, which is a round trip without side effects.
                 match client.check(HealthCheckRequest::default()).await {
                     Err(status) if status.code() == Code::Unimplemented => {}
-                    Err(status) if is_misrouted(&status) => return Err(status.message().to_owned()),
-                    Err(status) => return Err(root_cause(&status)),
+                    Err(status) if is_misrouted(&status) => {
+                        return Err(ProbeError {
+                            cause: FailureCause::of(&status),
+                            message: status.message().to_owned(),
+                        });
+                    }
+                    Err(status) => return Err(root_cause(&status).into()),
                     Ok(_) => {
-                        return Err(
-                            "the server at this address is not a broker's internal listener".to_owned()
-                        );
+                        return Err("the server at this address is not a broker's internal listener"
+                            .to_owned()
+                            .into());
                     }
                 }
                 let elapsed = clock.now().since(sent);
@@ -60,7 +78,12 @@ impl GrpcTransport {
             Ok(())
         };
         let error = tokio::time::timeout(PROBE_TIMEOUT, measure).await.ok().and_then(Result::err);
-        shortest.ok_or_else(|| error.unwrap_or_else(|| format!("{PROBE_TIMED_OUT} {PROBE_TIMEOUT:?}")))
+        shortest.ok_or_else(|| {
+            error.unwrap_or_else(|| ProbeError {
+                cause: FailureCause::NoResponse,
+                message: format!("no response within {PROBE_TIMEOUT:?}"),
+            })
+        })
     }
 }
 
@@ -80,6 +103,6 @@ mod tests {
         let peer = PeerAddress { address, broker: BrokerId(2), cluster: None };
         let clock = SystemClock::shared();
         let error = GrpcTransport::probe(&peer, &Certificates::default(), &clock).await.unwrap_err();
-        assert!(error.starts_with(PROBE_TIMED_OUT), "{error}");
+        assert_eq!(error.cause, FailureCause::NoResponse, "{error:?}");
     }
 }

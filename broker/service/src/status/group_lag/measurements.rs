@@ -23,7 +23,6 @@ const QUERIES_MAX: usize = 200_000;
 
 /// A group that this broker coordinates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupStats {
     /// The group's name.
     pub group: String,
@@ -43,7 +42,6 @@ pub struct GroupStats {
 
 /// A group's position in one partition, as of one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionLag {
     /// The partition.
     pub partition: TopicPartition,

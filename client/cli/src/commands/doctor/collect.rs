@@ -11,17 +11,16 @@ use crate::support::{global_args::GlobalArgs, values::now_ms};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Channel, Security};
 use cairn_doctor::{
-    ClockOffset, CoordinatedTransaction, Coverage, FindingId, Observation, PartitionTransaction, Snapshot,
-    diagnose,
+    AddressError, ClockOffset, CoordinatedTransaction, Coverage, FindingId, Observation,
+    PartitionTransaction, Snapshot, diagnose,
 };
 use cairn_proto::{
     CHECK_QUORUM_HEADER,
-    access::{NOT_AUTHENTICATED, NOT_AUTHORIZED},
     v1::{
         BackupCondition, BackupHealthRequest, BrokerReport, BrokerReportRequest, DiskActivity,
-        DiskActivityRequest, ErrorCode, HealthReport, HealthReportRequest, ListOpenTransactionsRequest,
-        ListTransactionsRequest, ReadClockRequest, StatusRequest, StatusResponse,
-        backup_health_client::BackupHealthClient, cluster_client::ClusterClient,
+        DiskActivityRequest, ErrorCode, FailureCause, HealthReport, HealthReportRequest,
+        ListOpenTransactionsRequest, ListTransactionsRequest, ReadClockRequest, StatusRequest,
+        StatusResponse, backup_health_client::BackupHealthClient, cluster_client::ClusterClient,
         diagnostics_client::DiagnosticsClient, disks_client::DisksClient,
         observed_health_client::ObservedHealthClient, transactions_client::TransactionsClient,
     },
@@ -35,7 +34,7 @@ use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
 };
-use tonic::{Request, metadata::MetadataValue};
+use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 /// The default time limit of each request. A broker spends up to two seconds waiting for a silent peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -47,11 +46,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one request.
 enum Response {
-    Status(String, Result<Box<StatusResponse>, String>),
+    Status(String, Result<Box<StatusResponse>, AddressError>),
     Report(String, Channel, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
     Health(String, Box<Health>),
     /// A success has the listener's protocol, if that is not Kafka's.
-    KafkaConnect(String, Result<Option<&'static str>, String>),
+    KafkaConnect(String, Result<Option<&'static str>, AddressError>),
     Transactions(String, Transactions),
 }
 
@@ -143,7 +142,7 @@ async fn collect_once(global: &GlobalArgs, coverage: Coverage, include_metrics: 
     global.broker.iter().for_each(|address| collector.query(address));
     collector.finish().await;
     if collector.snapshot.view.is_none()
-        && !collector.snapshot.errors.values().any(|error| is_rejected_login(error))
+        && !collector.snapshot.errors.values().any(|error| error.is_rejected_login)
     {
         collector.retry(&global.broker).await;
     }
@@ -167,11 +166,6 @@ async fn collect_once(global: &GlobalArgs, coverage: Coverage, include_metrics: 
     }
     Box::pin(probes::complete(&mut snapshot, &channels, coverage, request_timeout(global))).await;
     snapshot
-}
-
-/// Whether a broker responded, and rejected the doctor's credentials or permissions.
-pub(super) fn is_rejected_login(error: &str) -> bool {
-    [NOT_AUTHENTICATED, NOT_AUTHORIZED].iter().any(|prefix| error.contains(prefix))
 }
 
 impl Collector {
@@ -242,7 +236,9 @@ impl Collector {
         let limit = self.timeout;
         let uses_tls = self.uses_tls;
         let examine = async move {
-            let connect = async { TcpStream::connect(target).await.map_err(|error| error.to_string()) };
+            let connect = async {
+                TcpStream::connect(target).await.map_err(|error| AddressError::from(error.to_string()))
+            };
             let stream = limited(limit, connect).await?;
             // A listener with TLS would log plain text as a failed handshake.
             Ok(if uses_tls { None } else { listeners::other_protocol(stream).await })
@@ -279,8 +275,7 @@ impl Collector {
             let Some(broker) = self.responder(address, &status.cluster_id, own.broker_id) else { return };
             broker.status = Some(own.clone());
             broker.is_waiting = status.is_waiting;
-            let is_restore = |problem: &&String| problem.starts_with(cairn_proto::tiering::PENDING_RESTORE);
-            broker.pending_restore = status.problems.iter().find(is_restore).cloned();
+            broker.pending_restore.clone_from(&status.pending_restore);
             if !status.is_waiting {
                 self.connect_kafka(&own.kafka_address);
             }
@@ -302,29 +297,37 @@ impl Collector {
         Some(self.snapshot.brokers.entry(id).or_default())
     }
 
-    fn fail(&mut self, address: String, error: String) {
-        self.snapshot.errors.insert(address, error);
+    fn fail(&mut self, address: String, error: impl Into<AddressError>) {
+        self.snapshot.errors.insert(address, error.into());
     }
 }
 
-async fn status(channel: Channel) -> Result<Box<StatusResponse>, String> {
+async fn status(channel: Channel) -> Result<Box<StatusResponse>, AddressError> {
     let mut request = Request::new(StatusRequest {});
     request.metadata_mut().insert(CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
     let mut client = ClusterClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    let status = client.status(request).await.map_err(|status| root_cause(&status))?.into_inner();
-    if let Some(denial) = status.problems.iter().find(|problem| problem.starts_with(NOT_AUTHORIZED)) {
-        return Err(denial.clone());
+    let status = client.status(request).await.map_err(|status| failed_call(&status))?.into_inner();
+    if let Some(denial) = status.denial() {
+        return Err(AddressError { is_rejected_login: true, ..denial.to_owned().into() });
     }
-    if status.error == i32::from(ErrorCode::None) { Ok(Box::new(status)) } else { Err(status.message) }
+    if status.error == i32::from(ErrorCode::None) { Ok(Box::new(status)) } else { Err(status.message.into()) }
+}
+
+fn failed_call(status: &Status) -> AddressError {
+    AddressError {
+        message: root_cause(status),
+        cause: FailureCause::of(status),
+        is_rejected_login: matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied),
+    }
 }
 
 async fn explained_status(
     address: String,
     channel: Channel,
     limit: Duration,
-) -> Result<Box<StatusResponse>, String> {
+) -> Result<Box<StatusResponse>, AddressError> {
     let (error, has_timed_out) = match timeout(limit, status(channel)).await {
-        Ok(Err(error)) if !is_rejected_login(&error) => (error, false),
+        Ok(Err(error)) if !error.is_rejected_login => (error, false),
         Ok(result) => return result,
         Err(_elapsed) => (no_response(limit), true),
     };
@@ -384,10 +387,14 @@ async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOff
     readings.into_iter().min_by_key(|reading| reading.error_ms)
 }
 
-async fn limited<T>(limit: Duration, request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn limited<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, AddressError>>,
+) -> Result<T, AddressError> {
     timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(no_response(limit)))
 }
 
-fn no_response(limit: Duration) -> String {
-    format!("no response within {limit:?}")
+/// Has no cause, because the host may be down. [`listeners::explain_failure`] finds out.
+fn no_response(limit: Duration) -> AddressError {
+    format!("no response within {limit:?}").into()
 }

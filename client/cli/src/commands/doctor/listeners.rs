@@ -1,8 +1,8 @@
 //! Examines a listener over plain TCP, for what a failed gRPC call does not reveal.
 
 use crate::support::kafka_port;
-use cairn_doctor::SILENT_LISTENER;
-use cairn_proto::phrases::CONNECTION_REJECTED;
+use cairn_doctor::AddressError;
+use cairn_proto::{failure_cause::decode_rejection, v1::FailureCause};
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -15,14 +15,15 @@ const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns a more exact error for a gRPC address, if there is one. A broker sends the reason for a rejection before any TLS
 /// handshake and closes the connection, so only a client that sends nothing is sure to receive it.
-pub(super) async fn explain_failure(address: &str, has_timed_out: bool) -> Option<String> {
+pub(super) async fn explain_failure(address: &str, has_timed_out: bool) -> Option<AddressError> {
     let mut stream = timeout(STEP_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
     let mut received = Vec::with_capacity(512);
     if timeout(STEP_TIMEOUT, stream.read_buf(&mut received)).await.is_err() {
-        return has_timed_out.then(|| SILENT_LISTENER.into());
+        return has_timed_out.then(|| {
+            AddressError::new(FailureCause::NoResponse, "it accepts connections but does not respond")
+        });
     }
-    let text = String::from_utf8_lossy(&received);
-    text.get(text.find(CONNECTION_REJECTED)?..).map(str::to_owned)
+    decode_rejection(&received).map(|(cause, message)| AddressError::new(cause, message))
 }
 
 /// Sends a Kafka request, and names the protocol of the response if it is certainly another one.

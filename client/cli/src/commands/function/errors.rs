@@ -3,7 +3,6 @@
 use crate::support::{exit::Exit, failure::Failure, position};
 use cairn_client::{GroupError, TransactionError};
 use cairn_function::PoolError;
-use cairn_proto::access::NOT_AUTHORIZED;
 use cairn_values::text::{operand, operand_with, shell_word};
 
 const PERMISSION_ADVICE: &str = "\
@@ -14,6 +13,7 @@ describe on its outputs, and create on any missing topic; grant them with: cairn
 impl From<PoolError> for Failure {
     fn from(error: PoolError) -> Self {
         let message = error.to_string();
+        let is_denial = error.is_denial();
         let failure = match error {
             PoolError::Invalid(_)
             | PoolError::InternalTopic(_)
@@ -74,7 +74,7 @@ impl From<PoolError> for Failure {
             }
             _ => Self::failed(message),
         };
-        if failure.message.contains(NOT_AUTHORIZED) { failure.advise(PERMISSION_ADVICE) } else { failure }
+        if is_denial { failure.advise(PERMISSION_ADVICE) } else { failure }
     }
 }
 

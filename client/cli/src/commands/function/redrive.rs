@@ -13,7 +13,6 @@ use crate::support::{
 use cairn_client::{TransactionError, dead_letter::TrustedCopies};
 use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust};
 use cairn_pool::{definitions_topic, group, redrive_id};
-use cairn_proto::access::NOT_AUTHORIZED;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -138,6 +137,7 @@ fn text(summary: &RedriveSummary, is_dry_run: bool) -> String {
 /// Replaces the texts that are meant for a change of the pool.
 fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
     const CONTINUE: &str = "run the command again; it continues after the last commit, and repeats no output";
+    let is_denial = error.is_denial();
     let failure = match error {
         PoolError::Transaction(TransactionError::Fenced { may_have_committed: false, .. }) => {
             Failure::failed("another redrive of the function has started, or a transaction has timed out")
@@ -148,7 +148,7 @@ fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
         }
         error => Failure::from(error),
     };
-    if !failure.message.contains(NOT_AUTHORIZED) {
+    if !is_denial {
         return failure;
     }
     failure.advise(format!(

@@ -58,7 +58,6 @@ impl From<AuditError> for Failure {
             AuditError::Mismatch(_) => {
                 Self::new(Exit::Mismatch, message).advise("check the whole topic with `cairn seal verify`")
             }
-            _ => Self::failed(message),
         }
     }
 }

@@ -161,6 +161,5 @@ fn meaning(kind: Kind) -> &'static str {
         Kind::Removed => "removed from the start of the log",
         Kind::Compacted => "missing from a compacted part of the log",
         Kind::NeverSealed => "removed before sealing",
-        _ => "differs from the evidence",
     }
 }

@@ -5,9 +5,6 @@ use crate::support::{failure::Failure, reassignment, session::Session, table::co
 use cairn_client::LossyElection;
 use serde_json::json;
 
-/// Parts of a broker's explanations of a leader that waits for the store, and of one that keeps a diverged backup.
-const BLOCKED: [&str; 2] = ["waits for the remote store", "has diverged from its backup"];
-
 /// Arguments of `tier abandon`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -21,17 +18,18 @@ pub(crate) struct Args {
     accept_data_loss: bool,
 }
 
-/// Whether a partition with these problems needs the store or this command.
-pub(crate) fn is_blocked(problems: &[String]) -> bool {
-    problems.iter().any(|problem| BLOCKED.iter().any(|phrase| problem.contains(phrase)))
-}
-
 /// Records the consent for each blocked partition, and prints those partitions.
 pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let description = session.describe(&args.name, args.partition.iter().copied().max()).await?;
+    if description.partitions.iter().any(|known| known.blocked_by_store.is_none()) {
+        return Err(Failure::failed("a broker's version does not report which partitions are blocked")
+            .advise("upgrade the cluster"));
+    }
     let mut outcomes = Vec::new();
-    for known in
-        description.partitions.iter().filter(|known| args.accept_data_loss && is_blocked(&known.problems))
+    for known in description
+        .partitions
+        .iter()
+        .filter(|known| args.accept_data_loss && known.blocked_by_store == Some(true))
     {
         let is_chosen = args.partition.is_empty() || args.partition.contains(&known.partition);
         let Some(replica) = known.leader.filter(|_| is_chosen) else { continue };

@@ -210,6 +210,7 @@ mod tests {
             size_bytes: 2048,
             loss_events: vec![],
             problems: vec![],
+            blocked_by_store: Some(false),
         };
         let mut leaderless = healthy.clone();
         leaderless.partition = 1;

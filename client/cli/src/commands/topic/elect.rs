@@ -1,6 +1,5 @@
 //! `cairn topic elect-leaders`: runs a preferred leader election or, with explicit confirmation, an unclean election.
 
-use crate::commands::tier::abandon::is_blocked;
 use crate::support::{
     failure::Failure,
     reassignment::{self, list},
@@ -76,10 +75,10 @@ async fn unclean(
                 "an unclean election is only for partitions without a leader; no data loss is necessary",
             ));
         }
-        // Repeating this command must not give up the backup too.
-        if known.is_some_and(|known| known.leader == Some(replica) && is_blocked(&known.problems)) {
+        // Repeating this command must not give up the backup too, even on a broker that does not report the blockage.
+        if known.is_some_and(|known| known.leader == Some(replica) && known.blocked_by_store != Some(false)) {
             let message =
-                format!("broker {replica} already leads {name}/{partition}, and lacks uploaded records");
+                format!("broker {replica} already leads {name}/{partition}, and may lack uploaded records");
             return Err(Failure::failed(message).advise("see the next step with: cairn cluster health"));
         }
         if args.partition.len() > 1 && known.is_some_and(|known| !known.replicas.contains(&replica)) {

@@ -6,7 +6,6 @@
 
 use super::task::Task;
 use crate::worker::failure::{Cause, Failure};
-use cairn_pool::EXPIRY_SUSPENDED;
 use cairn_table::iceberg::Audit;
 use tokio::time::sleep;
 
@@ -41,6 +40,7 @@ pub(super) async fn repeat(task: &Task<'_>) -> ! {
 
 /// The message is private, because another engine's file names can contain the values of a partition column.
 fn failure(message: &str, summary: &str) -> Failure {
-    Failure::new(Cause::Environment, format!("{EXPIRY_SUSPENDED}: {message}"))
-        .private(format!("{EXPIRY_SUSPENDED}: {summary}"))
+    let explain = |cause| format!("snapshot expiry is suspended: {cause}");
+    let failure = Failure::new(Cause::Environment, explain(message)).private(explain(summary));
+    Failure { is_failed_audit: true, ..failure }
 }

@@ -64,6 +64,12 @@ impl Reversal<'_> {
         Ok(match Box::pin(self.back.link.import(&probe)).await.pop() {
             Some(Ok(_) | Err(PartitionError::Conflict { .. } | PartitionError::NotLinked(_))) => Some(true),
             Some(Err(PartitionError::Rejected { code: "NOT_AUTHORIZED", .. })) => Some(false),
+            // A broker of 0.3.0 denies with this code, which an internal topic also causes.
+            Some(Err(PartitionError::Rejected { code: "INVALID_REQUEST", .. }))
+                if !topic.summary.internal =>
+            {
+                Some(false)
+            }
             _ => None,
         })
     }

@@ -67,23 +67,29 @@ fn certificate_errors_blame_the_one_broker_that_differs() {
 #[test]
 fn rejected_connection_is_not_an_unreachable_address() {
     for (error, expected) in [
-        (FOREIGN, "certificate-rejected 2"),
-        ("this broker has no memory for another call", "connections-exhausted 2"),
+        (FOREIGN.to_owned().into(), "certificate-rejected 2"),
+        (crate::AddressError::new(v1::FailureCause::ConnectionMemory, "full"), "connections-exhausted 2"),
     ] {
         check(&[expected], |cluster| {
             cluster.hide(2);
-            cluster.errors.insert("host2:9095".into(), error.into());
+            cluster.errors.insert("host2:9095".into(), error.clone());
         });
     }
 }
 
-fn rejection(reason: &str, seconds: u32, seconds_since_last: u32) -> v1::ClientProblem {
+fn rejection(
+    cause: v1::FailureCause,
+    reason: &str,
+    seconds: u32,
+    seconds_since_last: u32,
+) -> v1::ClientProblem {
     let rejected = Some(reason.to_owned());
     v1::ClientProblem {
         client: "a client at 192.0.2.1".into(),
         seconds,
         seconds_since_last,
         rejected,
+        cause: cause.into(),
         ..Default::default()
     }
 }
@@ -94,7 +100,7 @@ fn exhausted_connections_remain_a_warning_after_the_burst() {
         [(0, Severity::Critical), (15, Severity::Warning), (500, Severity::Warning)]
     {
         let findings = check(&["connections-exhausted 2"], |cluster| {
-            let problem = rejection("this broker has reached its connection limit", 30, seconds_since_last);
+            let problem = rejection(v1::FailureCause::ConnectionLimit, "full", 30, seconds_since_last);
             cluster.health(2).clients.push(problem);
         });
         assert_eq!(findings[0].severity, severity);
@@ -104,13 +110,18 @@ fn exhausted_connections_remain_a_warning_after_the_burst() {
 
 #[test]
 fn outdated_client_is_reported_once_however_often_it_tried() {
-    let reason = format!("Produce version 2 {}", cairn_proto::phrases::OLD_RECORD_FORMAT);
+    let reason = "Produce version 2 is too old";
     for (seconds, seconds_since_last) in [(0, 500), (30, 0)] {
         let findings = check(&["client-rejected"], |cluster| {
-            cluster.health(2).clients.push(rejection(&reason, seconds, seconds_since_last));
+            cluster.health(2).clients.push(rejection(
+                v1::FailureCause::OldRecordFormat,
+                reason,
+                seconds,
+                seconds_since_last,
+            ));
         });
         assert_eq!(findings[0].summary, "a client at 192.0.2.1 is too old");
-        assert!(findings[0].evidence[0].ends_with(&reason), "{findings:?}");
+        assert!(findings[0].evidence[0].ends_with(reason), "{findings:?}");
     }
 }
 

@@ -7,34 +7,37 @@ use cairn_proto::v1::DiskLimit;
 const MIB: u64 = 1 << 20;
 
 fn topic(name: &str, produced_bytes: u64, accesses: u64) -> v1::TopicActivity {
-    let mut topic = v1::TopicActivity::default();
-    topic.name = name.into();
-    topic.partitions = 2;
-    topic.produced_bytes_per_second = produced_bytes;
-    topic.accesses_per_second = accesses;
-    topic
+    v1::TopicActivity {
+        name: name.into(),
+        partitions: 2,
+        produced_bytes_per_second: produced_bytes,
+        accesses_per_second: accesses,
+        ..Default::default()
+    }
 }
 
 fn client(client_id: &str, produced_bytes: u64, requests: u64) -> v1::ClientActivity {
-    let mut client = v1::ClientActivity::default();
-    client.principal = "User:shop".into();
-    client.client_id = client_id.into();
-    client.produced_bytes_per_second = produced_bytes;
-    client.requests_per_second = requests;
-    client
+    v1::ClientActivity {
+        principal: "User:shop".into(),
+        client_id: client_id.into(),
+        produced_bytes_per_second: produced_bytes,
+        requests_per_second: requests,
+        ..Default::default()
+    }
 }
 
 impl Snapshot {
     /// Gives a broker a busy disk, with one topic and client for large writes and one for many small writes.
     fn load_disk(&mut self, id: u32, limit: DiskLimit) -> &mut v1::DiskActivity {
-        let mut directory = v1::DirectoryActivity::default();
-        directory.path = "/data".into();
-        directory.set_saturated_by(limit);
-        directory.busy_percent = 98;
-        directory.bytes_per_second = 48 * MIB;
-        directory.operations_per_second = 400;
-        directory.commit_us = 80_000;
-        directory.topics = vec![topic("bulk", 40 * MIB, 40), topic("", MIB, 5000)];
+        let directory = v1::DirectoryActivity {
+            path: "/data".into(),
+            saturated_by: limit.into(),
+            busy_percent: 98,
+            bytes_per_second: 48 * MIB,
+            operations_per_second: 400,
+            commit_us: 80_000,
+            topics: vec![topic("bulk", 40 * MIB, 40), topic("", MIB, 5000)],
+        };
         let activity = self.brokers.get_mut(&id).unwrap().disk_activity.get_or_insert_default();
         activity.directories.push(directory);
         activity.clients = vec![client("loader", 40 * MIB, 40), client("a\nb", MIB, 5000)];

@@ -3,8 +3,8 @@
 use super::*;
 use crate::PoolReport;
 use cairn_pool::{
-    EXPIRY_SUSPENDED, Fault, Heartbeat, LossCause, Pool, Status, TableDefinition, TableFormat, TableLoss,
-    TableProgress, TableSpec, TableStatus, WorkerState,
+    Fault, Heartbeat, LossCause, Pool, Status, TableDefinition, TableFormat, TableLoss, TableProgress,
+    TableSpec, TableStatus, WorkerState,
 };
 
 /// A table in the pool `p` with one worker.
@@ -60,8 +60,11 @@ fn damaged_table_is_not_said_to_lack_records() {
     let findings = check(&["table-failing"], |cluster| {
         add_table(cluster, |table| {
             table.status.state = WorkerState::Failing;
-            table.status.error =
-                Some(Fault { message: format!("{EXPIRY_SUSPENDED}: forked"), ..Fault::default() });
+            table.status.error = Some(Fault {
+                message: "snapshot expiry is suspended: forked".into(),
+                is_failed_audit: true,
+                ..Fault::default()
+            });
         });
         cluster.redact();
     });

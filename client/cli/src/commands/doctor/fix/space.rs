@@ -64,6 +64,7 @@ mod tests {
             removing: vec![],
             loss_events: vec![],
             problems: vec![],
+            blocked_by_store: Some(false),
         }
     }
 
