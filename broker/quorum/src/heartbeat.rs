@@ -11,7 +11,7 @@ pub use sender::{Heartbeats, HeartbeatsSetup};
 
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, MetadataIndex};
-use cairn_metadata::{Heartbeat, InboundLinks};
+use cairn_metadata::{Heartbeat, InboundLinks, plan::LevelHolders};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -33,7 +33,10 @@ pub(crate) struct HeartbeatResponse {
     /// The index in each broker's last heartbeat. Builds below level 3 omit the field, and ignore it.
     #[serde(default)]
     pub(crate) applied_by_broker: BTreeMap<BrokerId, MetadataIndex>,
-    /// See [`cairn_metadata::plan::expects_higher_level`]. Builds below level 4 omit the field, and ignore it.
+    /// `None` from a controller of an earlier release.
+    #[serde(default)]
+    pub(crate) level_holders: Option<LevelHolders>,
+    /// Always `true`. Without it, a broker of release 0.3.0 would serve a new cluster before its level has risen.
     #[serde(default)]
     pub(crate) expects_higher_level: bool,
 }

@@ -1,6 +1,6 @@
 //! The broker's exit codes, in one place: scripts and supervisors rely on them, and `--help-all` prints this list.
 
-use crate::node::StartError;
+use crate::node::{NodeFailure, StartError};
 use std::process::ExitCode;
 
 /// Why the process ended.
@@ -59,7 +59,9 @@ impl Exit {
             StartError::Register(error) if error.is_duplicate_broker_id() => Self::Replaced,
             StartError::Register(error) if error.is_decommissioned() => Self::Replaced,
             StartError::Register(_) => Self::Metadata,
-            StartError::Process(_) => Self::Runtime,
+            StartError::Failed(NodeFailure::Metadata(_)) => Self::Metadata,
+            StartError::Failed(NodeFailure::Replaced(_)) => Self::Replaced,
+            StartError::Process(_) | StartError::Failed(NodeFailure::Listener(_)) => Self::Runtime,
         }
     }
 }

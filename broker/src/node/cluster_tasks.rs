@@ -126,11 +126,15 @@ impl ClusterTasks {
         tasks.spawn(controller.run(stop.clone()));
     }
 
-    /// Starts the tasks for heartbeats, replication from other leaders, ISR changes and repair from intact replicas.
-    /// Returns once this broker is unfenced in the applied image, from which clients get their metadata.
-    pub(super) async fn start(&self, tasks: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
-        let Member { metadata, replicas, epoch, images, stop } = member;
-        let setup = HeartbeatsSetup {
+    /// Returns the parameters of heartbeats that report the `applied` images.
+    pub(super) fn heartbeats_setup(
+        &self,
+        metadata: &Handle,
+        replicas: &Replicas,
+        epoch: BrokerEpoch,
+        applied: AppliedImages,
+    ) -> HeartbeatsSetup {
+        HeartbeatsSetup {
             metadata: metadata.clone(),
             transport: self
                 .transport
@@ -138,10 +142,17 @@ impl ClusterTasks {
                 .then(|| Arc::new(GrpcTransport::new(self.certificates.clone())) as _),
             broker: self.broker,
             epoch,
-            applied: images.clone(),
+            applied,
             links: replicas.inbound_links(),
             options: self.liveness,
-        };
+        }
+    }
+
+    /// Starts the tasks for heartbeats, replication from other leaders, ISR changes and repair from intact replicas.
+    /// Returns once this broker is unfenced in the applied image, from which clients get their metadata.
+    pub(super) async fn start(&self, tasks: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
+        let Member { metadata, replicas, epoch, images, stop } = member;
+        let setup = self.heartbeats_setup(metadata, replicas, epoch, images.clone());
         let (heartbeats, heartbeat_task) = Heartbeats::new(setup, stop.clone());
         tasks.spawn(heartbeat_task);
         let disk = DiskReporter::new(replicas.clone(), heartbeats.clone());

@@ -51,6 +51,9 @@ pub enum StartError {
     /// A process-level failure, such as a thread that cannot start or a limit that is too low.
     #[error("{0}")]
     Process(String),
+    /// The broker failed while it waited for the cluster's feature level.
+    #[error(transparent)]
+    Failed(NodeFailure),
 }
 
 impl StartError {
@@ -93,13 +96,16 @@ pub enum ShutdownError {
 }
 
 /// A fatal failure of a running broker.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeFailure {
     /// The metadata journal failed, so no metadata change can be committed.
+    #[error("{0}")]
     Metadata(String),
     /// A listener ended.
+    #[error("{0}")]
     Listener(String),
     /// Another process runs as this broker, or the broker was removed from the cluster.
+    #[error("{0}")]
     Replaced(String),
 }
 

@@ -3,8 +3,8 @@
 //!
 //! Startup locks the directory, reads the clean-shutdown file, binds the sockets and recovers the stores. The metadata
 //! then assigns the broker epoch. The epoch is made durable and the clean-shutdown file is removed before anything uses
-//! that epoch. Finally the partitions apply the metadata image and the listeners serve clients. Shutdown runs in
-//! reverse order and writes the clean-shutdown file last.
+//! that epoch. Once the feature level allows it, the partitions apply the metadata image and the listeners serve clients.
+//! Shutdown runs in reverse order and writes the clean-shutdown file last.
 
 mod broker_settings;
 mod cluster_tasks;
@@ -13,6 +13,7 @@ mod data_directory;
 mod descriptors;
 mod error;
 mod events;
+mod feature_level;
 mod http_options;
 mod linger;
 mod quorum_flag;

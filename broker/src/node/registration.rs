@@ -11,12 +11,10 @@ use cairn_base::{
     ids::{BrokerEpoch, BrokerId, IncarnationId, LogId},
 };
 use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
-use cairn_metadata::{
-    ClusterState, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
-};
+use cairn_metadata::{ClusterState, Endpoints, ProposeError, Registration, Rejection};
 use cairn_proto::v1::FailureCause;
-use cairn_quorum::{Handle, Heartbeats, JoinError, Joined, QuorumLoss};
-use cairn_service::{AppliedImages, Readiness};
+use cairn_quorum::{Handle, JoinError, Joined, QuorumLoss};
+use cairn_service::Readiness;
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
@@ -24,13 +22,11 @@ use uuid::Uuid;
 pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The broker is registered and may lead.
+/// The broker is registered, and still fenced.
 pub(super) struct Registered {
     pub(super) directory: DataDirectory,
     pub(super) extra: Vec<ExtraDirectory>,
     pub(super) epoch: BrokerEpoch,
-    /// A metadata image that contains the registration.
-    pub(super) image: Arc<ClusterState>,
 }
 
 /// The inputs of a registration, from the configuration and the data directory.
@@ -45,7 +41,7 @@ pub(super) struct RegistrationSetup {
     pub(super) clock: SharedClock,
 }
 
-/// Forms the cluster if necessary, registers, makes the epoch durable, and requests unfencing.
+/// Forms the cluster if necessary, registers, and makes the epoch durable.
 pub(super) async fn register(
     opened: &Stores,
     setup: RegistrationSetup,
@@ -94,16 +90,24 @@ pub(super) async fn register(
     if registration.disk_epoch.is_some() {
         skip_producer_ids(&opened.metadata, &clock, readiness).await?;
     }
+    Ok(Registered { directory, extra, epoch })
+}
+
+/// Unfences a broker that is alone in its cluster. The controller unfences all others.
+pub(super) async fn unfence_if_alone(
+    metadata: &Handle,
+    registered: &Registered,
+    readiness: &Readiness,
+) -> Result<(), ProposeError> {
+    let broker = registered.directory.meta().broker;
     loop {
-        match cairn_quorum::unfence_if_single_broker(&opened.metadata, broker, epoch, WAIT_LOG_INTERVAL).await
+        match cairn_quorum::unfence_if_single_broker(metadata, broker, registered.epoch, WAIT_LOG_INTERVAL)
+            .await
         {
-            Err(error) if may_succeed_later(&error) => {
-                report_wait(&opened.metadata, readiness, &error).await;
-            }
-            entered => break entered?,
+            Err(error) if may_succeed_later(&error) => report_wait(metadata, readiness, &error).await,
+            result => return result,
         }
     }
-    Ok(Registered { directory, extra, epoch, image: opened.metadata.image() })
 }
 
 /// Skips the producer ids that the quorum may have forgotten if this broker's disk went back.
@@ -120,35 +124,6 @@ async fn skip_producer_ids(
             result => return result.map(drop),
         }
         tokio::time::sleep(RETRY_DELAY).await;
-    }
-}
-
-/// Waits until a new cluster has left the feature level at which it formed, unless it will stay there. It tests the applied
-/// image, because a feature check reads either that one or a newer one.
-pub(super) async fn wait_for_level(
-    metadata: &Handle,
-    registered: &Registered,
-    mut images: AppliedImages,
-    heartbeats: &Heartbeats,
-) {
-    let broker = registered.directory.meta().broker;
-    let limit = metadata.level_limit();
-    let mut expectation = heartbeats.expects_higher_level();
-    loop {
-        let applied = Arc::clone(&images.borrow_and_update());
-        let is_expected = *expectation.borrow_and_update();
-        // A failed or replaced broker gets no more heartbeat responses. `Node::failed` reports its failure.
-        let has_failed = metadata.fatal().borrow().is_some() || applied.has_ended(broker, registered.epoch);
-        if has_failed || !must_wait_for_level(&applied, limit, is_expected) {
-            return;
-        }
-        tokio::select! {
-            Ok(()) = images.changed() => {}
-            Ok(()) = expectation.changed() => {}
-            () = tokio::time::sleep(WAIT_LOG_INTERVAL) => {
-                tracing::info!("waiting for the new cluster's feature level, which rises once all brokers are running");
-            }
-        }
     }
 }
 
@@ -228,7 +203,7 @@ async fn join(
 }
 
 /// Logs what startup is waiting for, with advice, and sets it as the readiness phase.
-async fn report_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
+pub(super) async fn report_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
     let loss = metadata.quorum_loss().await;
     let is_forming = loss.as_ref().is_some_and(|loss| loss.formation_blocker.is_some());
     let cause = if is_forming { FailureCause::ClusterForming } else { FailureCause::WaitingForQuorum };

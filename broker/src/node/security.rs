@@ -1,12 +1,11 @@
 //! Loads the broker's security settings, and stores its named listeners and the first users in the metadata.
 
-use super::{StartError, registration::WAIT_LOG_INTERVAL};
+use super::StartError;
 use crate::config::Config;
 use cairn_access::Bootstrap;
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerEpoch, BrokerId},
-    levels::Feature,
 };
 use cairn_metadata::{ClusterState, Command, NamedEndpoints, ProposeError, SecurityChange};
 use cairn_quorum::Handle;
@@ -22,7 +21,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -196,9 +195,6 @@ fn bootstrap(config: &Config) -> Result<Option<Bootstrap>, String> {
     if !config.has_security_dir() {
         return Ok(None);
     }
-    if config.feature_level_max == 1 {
-        return Err("security-dir needs feature level 2: remove feature-level-max first".into());
-    }
     let path = config.security_dir.join("bootstrap.json");
     let advice = "security-dir must be one broker's folder from `cairn security init`, such as DIR/broker-1";
     let read = std::fs::read(&path).and_then(|json| {
@@ -209,8 +205,7 @@ fn bootstrap(config: &Config) -> Result<Option<Bootstrap>, String> {
     read.map(Some).map_err(|error| format!("cannot read {}: {error}; {advice}", path.display()))
 }
 
-/// What this broker must store in the metadata once the feature level allows it.
-#[derive(Clone)]
+/// What this broker must store in the metadata before it serves.
 pub(super) struct Announcement {
     pub(super) metadata: Handle,
     pub(super) registration: (BrokerId, BrokerEpoch),
@@ -218,15 +213,7 @@ pub(super) struct Announcement {
     pub(super) bootstrap: Option<Bootstrap>,
 }
 
-fn allows_security(image: &Arc<ClusterState>) -> bool {
-    image.feature_level.allows(Feature::Security)
-}
-
 impl Announcement {
-    pub(super) fn is_possible(&self) -> bool {
-        allows_security(&self.metadata.image())
-    }
-
     fn next_command(&self, image: &ClusterState) -> Option<Command> {
         let (broker, epoch) = self.registration;
         let bootstrap = self.bootstrap.clone().filter(|_| !image.security.is_bootstrapped);
@@ -241,13 +228,6 @@ impl Announcement {
     /// Returns once the metadata has everything.
     pub(super) async fn run(&self) -> Result<(), StartError> {
         while let Some(command) = self.next_command(&self.metadata.image()) {
-            let mut images = self.metadata.watch();
-            while timeout(WAIT_LOG_INTERVAL, images.wait_for(allows_security)).await.is_err() {
-                tracing::warn!(
-                    "waiting for feature level {}, which users and named listeners need: start every broker with this version",
-                    Feature::Security.level()
-                );
-            }
             match self.metadata.propose(command).await {
                 Ok(_) => {}
                 Err(error @ (ProposeError::Rejected(_) | ProposeError::Closed)) => return Err(error.into()),

@@ -5,7 +5,7 @@ use super::{
     cluster_tasks::{ClusterTasks, Member},
     components::{self, BrokerSetup},
     descriptors::FileBudget,
-    events,
+    events, feature_level,
     http_options::http_options,
     quorum_flag,
     registration::{self, Registered, RegistrationSetup},
@@ -64,11 +64,12 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     startup.serve_http(certificates)?;
     let recovered = startup.recover(&directory, &extra, security_options).await?;
     let registered = startup.register(&recovered, directory, extra, last_shutdown).await?;
+    let level = startup.wait_for_level(&recovered, &registered).await?;
     startup.cluster_tasks.set_replicas(&recovered.stores.replicas);
     startup.start_clock(&recovered.stores, &registered.directory).await;
     let defaults =
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
-    let joined = startup.join(&recovered, &registered, defaults, bootstrap).await?;
+    let joined = startup.join(&recovered, &registered, level, defaults, bootstrap).await?;
     quorum_flag::log_difference(&startup.config, &recovered.stores.metadata);
     startup.serve(recovered, registered, joined, remote_store).await
 }
@@ -222,7 +223,7 @@ impl Startup {
             directory,
             extra,
             last_shutdown,
-            // `join` announces the named listeners, once the feature level allows them.
+            // `join` announces the named listeners, because a registration at feature level 1 cannot have them.
             endpoints: Endpoints { named: Default::default(), ..self.bound.endpoints.clone() },
             rack: Some(self.config.rack.clone()).filter(|rack| !rack.is_empty()),
             fencing_timeout: stores::timeouts(&self.config).registration(),
@@ -233,6 +234,32 @@ impl Startup {
             registered = registration::register(stores, setup, &self.state.readiness) => registered,
             never = serve_status_while_waiting(&self.bound.grpc, waiting, options, &self.metrics) => match never {},
         }
+    }
+
+    /// Waits until the cluster's feature level lets this broker serve, and then unfences it if it is alone.
+    async fn wait_for_level(
+        &self,
+        recovered: &Recovered,
+        registered: &Registered,
+    ) -> Result<LevelRecorder, StartError> {
+        self.report("waiting for the cluster's feature level");
+        let Registered { directory, epoch, .. } = registered;
+        let stores = &recovered.stores;
+        let readiness = &self.state.readiness;
+        let recorder = LevelRecorder::new(directory.meta().broker, *epoch, directory.level_file());
+        let wait = async {
+            feature_level::wait(stores, registered, &recorder, &self.cluster_tasks, readiness).await?;
+            Ok::<_, StartError>(
+                registration::unfence_if_alone(&stores.metadata, registered, readiness).await?,
+            )
+        };
+        let waiting = self.waiting_broker(recovered, directory);
+        let options = self.grpc_options.clone();
+        tokio::select! {
+            result = wait => result?,
+            never = serve_status_while_waiting(&self.bound.grpc, waiting, options, &self.metrics) => match never {},
+        }
+        Ok(recorder)
     }
 
     /// Compares the brokers' clocks before this broker appends anything, and starts the task that repeats that.
@@ -267,6 +294,7 @@ impl Startup {
         &mut self,
         recovered: &Recovered,
         registered: &Registered,
+        level: LevelRecorder,
         defaults: DefaultsReporter,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Joined, StartError> {
@@ -274,36 +302,16 @@ impl Startup {
         self.report("waiting for the controller to unfence the broker");
         let broker = registered.directory.meta().broker;
         let epoch = registered.epoch;
-        let level = LevelRecorder::new(broker, epoch, registered.directory.level_file());
-        let image = Arc::clone(&registered.image);
         let (applier, images) =
-            Applier::start(metadata.clone(), replicas.clone(), level, defaults, image).await;
+            Applier::start(metadata.clone(), replicas.clone(), level, defaults, metadata.image()).await;
         self.tasks.spawn(applier.run(self.stop_tasks.clone()));
         let listeners = take(&mut self.bound.endpoints.named);
         let announcement =
             Announcement { metadata: metadata.clone(), registration: (broker, epoch), listeners, bootstrap };
         // Clients need this broker's addresses as soon as it is unfenced.
-        if announcement.is_possible() {
-            announcement.run().await?;
-        }
+        announcement.run().await?;
         let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
         let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
-        // This precedes `serve_clients`, so it covers every listener and the calls that other brokers forward.
-        self.report("waiting for the new cluster's feature level");
-        let waiting = self.waiting_broker(recovered, &registered.directory);
-        let options = self.grpc_options.clone();
-        tokio::select! {
-            () = registration::wait_for_level(metadata, registered, images.clone(), &heartbeats) => {}
-            never = serve_status_while_waiting(&self.bound.grpc, waiting, options, &self.metrics) => match never {},
-        }
-        if announcement.bootstrap.is_some() {
-            self.report("storing the first users");
-            announcement.run().await?;
-        } else {
-            let stop = self.stop_tasks.clone();
-            // It fails only if this process is replaced or its metadata closes, which `Node::failed` reports.
-            self.tasks.spawn(async move { drop(stop.run_until_cancelled(announcement.run()).await) });
-        }
         Ok(Joined { images, heartbeats })
     }
 
@@ -311,7 +319,7 @@ impl Startup {
     async fn serve(
         mut self,
         recovered: Recovered,
-        Registered { directory, extra, epoch, .. }: Registered,
+        Registered { directory, extra, epoch }: Registered,
         Joined { images, heartbeats }: Joined,
         remote_store: Option<Backend>,
     ) -> Result<Node, StartError> {

@@ -1,11 +1,13 @@
 //! Decides when to propose a higher feature level: once every registered broker has reported that it supports it.
 
-use crate::{ClusterState, Command, Liveness, SessionStatus};
+use crate::{BrokerSet, ClusterState, Command, Liveness, SessionStatus};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId},
     levels::FeatureLevel,
 };
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The command that raises the level, if every broker is connected to the controller and has reported a higher one.
 ///
@@ -16,11 +18,65 @@ pub fn plan_level(
     liveness: &Liveness,
     now: Monotonic,
 ) -> Option<Command> {
-    plan_raise(state, voters, |broker, epoch| {
-        let is_shutting_down = state.broker(broker)?.shutting_down;
-        let is_running = !is_shutting_down && liveness.status(broker, epoch, now) == SessionStatus::Alive;
-        liveness.last_heartbeat(broker, epoch).filter(|_| is_running).map(|last| last.level_max)
-    })
+    plan_raise(state, voters, |broker, _| reported_level(state, liveness, broker, now))
+}
+
+/// The highest level that a broker accepts. `None` unless it is registered, connected and not shutting down.
+fn reported_level(
+    state: &ClusterState,
+    liveness: &Liveness,
+    broker: BrokerId,
+    now: Monotonic,
+) -> Option<FeatureLevel> {
+    let record = state.broker(broker).filter(|record| !record.shutting_down)?;
+    let is_connected = liveness.status(broker, record.epoch, now) == SessionStatus::Alive;
+    liveness.last_heartbeat(broker, record.epoch).filter(|_| is_connected).map(|last| last.level_max)
+}
+
+/// The brokers that keep a cluster below [`FeatureLevel::LOWEST_SERVING`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LevelHolders {
+    /// Voters and registered brokers that are not connected to the controller.
+    pub missing: BrokerSet,
+    /// Brokers that run an older version.
+    pub outdated: BrokerSet,
+}
+
+impl LevelHolders {
+    /// Finds the brokers for which [`plan_level`] waits. There are none once the cluster may serve.
+    pub fn find(state: &ClusterState, voters: &[BrokerId], liveness: &Liveness, now: Monotonic) -> Self {
+        if state.feature_level >= FeatureLevel::LOWEST_SERVING {
+            return Self::default();
+        }
+        let all: BTreeSet<_> = state.brokers.keys().chain(voters).copied().collect();
+        let all: BrokerSet = all.into_iter().collect();
+        let reported = |broker| reported_level(state, liveness, broker, now);
+        Self {
+            missing: all.filter(|broker| reported(broker).is_none()),
+            outdated: all
+                .filter(|broker| reported(broker).is_some_and(|level| level < FeatureLevel::LOWEST_SERVING)),
+        }
+    }
+
+    /// Names each broker with its remedy. No remedy needs a client listener, because none serves.
+    pub fn advice(&self) -> String {
+        let missing = self.missing.iter().map(|broker| {
+            format!(
+                "broker {broker} is not connected: start it, or if its data is lost permanently, start a broker with \
+                 its id on an empty data directory"
+            )
+        });
+        let outdated = self
+            .outdated
+            .iter()
+            .map(|broker| format!("broker {broker} runs an older version: restart it with this one"));
+        let advice: Vec<_> = missing.chain(outdated).collect();
+        if advice.is_empty() {
+            "it rises once every broker runs this version".into()
+        } else {
+            advice.join("; ")
+        }
+    }
 }
 
 /// The equivalent of [`plan_level`] for a single broker. It sends no heartbeats, so it proposes the command itself.
@@ -49,3 +105,6 @@ fn plan_raise(
     (level > state.feature_level)
         .then(|| Command::RaiseLevel { level, brokers: state.registrations().collect() })
 }
+
+#[cfg(test)]
+mod tests;

@@ -116,7 +116,6 @@ impl Session {
 pub struct Liveness {
     options: LivenessOptions,
     last_poll: Monotonic,
-    active_time: Duration,
     /// No timeout expires before this time, because the controller was paused.
     protected_until: Monotonic,
     /// The voters at the start of the term; `None` if all brokers vote.
@@ -134,7 +133,6 @@ impl Liveness {
         Self {
             options,
             last_poll: now,
-            active_time: Duration::ZERO,
             protected_until: now,
             voters: None,
             sessions: BTreeMap::new(),
@@ -166,11 +164,6 @@ impl Liveness {
 
     pub(crate) fn rebuild_after(&self) -> Option<Duration> {
         self.options.rebuild_after
-    }
-
-    /// How long this controller had run at its last poll, without its pauses.
-    pub(crate) fn active_time(&self) -> Duration {
-        self.active_time
     }
 
     /// How long this controller has received no heartbeat from the broker.
@@ -272,8 +265,6 @@ impl Liveness {
                 session.last_contact = now;
                 session.disconnected_at = session.disconnected_at.map(|_| now);
             }
-        } else {
-            self.active_time += gap;
         }
         for (broker, record) in &state.brokers {
             if self.sessions.get(broker).is_none_or(|session| session.epoch < record.epoch) {

@@ -4,7 +4,6 @@ pub(crate) mod explain;
 mod feature_level;
 pub(crate) mod fence_gate;
 pub(crate) mod liveness;
-mod new_cluster;
 pub mod plan;
 pub(crate) mod preferred_backoff;
 pub(crate) mod reachability;

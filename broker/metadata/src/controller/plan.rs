@@ -9,8 +9,7 @@
 //! to better in-sync replicas, move replicas (including pending ones) off draining and dead brokers, and grow internal
 //! topics to the default replication factor. Finally, complete reassignments that nothing else would complete.
 
-pub use super::feature_level::{plan_level, plan_level_alone};
-pub use super::new_cluster::{expects_higher_level, must_wait_for_level};
+pub use super::feature_level::{LevelHolders, plan_level, plan_level_alone};
 pub use super::rebuild::dead_brokers;
 
 use super::{reachability::plan_handover, rebuild::plan_rebuilds, unclean_election::plan_unclean_elections};

@@ -5,7 +5,7 @@ use super::{HeartbeatRequest, HeartbeatResponse, decode_heartbeat, encode};
 use crate::{BoxStream, PeerStreamServer, QuorumView};
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::BrokerId};
-use cairn_metadata::{ClusterState, Heartbeat, Liveness, SessionStatus, plan::expects_higher_level};
+use cairn_metadata::{ClusterState, Heartbeat, Liveness, SessionStatus, plan::LevelHolders};
 use parking_lot::Mutex;
 use std::sync::{
     Arc,
@@ -85,7 +85,8 @@ impl HeartbeatStream {
         Ok(encode(&HeartbeatResponse {
             applied_by_broker: applied.collect(),
             applied_everywhere: liveness.applied_everywhere(&state, now),
-            expects_higher_level: expects_higher_level(&state, &voters, liveness, now),
+            level_holders: Some(LevelHolders::find(&state, &voters, liveness, now)),
+            expects_higher_level: true,
         }))
     }
 }

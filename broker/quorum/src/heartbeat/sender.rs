@@ -5,7 +5,9 @@ use super::{HeartbeatRequest, HeartbeatResponse, encode, thread};
 use crate::{BoxStream, Handle, PeerAddress, PeerStreamKind, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
-use cairn_metadata::{ClusterState, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions};
+use cairn_metadata::{
+    ClusterState, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions, plan::LevelHolders,
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{
@@ -48,7 +50,7 @@ pub struct Heartbeats {
     load: watch::Sender<DiskLoad>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
     applied_by_broker: watch::Receiver<BTreeMap<BrokerId, MetadataIndex>>,
-    expects_higher_level: watch::Receiver<bool>,
+    level_holders: watch::Receiver<LevelHolders>,
     last_error: watch::Receiver<String>,
 }
 
@@ -60,14 +62,14 @@ impl Heartbeats {
         let (last_error, error_receiver) = watch::channel("it has not answered yet".to_string());
         let (load, load_receiver) = watch::channel(DiskLoad::default());
         let (by_broker, applied_by_broker) = watch::channel(BTreeMap::new());
-        let (expectation, expects_higher_level) = watch::channel(true);
+        let (holders, level_holders) = watch::channel(LevelHolders::default());
         let task = Task {
             setup,
             disk: disk_receiver,
             load: load_receiver,
             applied_everywhere,
             applied_by_broker: by_broker,
-            expects_higher_level: expectation,
+            level_holders: holders,
             last_error,
         };
         let run = task.run(stop);
@@ -77,7 +79,7 @@ impl Heartbeats {
                 load,
                 applied_everywhere: applied_receiver,
                 applied_by_broker,
-                expects_higher_level,
+                level_holders,
                 last_error: error_receiver,
             },
             run,
@@ -104,21 +106,16 @@ impl Heartbeats {
         self.applied_everywhere.clone()
     }
 
-    /// Watches whether the controller expects the cluster to leave feature level 1. It is `true` until the first response.
-    pub fn expects_higher_level(&self) -> watch::Receiver<bool> {
-        self.expects_higher_level.clone()
+    /// The brokers that keep the cluster from serving, as last reported by the controller.
+    pub fn level_holders(&self) -> LevelHolders {
+        self.level_holders.borrow().clone()
     }
 
     /// The registered brokers that have not reported to the controller that they have applied `index`.
     pub fn brokers_before(&self, index: MetadataIndex, image: &ClusterState) -> Vec<BrokerId> {
-        let everywhere = *self.applied_everywhere.borrow();
         let by_broker = self.applied_by_broker.borrow();
-        let lagging = image.brokers.iter().filter(|(broker, record)| match by_broker.is_empty() {
-            // A controller of an earlier release reports only the minimum of the live brokers.
-            true => record.fenced || everywhere < index,
-            false => by_broker.get(*broker).is_none_or(|applied| *applied < index),
-        });
-        lagging.map(|(broker, _)| *broker).collect()
+        let is_lagging = |broker: &BrokerId| by_broker.get(broker).is_none_or(|applied| *applied < index);
+        image.brokers.keys().copied().filter(is_lagging).collect()
     }
 }
 
@@ -128,7 +125,7 @@ struct Task {
     load: watch::Receiver<DiskLoad>,
     applied_everywhere: watch::Sender<MetadataIndex>,
     applied_by_broker: watch::Sender<BTreeMap<BrokerId, MetadataIndex>>,
-    expects_higher_level: watch::Sender<bool>,
+    level_holders: watch::Sender<LevelHolders>,
     last_error: watch::Sender<String>,
 }
 
@@ -269,9 +266,11 @@ impl Task {
             serde_json::from_slice(response).map_err(|error| error.to_string())?;
         self.applied_by_broker.send_replace(response.applied_by_broker);
         self.applied_everywhere.send_replace(response.applied_everywhere);
-        let is_expected = response.expects_higher_level;
-        self.expects_higher_level
-            .send_if_modified(|known| std::mem::replace(known, is_expected) != is_expected);
+        let outdated_controller = || {
+            let controller = self.setup.metadata.quorum().borrow().leader;
+            LevelHolders { outdated: controller.into_iter().collect(), ..LevelHolders::default() }
+        };
+        self.level_holders.send_replace(response.level_holders.unwrap_or_else(outdated_controller));
         Ok(())
     }
 }
