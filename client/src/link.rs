@@ -43,8 +43,7 @@ pub use topics::LinkedTopic;
 use crate::client_core::Handle;
 use std::sync::Arc;
 
-/// Manages and fills the topics of one link. [`Client::link`](crate::Client::link) creates it, and it is cheap to clone. The
-/// cluster needs feature level 4.
+/// Manages and fills the topics of one link. [`Client::link`](crate::Client::link) creates it, and it is cheap to clone.
 ///
 /// A linked topic rejects producers, and is otherwise like any topic. [`Admin`](crate::Admin) changes its settings, adds
 /// partitions and deletes it, and its own retention and compaction apply.

@@ -26,16 +26,12 @@ pub enum Feature {
     HighestForgottenProducer,
     /// A topic records which producers may have written to a deleted topic of the same name.
     RecreatedTopics,
-    /// Group coordinators call the internal `Lag` service of partition leaders.
-    LagQueries,
     /// Every topic setting of Kafka with all of its values, and deletion protection.
     TopicSettings,
     /// Cluster-wide defaults of topic settings, in commands and snapshots.
     TopicDefaults,
     /// Users, ACLs, quotas and named listeners in commands and snapshots, and forwarded records on the internal listener.
     Security,
-    /// The transaction topic, markers, transaction state in producer snapshots, and the internal `TransactionPeer` service.
-    Transactions,
     /// Group records with members of Kafka's protocols (KIP-848), and group settings in commands and snapshots.
     ConsumerGroups,
     /// The balancer's state and decommissioned brokers in commands and snapshots, and the internal `Balancing` service.
@@ -46,8 +42,6 @@ pub enum Feature {
     UnfitLeaderElection,
     /// After a quorum recovery, the logs of all intact brokers take part in the election, whether assigned or not.
     RecoveryComparesLogs,
-    /// Followers send keepalives on idle replication streams, so silence means that the link is down.
-    StreamKeepalives,
     /// The rates of replication throttles, in commands and snapshots.
     ReplicationThrottles,
     /// The topic settings that Kafka 4.4 added.
@@ -60,8 +54,6 @@ pub enum Feature {
     AclSubnets,
     /// The group settings `consumer.assignment.interval.ms` and `consumer.assignor.offload.enable`.
     AssignorSettings,
-    /// The internal `ConditionalLog` service.
-    ConditionalAppends,
     /// Tiered storage: `remote.storage.enable=true`, and pointers and restores in commands and snapshots.
     Tiering,
     /// The schema registry: its internal topic, its ids in commands and snapshots, and the validation settings.
@@ -78,14 +70,6 @@ pub enum Feature {
     BackupPolicies,
     /// Turning tiering off takes each follower out of the ISR until it has compared its log start with the leader's.
     TieringOffKeepsStart,
-    /// A share group's coordinator decides where the group starts in a topic, and records that it has.
-    QueueStarts,
-    /// Schemas have metadata, rules and GUIDs, and subjects have contexts and aliases.
-    SchemaContracts,
-    /// The internal listener passes a call on to the broker that its header names.
-    Relay,
-    /// The first record of a conditional append may have the digest of its request, which is not part of its content.
-    AppendDigests,
     /// Journal frames whose batch is only in its segment, and is not synced yet.
     DeferredFrames,
     /// Linked topics, in commands, snapshots and backups, and batches of foreign producers in their logs.
@@ -94,10 +78,6 @@ pub enum Feature {
     MetadataFormat6,
     /// A restarted replica leads only after its log was compared with the other replicas' logs.
     ComparedLogs,
-    /// Deletion and expiry by age follow the clocks of a majority.
-    AgreedTime,
-    /// Every leader accepts batches up to Kafka's default `max.message.bytes`, so clients may fill them to that size.
-    KafkaBatchSize,
     /// A log that is behind its backup takes the backup's records.
     BackupCatchUp,
     /// The cost of checking who owns the store does not grow with the number of earlier claims.
@@ -121,11 +101,9 @@ impl Feature {
             Self::MetadataFormat3
             | Self::HighestForgottenProducer
             | Self::RecreatedTopics
-            | Self::LagQueries
             | Self::TopicSettings
             | Self::TopicDefaults
             | Self::Security
-            | Self::Transactions
             | Self::ConsumerGroups
             | Self::Balancer => 2,
             Self::MetadataFormat4
@@ -134,31 +112,20 @@ impl Feature {
             | Self::ReplicationThrottles
             | Self::Kafka44Settings
             | Self::GroupPrincipals
-            | Self::ConditionalAppends
             | Self::MutationQuota
             | Self::Tiering
             | Self::Schemas
-            | Self::ShareGroups
-            | Self::StreamKeepalives => 3,
+            | Self::ShareGroups => 3,
             Self::MetadataFormat5
             | Self::AclSubnets
             | Self::AssignorSettings
             | Self::LostObjects
             | Self::StoreOwnership
             | Self::BackupPolicies
-            | Self::QueueStarts
-            | Self::SchemaContracts
-            | Self::Relay
-            | Self::AppendDigests
             | Self::DeferredFrames
             | Self::Links
             | Self::TieringOffKeepsStart => 4,
-            Self::MetadataFormat6
-            | Self::ComparedLogs
-            | Self::AgreedTime
-            | Self::KafkaBatchSize
-            | Self::BackupCatchUp
-            | Self::BoundedClaims => 5,
+            Self::MetadataFormat6 | Self::ComparedLogs | Self::BackupCatchUp | Self::BoundedClaims => 5,
             Self::MetadataFormat7
             | Self::DeadJobs
             | Self::OffsetChecksums

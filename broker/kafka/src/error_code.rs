@@ -266,7 +266,6 @@ impl ToErrorCode for CoordinatorError {
 impl ToErrorCode for ShareError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NeedsLevel => ErrorCode::UNSUPPORTED_VERSION,
             Self::IsConsumerGroup | Self::IsShareGroup => ErrorCode::GROUP_ID_NOT_FOUND,
             Self::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,
             Self::FencedEpoch => ErrorCode::FENCED_MEMBER_EPOCH,
@@ -288,10 +287,8 @@ impl ToErrorCode for NativeError {
             Self::FencedEpoch => ErrorCode::FENCED_MEMBER_EPOCH,
             Self::UnreleasedInstance => ErrorCode::UNRELEASED_INSTANCE_ID,
             Self::GroupNotFound | Self::NotConvertible(_) => ErrorCode::GROUP_ID_NOT_FOUND,
-            Self::NeedsLevel => ErrorCode::UNSUPPORTED_VERSION,
             // Clients retry on this code without looking up the coordinator again.
             Self::Rebalancing => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            Self::OtherKind => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::NotWritten(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         }
     }
@@ -304,7 +301,7 @@ impl ToErrorCode for GroupError {
             Self::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,
             Self::MemberIdRequired(_) => ErrorCode::MEMBER_ID_REQUIRED,
             Self::FencedInstance => ErrorCode::FENCED_INSTANCE_ID,
-            Self::InconsistentProtocol | Self::OtherKind => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+            Self::InconsistentProtocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::RebalanceInProgress => ErrorCode::REBALANCE_IN_PROGRESS,
             Self::IllegalGeneration { .. } => ErrorCode::ILLEGAL_GENERATION,
             Self::StaleMemberEpoch { .. } => ErrorCode::STALE_MEMBER_EPOCH,

@@ -5,7 +5,6 @@ use cairn_access::Operation;
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
-    levels::FeatureLevel,
 };
 use cairn_metadata::ClusterState;
 use cairn_tier::Tier;
@@ -65,11 +64,6 @@ impl Base {
     ) -> Result<Arc<ClusterState>, AdmissionError> {
         self.admission.admit(context, Access::cluster(operation))?;
         Ok(self.image())
-    }
-
-    /// The feature level of the applied image.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        self.images.borrow().feature_level
     }
 
     /// Whether this broker has no contact with the quorum. Sends no request.

@@ -268,7 +268,7 @@ impl Broker {
 
     /// The cluster's feature level.
     pub fn feature_level(&self) -> FeatureLevel {
-        self.base.feature_level()
+        self.base.images.borrow().feature_level
     }
 
     /// Whether this broker has no contact with the quorum. Sends no request.

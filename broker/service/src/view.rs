@@ -6,10 +6,7 @@ use crate::{
     security::{Access, Denial, Permissions},
 };
 use cairn_access::Operation;
-use cairn_base::{
-    ids::{BrokerId, MetadataIndex, TopicId, TopicPartition},
-    levels::FeatureLevel,
-};
+use cairn_base::ids::{BrokerId, MetadataIndex, TopicId, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Topic};
 use std::{ops::Bound, sync::Arc};
 
@@ -143,10 +140,5 @@ impl ClusterView<'_> {
     /// The metadata index of the view.
     pub fn index(&self) -> MetadataIndex {
         self.image.index
-    }
-
-    /// The cluster's feature level.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.image.feature_level
     }
 }

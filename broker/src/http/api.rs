@@ -15,7 +15,7 @@ use axum::{
 };
 use bytes::Bytes;
 use cairn_access::{Operation, ResourceType};
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::ids::BrokerId;
 use cairn_console::{
     Backend, Call, Connection, Console, Login, Need, Site, Ticket, Topology, is_registry_path,
 };
@@ -200,9 +200,6 @@ impl Caller {
 
     fn internal_address(&self, broker: BrokerId) -> Result<String, Status> {
         let view = self.services.local.broker.view(&self.context).map_err(unavailable)?;
-        if !view.feature_level().allows(Feature::Security) {
-            return Err(unavailable("calls between brokers need feature level 2: finish the upgrade"));
-        }
         let address = view.broker(broker).and_then(|record| record.endpoints.internal.clone());
         address.ok_or_else(|| unavailable("it is not registered, or has no internal listener"))
     }

@@ -68,9 +68,9 @@ pub enum PoolError {
     /// The function's dead-letter topic does not exist.
     #[error("the function has no dead letters: topic {0} does not exist")]
     NoDeadLetters(String),
-    /// The stored position of a redrive may have expired, or does not match the dead-letter topic.
+    /// The stored position of a redrive does not match the dead-letter topic.
     #[error(
-        "cannot tell which dead letters in {0} were already retried: the topic was truncated since the last redrive, or the cluster is below feature level 4 and may have deleted the position of one"
+        "cannot tell which dead letters in {0} were already retried: the topic was truncated since the last redrive"
     )]
     UnknownRedrivePosition(String),
     /// A redrive has run, and the group with its position no longer exists.

@@ -3,8 +3,7 @@
 use crate::PoolError;
 use cairn_client::{Admin, AdminError, ConfigSource, NewTopic, TopicAlteration, TopicDescription};
 use cairn_pool::{
-    DEAD_LETTER_MARKER, NeededTopic, Spec, can_store_definitions, definitions_topic, limits_to_lift,
-    needed_topics,
+    NeededTopic, Spec, can_store_definitions, definitions_topic, limits_to_lift, needed_topics,
 };
 
 /// Keeps the cluster's default retention from deleting letters in a dead-letter topic that already exists. `current` is the spec
@@ -67,7 +66,7 @@ pub(crate) async fn create_all(
             }
             Ok(_) => {}
             Err(AdminError::UnknownTopic { .. }) => {
-                let topic = new_topic(admin, &needed).await?;
+                let topic = new_topic(&needed);
                 match create(admin, topic, input).await {
                     Ok(()) => created.push(needed.name),
                     // A concurrent deployment has created it.
@@ -81,21 +80,9 @@ pub(crate) async fn create_all(
     Ok(created)
 }
 
-/// Adds the marker of a dead-letter topic, if the cluster accepts it.
-async fn new_topic(admin: &Admin, needed: &NeededTopic) -> Result<NewTopic, AdminError> {
-    let mut topic = NewTopic::named(needed.name.as_str()).partitions(needed.partitions);
-    for (key, value) in &needed.settings {
-        topic = topic.config(*key, value.as_str());
-    }
-    if !needed.needs_marker {
-        return Ok(topic);
-    }
-    let marked = topic.clone().config(DEAD_LETTER_MARKER, "true");
-    match admin.create_topic(marked.clone().validate_only()).await {
-        Err(AdminError::Refused { retryable: false, .. }) => Ok(topic),
-        Ok(_) | Err(AdminError::TopicExists { .. }) => Ok(marked),
-        Err(error) => Err(error),
-    }
+fn new_topic(needed: &NeededTopic) -> NewTopic {
+    let topic = NewTopic::named(needed.name.as_str()).partitions(needed.partitions);
+    needed.settings.iter().fold(topic, |topic, (key, value)| topic.config(*key, value.as_str()))
 }
 
 /// Raises the default replication factor to the input's.

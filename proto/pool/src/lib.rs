@@ -62,8 +62,7 @@ pub use table::{
 pub use table_status::{LossCause, TableCounters, TableLoss, TableProgress, TableStatus};
 pub use table_view::TableView;
 pub use topics::{
-    DEAD_LETTER_LIMITS, DEAD_LETTER_MARKER, NeededTopic, can_store_definitions, limits_to_lift,
-    needed_topics, pool_topics,
+    DEAD_LETTER_LIMITS, NeededTopic, can_store_definitions, limits_to_lift, needed_topics, pool_topics,
 };
 pub use validate::{CHUNK_BYTES, Invalid, MODULE_BYTES_MAX, OUTPUT_TOPICS_MAX};
 pub use view::{FunctionState, FunctionView, WorkerView, merged_logs};

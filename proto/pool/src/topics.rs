@@ -5,7 +5,7 @@ use crate::{
 };
 
 /// The setting by which brokers recognize a dead-letter topic without the default name, and so back it up.
-pub const DEAD_LETTER_MARKER: &str = "errors.deadletterqueue.group.enable";
+const DEAD_LETTER_MARKER: &str = "errors.deadletterqueue.group.enable";
 
 /// The settings that would let dead letters expire. A deployment sets them to -1, unless the topic has its own value.
 pub const DEAD_LETTER_LIMITS: [&str; 2] = ["retention.bytes", "retention.ms"];
@@ -36,8 +36,6 @@ pub struct NeededTopic {
     pub partitions: u32,
     /// Its settings.
     pub settings: Vec<(&'static str, String)>,
-    /// Whether it also needs [`DEAD_LETTER_MARKER`], if the cluster accepts that. Feature level 2 has neither the setting nor backups.
-    pub needs_marker: bool,
 }
 
 /// Lists a pool's own topics in the order of their creation.
@@ -47,7 +45,7 @@ pub fn pool_topics(pool: &str) -> Vec<NeededTopic> {
         let mut settings: Vec<_> =
             POOL_SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
         settings.extend(own.iter().map(|(key, value)| (*key, (*value).to_owned())));
-        NeededTopic { name, partitions, settings, needs_marker: false }
+        NeededTopic { name, partitions, settings }
     };
     let retention = STATUS_RETENTION.as_millis().to_string();
     let status_settings = [("cleanup.policy", "compact,delete"), ("retention.ms", retention.as_str())];
@@ -72,8 +70,10 @@ pub fn needed_topics(pool: &str, spec: &Spec, input_bytes_max: Option<&str>) -> 
         if let Some(bytes) = input_bytes_max.and_then(|bytes| bytes.parse::<i32>().ok()) {
             settings.push(("max.message.bytes", bytes.saturating_add(DEAD_LETTER_HEADER_BYTES).to_string()));
         }
-        let needs_marker = function_of_dead_letter_topic(name).is_none();
-        topics.push(NeededTopic { name: name.to_owned(), partitions: 1, settings, needs_marker });
+        if function_of_dead_letter_topic(name).is_none() {
+            settings.push((DEAD_LETTER_MARKER, "true".to_owned()));
+        }
+        topics.push(NeededTopic { name: name.to_owned(), partitions: 1, settings });
     }
     topics
 }

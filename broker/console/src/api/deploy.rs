@@ -20,9 +20,9 @@ use axum::{
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_pool::{
-    BARE_UNIONS_LEVEL, Code, DEAD_LETTER_MARKER, Definition, Effect, Jq, NeededTopic, OnError, Pool, Spec,
-    can_store_definitions, check_function_name, check_pool_name, definitions_topic, keeps_group_offsets,
-    limits_to_lift, needed_topics,
+    BARE_UNIONS_LEVEL, Code, Definition, Effect, Jq, NeededTopic, OnError, Pool, Spec, can_store_definitions,
+    check_function_name, check_pool_name, definitions_topic, keeps_group_offsets, limits_to_lift,
+    needed_topics,
 };
 use cairn_proto::v1::{self, ErrorCode, change_settings_request::Change};
 use cairn_values::{
@@ -350,15 +350,6 @@ impl Deployment {
         };
         if input_factor > self.caller.call(CREATE_TOPIC, request.clone()).await?.replication_factor {
             request.replication_factor = i32::try_from(input_factor).map_err(Problem::internal)?;
-        }
-        if needed.needs_marker {
-            let mut marked = request.clone();
-            marked.configs.insert(DEAD_LETTER_MARKER.into(), "true".into());
-            match self.caller.call(CREATE_TOPIC, marked.clone()).await {
-                Ok(_) => request = marked,
-                Err(problem) if problem.retryable => return Err(problem),
-                Err(_) => {}
-            }
         }
         request.validate_only = false;
         self.caller.call(CREATE_TOPIC, request).await.map(drop)

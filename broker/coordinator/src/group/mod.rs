@@ -144,9 +144,6 @@ pub enum GroupError {
         /// The member's current epoch.
         current: i32,
     },
-    /// The group has native (gRPC) members, and the cluster's feature level does not allow others to join them.
-    #[error("the group has members that do not use the Kafka protocol: stop them first")]
-    OtherKind,
     /// The group has reached its size limit.
     #[error("the group is full: the limit is {max} members")]
     Full {

@@ -15,7 +15,6 @@ use crate::{
 use cairn_base::{
     budget::Client,
     ids::{Offset, PartitionIndex, TopicId, TopicPartition},
-    levels::Feature,
 };
 use cairn_metadata::{ClusterState, Topic, group_config::ShareSettings};
 use std::{
@@ -53,8 +52,7 @@ impl Coordinator {
             let now = self.context.host.clock.now();
             let lookup = |name: &str| readable_topic(image, &settings, name);
             let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
-            let stores_starts = image.feature_level.allows(Feature::QueueStarts);
-            if stores_starts && !state.shares.topics_to_start(group, &heartbeat, &catalog)?.is_empty() {
+            if !state.shares.topics_to_start(group, &heartbeat, &catalog)?.is_empty() {
                 return Err(not_started());
             }
             if heartbeat.epoch == ShareHeartbeat::JOIN {
@@ -63,7 +61,7 @@ impl Coordinator {
             }
             let (update, write) = state.shares.heartbeat(group, &heartbeat, &catalog, now)?;
             // The subscribed topics change only with the group's epoch, which is written.
-            let started = (stores_starts && write.is_some()).then(|| state.shares.start_subscribed(group));
+            let started = write.is_some().then(|| state.shares.start_subscribed(group));
             Ok((update, write.into_iter().chain(started.flatten()).collect()))
         });
         submitted?.durable().await
@@ -79,9 +77,6 @@ impl Coordinator {
         heartbeat: &ShareHeartbeat,
     ) -> Result<Vec<TopicId>, CoordinatorError> {
         self.read_share(group, |state, image| {
-            if !image.feature_level.allows(Feature::QueueStarts) {
-                return Ok(Vec::new());
-            }
             let settings = image.share_settings(group);
             let lookup = |name: &str| readable_topic(image, &settings, name);
             let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
@@ -90,7 +85,7 @@ impl Coordinator {
     }
 
     /// Returns the partitions whose start the group's settings must choose. Returns `None` if the group needs no start in
-    /// this topic: it has one, or cannot read the topic, or the feature level leaves the start to the leaders.
+    /// this topic: it has one, or cannot read the topic.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -100,7 +95,7 @@ impl Coordinator {
         topic: TopicId,
     ) -> Result<Option<Vec<PartitionIndex>>, CoordinatorError> {
         self.read_share(group, |state, image| {
-            if !image.feature_level.allows(Feature::QueueStarts) || state.shares.is_started(group, topic) {
+            if state.shares.is_started(group, topic) {
                 return None;
             }
             let name = &image.topic(topic)?.name;
@@ -138,7 +133,6 @@ impl Coordinator {
             }
             let partitions = starts.keys().map(|&partition| TopicPartition { topic, partition });
             state.share_charges.reserve(client, group, state.shares.start_growth(group, partitions))?;
-            let is_complete = is_complete && image.feature_level.allows(Feature::QueueStarts);
             Ok(((), Vec::from_iter(state.shares.start(group, topic, &found.name, starts, is_complete)?)))
         });
         submitted?.durable().await
@@ -155,14 +149,12 @@ impl Coordinator {
     ) -> impl Future<Output = Result<StateReply, StateError>> + Send + use<> {
         let StateCall { group, partition, kind } = call;
         let submitted = self.submit_share::<_, StateError>(&group, |state, image| match kind {
-            StateCallKind::Open { leader_epoch, start, is_log_start } => {
+            StateCallKind::Open { leader_epoch, start } => {
                 let missing =
                     || StateError::Unavailable("the coordinator does not know the partition".into());
                 let topic = topic_of(image, partition).ok_or_else(missing)?;
                 check_start(topic, &image.share_settings(&group), start).map_err(CoordinatorError::from)?;
-                // The leader may have seen the feature level rise first.
-                let needs_start = is_log_start || image.feature_level.allows(Feature::QueueStarts);
-                if needs_start && !state.shares.is_started(&group, topic.id) {
+                if !state.shares.is_started(&group, topic.id) {
                     return Err(not_started().into());
                 }
                 let token = state.tokens.next();
@@ -291,9 +283,6 @@ impl Coordinator {
         state.check_loaded()?;
         // Read under the lock, so that a group never sees an older image after a newer one.
         let image = Arc::clone(&context.host.images.borrow());
-        if !image.feature_level.allows(Feature::ShareGroups) {
-            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
-        }
         if state.is_consumer_group(group) {
             return Err(CoordinatorError::from(ShareError::IsConsumerGroup).into());
         }
@@ -312,11 +301,8 @@ fn not_started() -> CoordinatorError {
     CoordinatorError::NotAvailable("the queue's start in a topic is not stored yet".into())
 }
 
-/// Returns the topics of which a reset names every partition. Below feature level 4 there are none.
+/// Returns the topics of which a reset names every partition.
 fn topics_started_by_reset(image: &ClusterState, offsets: &BTreeMap<TopicPartition, Offset>) -> Vec<TopicId> {
-    if !image.feature_level.allows(Feature::QueueStarts) {
-        return Vec::new();
-    }
     let mut counts: BTreeMap<TopicId, usize> = BTreeMap::new();
     for partition in offsets.keys() {
         *counts.entry(partition.topic).or_default() += 1;

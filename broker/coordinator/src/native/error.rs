@@ -55,18 +55,12 @@ pub enum NativeError {
     /// A consumer that is not joining named a group that does not exist.
     #[error("the group does not exist")]
     GroupNotFound,
-    /// The cluster's feature level does not allow KIP-848 members.
-    #[error("the consumer group protocol needs a higher feature level: upgrade all brokers")]
-    NeedsLevel,
     /// The classic group cannot be converted until it has a current assignment.
     #[error("the group's classic members are rebalancing: retry")]
     Rebalancing,
     /// The classic group cannot be converted.
     #[error("the group has classic members and cannot be converted, because {0}")]
     NotConvertible(&'static str),
-    /// The group has classic members, and the cluster's feature level does not allow converting it.
-    #[error("the group has members that use the Kafka protocol: stop them first, or choose another name")]
-    OtherKind,
     /// The write of the group's state failed.
     #[error("the group's state could not be written: {0}")]
     NotWritten(String),

@@ -25,7 +25,7 @@ pub struct Config {
     pub extended: Extended,
 }
 
-/// The settings that need feature level 4. In a change, an empty value removes a setting.
+/// The settings for aliases, metadata and rules. In a change, an empty value removes a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extended {
     /// The subject that requests for this one use instead.

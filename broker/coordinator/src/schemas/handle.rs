@@ -253,7 +253,7 @@ async fn acquire(slot: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Registry
 
 /// Release 0.1.1 adopted a topic without listing its losses.
 fn warn_of_losses(snapshot: &Snapshot) {
-    if !snapshot.is_external() && !snapshot.losses(true).is_empty() {
+    if !snapshot.is_external() && !snapshot.losses().is_empty() {
         tracing::warn!(
             topic = SCHEMAS_TOPIC,
             "the schema registry cannot serve all of its topic, or some versions lack their subject's rules, so producers may fail or \

@@ -18,14 +18,9 @@ const NEEDS_KEYS: &str =
     "Cairn keeps them but has no key registry, so clients can neither encrypt nor decrypt through it";
 
 impl Snapshot {
-    /// Returns one sentence for each loss. Without `has_contracts`, some broker may still run release 0.1.1.
-    pub fn losses(&self, has_contracts: bool) -> Vec<String> {
+    /// Returns one sentence for each loss.
+    pub fn losses(&self) -> Vec<String> {
         let mut losses = Vec::new();
-        if !has_contracts && self.uses_contracts() {
-            losses.push(String::from(
-                "the registry has contexts, aliases, metadata or rules, which brokers ignore before feature level 4: finish the upgrade",
-            ));
-        }
         losses.extend(self.versions_without_rules().into_iter().map(|version| {
             format!(
                 "{} has no rules, although an earlier version or the subject's settings have some, so producers that use it skip them: \
@@ -69,14 +64,6 @@ impl Snapshot {
             }
         }
         found
-    }
-
-    fn uses_contracts(&self) -> bool {
-        let is_new = |version: &Version| {
-            !version.schema.contract.is_empty() || !context_of(&version.subject).is_empty()
-        };
-        self.every_version().any(is_new)
-            || self.configs.values().any(|(config, _)| !config.extended.fields().is_empty())
     }
 
     fn version_losses(&self, version: &Version) -> Vec<String> {

@@ -35,8 +35,6 @@ pub enum StateCallKind {
         leader_epoch: LeaderEpoch,
         /// The start offset, used only if the partition has no state.
         start: Offset,
-        /// Whether `start` is the log start, because the caller leaves the decision to the coordinator (feature level 4).
-        is_log_start: bool,
     },
     /// Replaces the state.
     Write {
@@ -106,7 +104,6 @@ impl From<CoordinatorError> for StateError {
             CoordinatorError::InvalidName { .. }
             | CoordinatorError::TooLarge
             | CoordinatorError::Share(ShareError::Invalid(_)) => Self::Rejected(error.to_string()),
-            // This includes the feature level, which the caller may have seen rise first.
             _ => Self::Unavailable(error.to_string()),
         }
     }

@@ -5,9 +5,6 @@ use thiserror::Error;
 /// Why the coordinator rejected a request that concerns a share group.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ShareError {
-    /// The cluster's feature level does not allow share groups.
-    #[error("queues (share groups) need feature level 3: upgrade all brokers")]
-    NeedsLevel,
     /// A request for a share group named a consumer group.
     #[error("the group is a consumer group, not a queue (share group): choose another name, or delete it")]
     IsConsumerGroup,

@@ -114,7 +114,7 @@ fn response(update: MetadataUpdate, listener: &str) -> v1::WatchResponse {
         metadata_index: update.image.index.get(),
         cluster_id: cluster_id(&update.image),
         brokers: update.brokers.iter().map(|(id, record)| endpoint(*id, record, listener)).collect(),
-        topics: update.topics.iter().map(|topic| routing(topic, update.image.feature_level)).collect(),
+        topics: update.topics.iter().map(|topic| routing(topic)).collect(),
         missing: update.missing,
         denied: update.denied.into_iter().collect(),
     }
@@ -135,7 +135,7 @@ fn endpoint(id: BrokerId, record: &BrokerRecord, listener: &str) -> v1::BrokerEn
     }
 }
 
-pub(super) fn routing(topic: &Topic, level: FeatureLevel) -> v1::TopicRouting {
+pub(super) fn routing(topic: &Topic) -> v1::TopicRouting {
     let partition = |(index, record): (cairn_base::ids::PartitionIndex, &cairn_metadata::PartitionRecord)| {
         v1::PartitionRouting {
             partition: index.get(),
@@ -148,7 +148,7 @@ pub(super) fn routing(topic: &Topic, level: FeatureLevel) -> v1::TopicRouting {
         name: topic.name.clone(),
         topic_id: topic.id.as_bytes().to_vec().into(),
         partitions: topic.numbered().map(partition).collect(),
-        max_message_bytes: saturating_u32(topic.batch_bytes_max(level)),
+        max_message_bytes: saturating_u32(topic.batch_bytes_max()),
     }
 }
 

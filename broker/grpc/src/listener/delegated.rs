@@ -91,7 +91,7 @@ impl DelegatedServices {
     pub fn routing(&self, context: &Context, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
         let view = self.broker.view(context).map_err(|rejection| rejection_status(&rejection))?;
         match view.topic(Operation::Describe, topic) {
-            Ok(topic) => Ok(Some(cluster::routing(topic, view.feature_level()))),
+            Ok(topic) => Ok(Some(cluster::routing(topic))),
             Err(TopicAccessError::Unknown) => Ok(None),
             Err(denied) => Err(Status::permission_denied(denied.to_string())),
         }

@@ -366,7 +366,7 @@ impl ToErrorCode for CoordinatorError {
 impl ToErrorCode for ShareError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NeedsLevel | Self::Invalid(_) => ErrorCode::InvalidRequest,
+            Self::Invalid(_) => ErrorCode::InvalidRequest,
             Self::IsConsumerGroup | Self::IsShareGroup => ErrorCode::GroupOfOtherKind,
             Self::UnknownMember | Self::FencedEpoch => ErrorCode::UnknownMember,
             Self::Full { .. } => ErrorCode::GroupFull,
@@ -384,7 +384,7 @@ impl ToErrorCode for NativeError {
             Self::FencedInstance | Self::UnreleasedInstance => ErrorCode::FencedInstance,
             Self::StaleEpoch { .. } => ErrorCode::StaleMemberEpoch,
             Self::Full { .. } => ErrorCode::GroupFull,
-            Self::OtherKind | Self::NotConvertible(_) | Self::NeedsLevel => ErrorCode::GroupOfOtherKind,
+            Self::NotConvertible(_) => ErrorCode::GroupOfOtherKind,
             Self::NotWritten(_) | Self::Rebalancing => ErrorCode::CoordinatorNotReady,
         }
     }
@@ -396,7 +396,6 @@ impl ToErrorCode for GroupError {
         match self {
             Self::UnknownMember => ErrorCode::UnknownMember,
             Self::FencedInstance => ErrorCode::FencedInstance,
-            Self::OtherKind => ErrorCode::GroupOfOtherKind,
             Self::Full { .. } | Self::MetadataTooLarge { .. } => ErrorCode::GroupFull,
             Self::NotWritten => ErrorCode::CoordinatorNotReady,
             Self::IllegalGeneration { .. } | Self::StaleMemberEpoch { .. } | Self::RebalanceInProgress => {

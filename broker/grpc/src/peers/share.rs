@@ -13,11 +13,9 @@ use std::sync::Arc;
 
 pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wire::ShareCall {
     let call = match kind {
-        StateCallKind::Open { leader_epoch, start, is_log_start } => Call::Open(wire::ShareOpen {
-            leader_epoch: leader_epoch.get(),
-            start_offset: start.get(),
-            is_log_start,
-        }),
+        StateCallKind::Open { leader_epoch, start } => {
+            Call::Open(wire::ShareOpen { leader_epoch: leader_epoch.get(), start_offset: start.get() })
+        }
         StateCallKind::FindStart { since_ms, isolation } => Call::FindStart(wire::ShareFindStart {
             since_ms,
             read_committed: isolation == Isolation::ReadCommitted,
@@ -62,7 +60,6 @@ pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
         Call::Open(open) => StateCallKind::Open {
             leader_epoch: LeaderEpoch(open.leader_epoch),
             start: Offset(open.start_offset),
-            is_log_start: open.is_log_start,
         },
         Call::FindStart(wire::ShareFindStart { resolve: Some(resolve), .. }) => {
             let action = match Action::try_from(resolve.action).ok()? {
@@ -154,7 +151,7 @@ mod tests {
         let update = Update::decode(&encoded).expect("an update");
         for kind in [
             StateCallKind::Update(Arc::new(StateUpdate { token, sequence: 6, update })),
-            StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5), is_log_start: true },
+            StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5) },
             StateCallKind::FindStart { since_ms: Some(8), isolation: Isolation::ReadCommitted },
             StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },
             StateCallKind::Write { token, sequence: 5, snapshot: None },

@@ -1,7 +1,6 @@
 //! `ApiVersions`: lists the supported APIs and their versions, and checks that the client reached the broker that it expects.
 
 use super::Call;
-use cairn_base::levels::Feature;
 use cairn_proto::kafka::{
     ApiKey, ErrorCode,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey},
@@ -11,12 +10,9 @@ use cairn_proto::kafka::{
 const SOFTWARE_NAME_SINCE: i16 = 3;
 /// Features are tagged fields, which librdkafka before 2.2 misparses. It sends version 3.
 const FEATURES_SINCE: i16 = 4;
-/// Kafka's features by which clients choose a protocol, each with its version and the feature that enables it.
-pub(super) const FEATURES: [(&str, i16, Feature); 3] = [
-    ("group.version", 1, Feature::ConsumerGroups),
-    ("share.version", 2, Feature::ShareGroups),
-    ("transaction.version", 2, Feature::Transactions),
-];
+/// Kafka's features by which clients choose a protocol, each with its version .
+pub(super) const FEATURES: [(&str, i16); 3] =
+    [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
 
 /// From version 5, a client that reached the wrong broker is sent back to its bootstrap addresses (KIP-1242).
 pub(super) async fn handle(call: &Call, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -43,47 +39,23 @@ fn respond(call: &Call, software: [&str; 2]) -> ApiVersionsResponse {
     if call.version >= SOFTWARE_NAME_SINCE && !software.into_iter().all(is_software_name) {
         return rejection(ErrorCode::INVALID_REQUEST);
     }
-    let level = call.shared.broker.feature_level();
-    let is_usable = |api: &ApiKey| needed_feature(*api).is_none_or(|feature| level.allows(feature));
-    let mut response = ApiVersionsResponse::advertise(ApiKey::ALL.iter().copied().filter(is_usable));
+    let mut response = ApiVersionsResponse::advertise(ApiKey::ALL.iter().copied());
     if call.version >= FEATURES_SINCE {
-        response.finalized_features_epoch = level.get().into();
-        for (name, version, feature) in FEATURES {
+        response.finalized_features_epoch = call.shared.broker.feature_level().get().into();
+        for (name, version) in FEATURES {
             response.supported_features.push(SupportedFeatureKey {
                 name: name.into(),
                 min_version: 0,
                 max_version: version,
             });
-            let finalized = FinalizedFeatureKey {
+            response.finalized_features.push(FinalizedFeatureKey {
                 name: name.into(),
                 max_version_level: version,
                 min_version_level: version,
-            };
-            response.finalized_features.extend(level.allows(feature).then_some(finalized));
+            });
         }
     }
     response
-}
-
-/// Returns the feature without which an API is not advertised, so that clients fail at once or choose another protocol.
-fn needed_feature(api: ApiKey) -> Option<Feature> {
-    match api {
-        ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::EndTxn
-        | ApiKey::TxnOffsetCommit
-        | ApiKey::DescribeTransactions
-        | ApiKey::ListTransactions => Some(Feature::Transactions),
-        ApiKey::ConsumerGroupHeartbeat | ApiKey::ConsumerGroupDescribe => Some(Feature::ConsumerGroups),
-        ApiKey::ShareGroupHeartbeat
-        | ApiKey::ShareGroupDescribe
-        | ApiKey::ShareFetch
-        | ApiKey::ShareAcknowledge
-        | ApiKey::DescribeShareGroupOffsets
-        | ApiKey::AlterShareGroupOffsets
-        | ApiKey::DeleteShareGroupOffsets => Some(Feature::ShareGroups),
-        _ => None,
-    }
 }
 
 /// Letters and digits, and `-` and `.` between them (KIP-511).

@@ -36,7 +36,6 @@ impl ToErrorCode for QueueError {
             Self::Rejected(rejection) => rejection.code(),
             Self::Topic(TopicAccessError::Unknown) => ErrorCode::UNKNOWN_TOPIC_ID,
             Self::Topic(error) => error.code(),
-            Self::Unsupported(_) => ErrorCode::UNSUPPORTED_VERSION,
             Self::Invalid(_) => ErrorCode::INVALID_REQUEST,
             Self::OtherKind => ErrorCode::GROUP_ID_NOT_FOUND,
             Self::Read(error) => error.code(),

@@ -1,10 +1,8 @@
-//! `UpdateFeatures`: confirms the versions that features already have, and rejects any change. They follow the cluster's
-//! feature level, which rises by itself and never falls.
+//! `UpdateFeatures`: confirms the versions that features already have, and rejects any change.
 
 use super::{Call, api_versions::FEATURES};
 use crate::error_code::{ApiError, api_error};
 use cairn_access::Operation;
-use cairn_base::levels::FeatureLevel;
 use cairn_proto::kafka::{
     ErrorCode,
     update_features::{FeatureResult, FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse},
@@ -12,10 +10,9 @@ use cairn_proto::kafka::{
 use cairn_service::Access;
 
 pub(super) async fn handle(call: &Call, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-    let level = call.shared.broker.feature_level();
     let updates = request.feature_updates;
     let authorized = call.authorize(Access::cluster(Operation::Alter)).map_err(api_error);
-    match authorized.and_then(|()| updates.iter().try_for_each(|update| check(update, level))) {
+    match authorized.and_then(|()| updates.iter().try_for_each(check)) {
         Ok(()) => {
             let results = updates
                 .into_iter()
@@ -28,25 +25,20 @@ pub(super) async fn handle(call: &Call, request: UpdateFeaturesRequest) -> Updat
     }
 }
 
-fn check(update: &FeatureUpdate, level: FeatureLevel) -> Result<(), ApiError> {
+fn check(update: &FeatureUpdate) -> Result<(), ApiError> {
     let name = update.feature.chars().take(64).collect::<String>();
     let wanted = update.max_version_level;
-    let known = FEATURES.into_iter().find(|(known, ..)| *known == name);
-    let current = known.filter(|(.., feature)| level.allows(*feature)).map_or(0, |(_, version, _)| version);
+    let known = FEATURES.into_iter().find(|(known, _)| *known == name).map(|(_, version)| version);
     let message = match known {
         _ if !(1..=3).contains(&update.upgrade_type) => {
             format!("unknown upgrade type {}", update.upgrade_type)
         }
-        Some(_) if wanted == current => return Ok(()),
+        Some(current) if wanted == current => return Ok(()),
         None => format!("Cairn has no feature {name:?}"),
-        Some(_) if wanted < current => {
+        Some(current) if wanted < current => {
             format!("{name} is at version {current}, and Cairn cannot downgrade a feature")
         }
-        Some((_, version, _)) if wanted > version => format!("Cairn supports {name} up to version {version}"),
-        Some((_, version, feature)) => format!(
-            "{name} rises to version {version} at feature level {}: upgrade all brokers, and start them without feature-level-max",
-            feature.level()
-        ),
+        Some(current) => format!("Cairn supports {name} up to version {current}"),
     };
     Err((ErrorCode::INVALID_UPDATE_VERSION, message))
 }

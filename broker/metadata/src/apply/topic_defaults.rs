@@ -25,14 +25,10 @@ impl ClusterState {
     /// Returns the command that a broker with these configured `values` must propose, if any: the metadata has other
     /// values for this broker, or the brokers agree on values that are not yet in force.
     pub fn defaults_report(&self, broker: BrokerId, epoch: BrokerEpoch, values: &Values) -> Option<Command> {
-        if !self.feature_level.allows(Feature::TopicDefaults) || self.broker(broker)?.epoch != epoch {
+        if self.broker(broker)?.epoch != epoch {
             return None;
         }
-        // The broker reports a newer setting once the level allows it.
         let mut values = values.clone();
-        values.retain(|name, _| {
-            topic_config::find(name).is_none_or(|setting| setting.exists_at(self.feature_level))
-        });
         // Older brokers adopt whatever all brokers report, and every broker must apply a command alike.
         if !self.feature_level.allows(Feature::HeldDefaults) {
             let mut defaults = self.defaults_with(values);

@@ -3,14 +3,11 @@
 
 use crate::{
     BrokerSet, ConfigError, Leaderless, TopicConfig, TopicLink,
-    topic_config::{self, MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES_MAX, Source, TierSettings, TopicDefaults},
+    topic_config::{self, MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES_MAX, TierSettings, TopicDefaults},
 };
-use cairn_base::{
-    ids::{
-        BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, Offset,
-        PartitionEpoch, PartitionIndex, ProducerId, TopicId,
-    },
-    levels::FeatureLevel,
+use cairn_base::ids::{
+    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, Offset,
+    PartitionEpoch, PartitionIndex, ProducerId, TopicId,
 };
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -356,15 +353,13 @@ impl Topic {
         self.is_enabled(topic_config::DEAD_LETTERS_ENABLE)
     }
 
-    /// The largest batch that every leader of a cluster at `level` accepts for this topic.
-    pub fn batch_bytes_max(&self, level: FeatureLevel) -> usize {
-        let value = topic_config::find(MAX_MESSAGE_BYTES).map(|setting| {
-            match self.defaults.sources(setting, &self.configs).next() {
-                Some((Source::BuiltIn, _)) | None => setting.reported_default(level),
-                Some((_, value)) => value,
-            }
-        });
-        value.and_then(|value| value.parse::<usize>().ok()).unwrap_or_default().min(MAX_MESSAGE_BYTES_MAX)
+    /// The largest batch that a leader accepts for this topic.
+    pub fn batch_bytes_max(&self) -> usize {
+        self.defaults
+            .effective(MAX_MESSAGE_BYTES, &self.configs)
+            .parse::<usize>()
+            .unwrap_or_default()
+            .min(MAX_MESSAGE_BYTES_MAX)
     }
 
     /// `min.insync.replicas`, not yet limited by the number of replicas.

@@ -289,7 +289,7 @@ mod tests {
         }
         assert_eq!(named("log.dirs").source(), ConfigSource::Default);
         assert_eq!(named("log.retention.ms").value(), "604800000");
-        assert_eq!(named("message.max.bytes").value(), "1048576");
+        assert_eq!(named("message.max.bytes").value(), "1048588");
         assert_eq!(named("log.retention.hours").value(), "168");
         assert!(named("num.partitions").read_only && !named("log.retention.ms").read_only);
         // A key that this broker does not have is not listed.

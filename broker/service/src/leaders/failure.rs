@@ -150,7 +150,7 @@ impl ApiError for QueueError {
         match self {
             Self::Rejected(rejection) => rejection.api_code(),
             Self::Topic(error) => error.api_code(),
-            Self::Unsupported(_) | Self::Invalid(_) => ErrorCode::InvalidRequest,
+            Self::Invalid(_) => ErrorCode::InvalidRequest,
             Self::OtherKind => ErrorCode::GroupOfOtherKind,
             Self::Read(error) => error.api_code(),
             Self::Unavailable(_) => ErrorCode::CoordinatorNotReady,

@@ -141,7 +141,7 @@ impl DeadLetterSender {
                 "topic {name:?} is compacted, so it would drop dead letters that share a key"
             ));
         }
-        let bytes_max = topic.batch_bytes_max(image.feature_level);
+        let bytes_max = topic.batch_bytes_max();
         // After a failure the next partition is tried, so that one unavailable partition blocks nothing.
         let preferred = queue.partition.partition.get().wrapping_add(attempt.failures);
         let (target, leader) = choose_partition(&image, topic, preferred)

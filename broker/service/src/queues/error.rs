@@ -14,9 +14,6 @@ pub enum QueueError {
     /// The topic is unknown, or the caller may not read it.
     #[error(transparent)]
     Topic(#[from] TopicAccessError),
-    /// The cluster's feature level is too low.
-    #[error("{0}")]
-    Unsupported(String),
     /// The request is invalid, and a retry would fail too.
     #[error("{0}")]
     Invalid(String),

@@ -10,7 +10,6 @@ use crate::{EpochRequest, Queues, ServiceBug};
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
 };
 use cairn_coordinator::share::{
     Opened,
@@ -57,11 +56,9 @@ impl Queues {
         let image = self.base.image();
         let (epoch, log_start) = self.leadership(partition, None)?;
         let settings = queue.settings(&image)?;
-        // From feature level 4 the coordinator stores the starts that the settings choose. A partition that has no state
-        // even then was added later, or the setting is `earliest`.
-        let is_log_start = image.feature_level.allows(Feature::QueueStarts);
-        let uses_settings = !is_log_start
-            || self.base.planted.is(ServiceBug::JoinBeforeStart)
+        // The coordinator stores the starts that the settings choose. A partition that has no state even then was added
+        // later, or the setting is `earliest`.
+        let uses_settings = self.base.planted.is(ServiceBug::JoinBeforeStart)
             || self.base.planted.is(ServiceBug::AddedPartitionStartsAtEnd)
             || self.base.planted.is(ServiceBug::StartSearchedOnEveryOpen);
         let share_settings = image.share_settings(&queue.group);
@@ -71,8 +68,7 @@ impl Queues {
             }
             false => log_start,
         };
-        let Opened { token, snapshot } =
-            self.open_share_state(&queue.group, partition, epoch, start, is_log_start).await?;
+        let Opened { token, snapshot } = self.open_share_state(&queue.group, partition, epoch, start).await?;
         let valid_end = self.valid_end(partition, epoch, &snapshot).await?;
         // Only a loss of records may lower the stored end. A deposed leader's log is merely behind.
         let needs_proof = valid_end < snapshot.end && !self.base.planted.is(ServiceBug::ClampWithoutProof);

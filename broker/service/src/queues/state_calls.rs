@@ -5,33 +5,24 @@ use crate::{Queues, groups::timeout_error};
 use cairn_base::{
     budget::Client,
     ids::{LeaderEpoch, Offset, TopicPartition},
-    levels::Feature,
 };
-use cairn_coordinator::{
-    CoordinatorError,
-    share::{
-        Opened, ShareError, StateCall, StateCallKind, StateError, StateReply, StateUpdate, Token,
-        delivery::Write,
-    },
+use cairn_coordinator::share::{
+    Opened, StateCall, StateCallKind, StateError, StateReply, StateUpdate, Token, delivery::Write,
 };
 use futures_util::future::join_all;
 use std::sync::Arc;
 
 impl Queues {
     /// Opens a share group's state in a partition that this broker leads. `start` applies only if there is no state.
-    /// With `is_log_start`, the coordinator first stores the starts that the group's settings choose.
+    /// The coordinator first stores the starts that the group's settings choose.
     pub(crate) async fn open_share_state(
         &self,
         group: &str,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
         start: Offset,
-        is_log_start: bool,
     ) -> Result<Opened, StateError> {
-        match self
-            .call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start, is_log_start })
-            .await?
-        {
+        match self.call_coordinator(group, partition, StateCallKind::Open { leader_epoch, start }).await? {
             StateReply::Opened(opened) => Ok(opened),
             _ => Err(StateError::Unavailable("the coordinator returned no state".into())),
         }
@@ -59,9 +50,6 @@ impl Queues {
         partition: TopicPartition,
         kind: StateCallKind,
     ) -> CallResult {
-        if !self.base.image().feature_level.allows(Feature::ShareGroups) {
-            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
-        }
         if self.coordinator.partition_of(group)?.is_none() {
             let created = self.topics.ensure_offsets_topic(self.options.serve_timeout).await;
             created.map_err(|error| {

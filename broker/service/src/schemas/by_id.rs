@@ -26,23 +26,17 @@ impl Schemas {
         mut request: v2::GetSchemaRequest,
     ) -> Result<v2::GetSchemaResponse> {
         let principal = &context.principal;
-        let is_qualified = normalize_subject(&mut request.subject)?;
+        normalize_subject(&mut request.subject)?;
         request.guid =
             request.guid.as_deref().map(super::parse_guid).transpose()?.map(|guid| guid.to_string());
         let call = self.admit_schemas(context, Access::Authenticated)?;
-        let found = self
-            .schema_by_id(call.needing_contracts(is_qualified || request.guid.is_some()), &request)
-            .await?;
+        let found = self.schema_by_id(call, &request).await?;
         let name = request.guid.unwrap_or_else(|| request.id.to_string());
         self.authorize_schema_id(principal, name, found.subjects.iter().map(String::as_str))?;
         let mut response: v2::GetSchemaResponse = decode(found.response.clone())?;
         self.authorize_references(principal, &response.dependencies)?;
         let permissions = self.base.security().permissions(principal);
         response.holder.take_if(|holder| !permissions.allows(describing(&holder.subject)));
-        // A leader of level 3 does not repeat the id.
-        if response.id == 0 {
-            response.id = request.id;
-        }
         Ok(response)
     }
 

@@ -17,7 +17,7 @@ use cairn_proto::{
     internal_v1::{self as wire, SchemaMethod},
     record::{
         schema_id::{Guid, SchemaId},
-        subject::{ANY_CONTEXT, DEFAULT_CONTEXT, split},
+        subject::split,
     },
     schemas::{code, topic_of},
     v1,
@@ -40,7 +40,6 @@ impl Schemas {
                 return Err(rejected(code::NOT_PERMITTED, "a verbatim import needs an id and a version"));
             }
         }
-        let call = call.needing_contracts(request.verbatim || has_rules(request.schema.as_ref()));
         // Serializers register their schema whenever they start. Such a repeat is a read: it is neither queued nor audited.
         if request.id.max(request.version).is_none_or(|number| number <= 0) {
             let v2::RegisterSchemaRequest { subject, schema, normalize, .. } = request.clone();
@@ -59,8 +58,6 @@ impl Schemas {
                 Err(error) => return Err(error),
             }
         }
-        let has_metadata = request.schema.as_ref().is_some_and(|schema| has_content(schema.metadata()));
-        let call = call.needing_contracts(has_metadata || request.guid.is_some());
         let detail = format!("subject {}", quoted(&request.subject));
         let mut audit = Audit::begin("register_schema").topic(topic_of(&request.subject)).detail(detail);
         let result = call.send(SchemaMethod::Register, request).await;
@@ -83,7 +80,6 @@ impl Schemas {
         mut request: v2::FindSchemaRequest,
     ) -> Result<v2::SchemaVersionResponse> {
         let call = self.admit_subject(context, Operation::Describe, &mut request.subject)?;
-        let call = call.needing_contracts(has_rules(request.schema.as_ref()));
         call.send(SchemaMethod::Find, request).await
     }
 
@@ -94,7 +90,6 @@ impl Schemas {
         mut request: v2::CheckSchemaRequest,
     ) -> Result<v1::CheckSchemaResponse> {
         let call = self.admit_subject(context, Operation::Describe, &mut request.subject)?;
-        let call = call.needing_contracts(has_rules(request.schema.as_ref()));
         call.send(SchemaMethod::Check, request).await
     }
 
@@ -105,7 +100,6 @@ impl Schemas {
         mut request: v2::GetSchemaVersionRequest,
     ) -> Result<v2::SchemaVersionResponse> {
         let call = self.admit_subject(context, Operation::Describe, &mut request.subject)?;
-        let call = call.needing_contracts(request.metadata.is_some());
         let response: v2::SchemaVersionResponse = call.send(SchemaMethod::GetVersion, request).await?;
         self.authorize_references(&context.principal, &response.dependencies)?;
         Ok(response)
@@ -115,9 +109,9 @@ impl Schemas {
     pub async fn list_subjects(
         &self,
         context: &Context,
-        mut request: v1::ListSubjectsRequest,
+        request: v1::ListSubjectsRequest,
     ) -> Result<v1::ListSubjectsResponse> {
-        self.admit_prefix(context, &mut request.prefix)?.send(SchemaMethod::ListSubjects, request).await
+        self.admit_schemas(context, Access::Authenticated)?.send(SchemaMethod::ListSubjects, request).await
     }
 
     /// Lists the versions that match a filter.
@@ -126,18 +120,15 @@ impl Schemas {
         context: &Context,
         mut request: v2::ListSchemaVersionsRequest,
     ) -> Result<v2::ListSchemaVersionsResponse> {
-        let is_qualified = normalize_subject(&mut request.id_subject)?;
+        normalize_subject(&mut request.id_subject)?;
         let call = match &mut request.filter {
             Some(Filter::Subject(subject) | Filter::Referencing(v1::SchemaReference { subject, .. })) => {
                 self.admit_subject(context, Operation::Describe, subject)?
             }
-            Some(Filter::SubjectPrefix(prefix)) => self.admit_prefix(context, prefix)?,
-            Some(Filter::Guid(_)) => {
-                self.admit_schemas(context, Access::Authenticated)?.needing_contracts(true)
+            Some(Filter::SubjectPrefix(_) | Filter::Guid(_) | Filter::Id(_)) | None => {
+                self.admit_schemas(context, Access::Authenticated)?
             }
-            Some(Filter::Id(_)) | None => self.admit_schemas(context, Access::Authenticated)?,
         };
-        let call = call.needing_contracts(is_qualified || request.after.is_some());
         call.send(SchemaMethod::ListVersions, request).await
     }
 
@@ -191,7 +182,7 @@ impl Schemas {
         context: &Context,
         request: v2::ListSchemaSettingsRequest,
     ) -> Result<v2::ListSchemaSettingsResponse> {
-        let call = self.admit_schemas(context, Access::Authenticated)?.needing_contracts(true);
+        let call = self.admit_schemas(context, Access::Authenticated)?;
         call.send(SchemaMethod::ListSettings, request).await
     }
 
@@ -231,8 +222,6 @@ impl Schemas {
         if let Some(subject) = request.subject.as_deref().filter(|subject| !split(subject).1.is_empty()) {
             audit = audit.topic(topic_of(subject));
         }
-        // Some clients send an empty value for each setting that they do not use.
-        let call = call.needing_contracts(extended.values().any(is_set));
         finish(audit, call.send(SchemaMethod::AlterSettings, request).await)
     }
 
@@ -254,11 +243,6 @@ impl Schemas {
         request: v2::AdoptSchemasRequest,
     ) -> Result<v1::AdoptSchemasResponse> {
         let call = self.admit_schemas(context, Access::cluster(Operation::Alter))?;
-        // A leader of level 3 would adopt the topic without checking it. It rejects this request.
-        if !request.accept_data_loss && !self.has_contracts() {
-            let _: v2::InspectSchemasResponse =
-                call.send(SchemaMethod::Inspect, v2::InspectSchemasRequest {}).await?;
-        }
         let detail = format!("accept_data_loss={}", request.accept_data_loss);
         let audit = Audit::begin("adopt_schemas").topic(SCHEMAS_TOPIC).detail(detail);
         finish(audit, call.send(SchemaMethod::Adopt, request).await)
@@ -274,7 +258,7 @@ impl Schemas {
             self.base.admission.admit(context, Access::cluster(Operation::Alter)).map_err(not_admitted)?;
         // Copying a large registry can take longer than `CALL_TIMEOUT`.
         let deadline = self.base.clock.now().0 + (timeout - timeout / 10);
-        let call = Call { schemas: self, principal: &context.principal, deadline, needs_contracts: false };
+        let call = Call { schemas: self, principal: &context.principal, deadline };
         let detail = format!("accept_data_loss={}", request.accept_data_loss);
         let audit = Audit::begin("repair_schemas").topic(SCHEMAS_TOPIC).detail(detail);
         finish(audit, call.send(SchemaMethod::Repair, request).await)
@@ -291,36 +275,6 @@ impl Schemas {
             ids.into_iter().map(SchemaId::Number).chain(guids.map(Guid).map(SchemaId::Guid)).collect()
         };
         Ok(subjects.into_iter().map(all).collect())
-    }
-
-    /// Admits a call for a list. A leader of level 3 has only the default context, and would take its qualifier literally.
-    fn admit_prefix<'a>(&'a self, context: &'a Context, prefix: &mut String) -> Result<Call<'a>> {
-        if !self.has_contracts()
-            && let Some(rest) = prefix.strip_prefix(ANY_CONTEXT).or(prefix.strip_prefix(DEFAULT_CONTEXT))
-        {
-            *prefix = String::from(rest);
-        }
-        let is_qualified = !split(prefix).0.is_empty();
-        Ok(self.admit_schemas(context, Access::Authenticated)?.needing_contracts(is_qualified))
-    }
-}
-
-fn has_rules(schema: Option<&v2::Schema>) -> bool {
-    schema.is_some_and(|schema| has_content(schema.rule_set()))
-}
-
-fn has_content(json: &str) -> bool {
-    !json.is_empty() && serde_json::from_str::<Value>(json).ok().is_none_or(|value| is_set(&value))
-}
-
-/// Whether JSON has more than nulls and empty values.
-fn is_set(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(fields) => fields.values().any(is_set),
-        Value::Bool(_) | Value::Number(_) => true,
     }
 }
 

@@ -19,7 +19,7 @@ use cairn_proto::{
 /// The losses that the rejection of an adoption quotes.
 const LOSSES_QUOTED_MAX: usize = 10;
 
-/// The leader's response to a deletion. It extends `v1::DeleteSchemaVersionsResponse`, which brokers of level 4 send and expect.
+/// The leader's response to a deletion. It extends `v1::DeleteSchemaVersionsResponse`.
 #[derive(prost::Message)]
 pub(super) struct Deleted {
     #[prost(int32, repeated, tag = "2")]
@@ -49,7 +49,6 @@ impl Leader {
     fn plan_registration(&self, snapshot: &Snapshot, request: v2::RegisterSchemaRequest) -> Result<Plan> {
         let v2::RegisterSchemaRequest { subject, schema, normalize, id, version, guid, .. } = request;
         let subject = self.target(snapshot, Operation::Write, &subject)?;
-        self.check_context(&subject)?;
         let submitted = self.submitted(snapshot, &subject, schema)?;
         // The other registry derived its GUID from its own spelling of the text.
         let guid = Some(imported_guid(guid.as_deref())?.unwrap_or_else(|| submitted.guid()));
@@ -86,7 +85,6 @@ impl Leader {
         let v1::DeleteSchemaVersionsRequest { subject, version, permanent } = request;
         let written = self.write(move |leader, snapshot| {
             let subject = leader.target(snapshot, Operation::Delete, &subject)?;
-            leader.check_context(&subject)?;
             match version {
                 Some(version) => snapshot.delete_version(&subject, selected(version), permanent),
                 None => snapshot.delete_subject(&subject, permanent),
@@ -108,7 +106,6 @@ impl Leader {
         let level = compatibility.as_deref().map(str::parse).transpose()?;
         let extended = extended.as_deref().map(Extended::parse).transpose()?.unwrap_or_default();
         let parent = subject.as_deref().unwrap_or_default();
-        self.check_context(parent)?;
         // Validation follows an alias without a permission, and so reveals the target's ids.
         if let Some(alias) = extended.alias.as_deref().filter(|alias| !alias.is_empty()) {
             self.authorize_describe(&qualify(parent, alias))?;
@@ -143,7 +140,7 @@ impl Leader {
     }
 
     pub(super) async fn inspect(&self) -> Result<v2::InspectSchemasResponse> {
-        self.prepare_change().await?;
+        self.has_topic().await?;
         // The adoption itself explains why it needs a topic with one partition.
         let partitions =
             self.schemas.metadata.image().topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.partitions.len());
@@ -151,13 +148,12 @@ impl Leader {
             return Ok(v2::InspectSchemasResponse::default());
         }
         let snapshot = self.schemas.registry.read().await?;
-        let losses =
-            self.run_blocking(true, move |leader| Ok(snapshot.losses(leader.schemas.has_contracts())));
+        let losses = self.run_blocking(true, move |_| Ok(snapshot.losses()));
         Ok(v2::InspectSchemasResponse { error: None, losses: losses.await? })
     }
 
     pub(super) async fn adopt(&self, request: v2::AdoptSchemasRequest) -> Result<v1::AdoptSchemasResponse> {
-        self.prepare_change().await?;
+        self.has_topic().await?;
         let image = self.schemas.metadata.image();
         let Some(topic) = image.topic_by_name(SCHEMAS_TOPIC) else {
             let advice =

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, PartitionIndex},
-    levels::Feature,
 };
 use cairn_coordinator::schemas::RegistryError;
 use cairn_metadata::{ClusterState, SCHEMAS_TOPIC};
@@ -70,9 +69,9 @@ impl Schemas {
         }
     }
 
-    /// The broker that serves the registry. Without the topic or the feature, each broker responds by itself.
+    /// The broker that serves the registry. Without the topic, each broker responds by itself.
     pub(super) fn registry_leader(&self, image: &ClusterState) -> Option<BrokerId> {
-        match image.topic_by_name(SCHEMAS_TOPIC).filter(|_| image.feature_level.allows(Feature::Schemas)) {
+        match image.topic_by_name(SCHEMAS_TOPIC) {
             Some(topic) => topic.partition(PartitionIndex(0))?.leader,
             None => Some(self.base.id),
         }

@@ -1,7 +1,6 @@
 //! Probes the registry for the doctor. Its partition can be healthy while the leader cannot load it.
 
 use crate::{Schemas, with_timeout};
-use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::RegistryError;
 use cairn_metadata::SCHEMAS_TOPIC;
 use cairn_proto::v1::RegistryProblem;
@@ -14,8 +13,7 @@ impl Schemas {
     pub(crate) async fn registry_problem(&self) -> Option<RegistryProblem> {
         let image = self.base.image();
         let topic = image.topic_by_name(SCHEMAS_TOPIC)?;
-        if !image.feature_level.allows(Feature::Schemas) || self.registry_leader(&image) != Some(self.base.id)
-        {
+        if self.registry_leader(&image) != Some(self.base.id) {
             return None;
         }
         let registry = &self.registry;

@@ -1,23 +1,15 @@
 //! Runs one request on the registry's leader. Every read sees a state that is proved to be current.
 
-use super::{NEEDS_CONTRACTS, Result, decode, not_admitted, rejected, unreachable};
+use super::{Result, decode, not_admitted, rejected, unreachable};
 use crate::{AdmissionError, Principal, Schemas, TopicError};
 use bytes::Bytes;
 use cairn_access::Operation;
-use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::{Plan, RegistryError, SchemaRegistry, Snapshot, Written};
-use cairn_metadata::{ClusterState, SCHEMAS_TOPIC, schemas_topic_configs};
-use cairn_proto::{
-    internal_v1::SchemaMethod,
-    record::subject::{context_of, normalize},
-    schemas::code,
-    v2,
-};
+use cairn_metadata::{SCHEMAS_TOPIC, schemas_topic_configs};
+use cairn_proto::{internal_v1::SchemaMethod, record::subject::normalize, schemas::code, v2};
 use futures_util::future::BoxFuture;
 use prost::Message;
 use std::{sync::Arc, time::Duration};
-
-const NEEDS_LEVEL: &str = "the schema registry needs feature level 3: finish the upgrade of all brokers";
 
 /// One request's access to the registry on this broker.
 #[derive(Clone)]
@@ -75,8 +67,7 @@ impl Leader {
     /// Returns the subject that a request means: the target of its alias, or else itself. The caller needs `operation` on both.
     pub(super) fn target(&self, snapshot: &Snapshot, operation: Operation, subject: &str) -> Result<String> {
         let target = snapshot.resolve_alias(&normalize(subject));
-        // A broker of level 3 takes a qualifier for a part of the topic's name.
-        if target != subject || !context_of(subject).is_empty() {
+        if target != subject {
             self.schemas.authorize_subject(&self.principal, operation, &target)?;
         }
         Ok(target)
@@ -86,46 +77,21 @@ impl Leader {
         self.schemas.authorize_subject(&self.principal, Operation::Describe, subject)
     }
 
-    /// Rejects a change in a context below level 4. A broker of level 3 forwards such a request, and as a leader skips its records.
-    pub(super) fn check_context(&self, subject: &str) -> Result<()> {
-        let is_plain = context_of(subject).is_empty() && normalize(subject) == subject;
-        match is_plain || self.schemas.has_contracts() {
-            true => Ok(()),
-            false => Err(rejected(code::STORE_FAILED, NEEDS_CONTRACTS)),
-        }
-    }
-
     /// Whether `_schemas` exists. Returns `false` only with proof that this broker's metadata is current.
     pub(super) async fn has_topic(&self) -> Result<bool> {
-        let facts = |image: &ClusterState| {
-            (image.names.contains_key(SCHEMAS_TOPIC), image.feature_level.allows(Feature::Schemas))
-        };
         let metadata = &self.schemas.metadata;
-        if facts(&metadata.image()) == (true, true) {
+        if metadata.image().names.contains_key(SCHEMAS_TOPIC) {
             return Ok(true);
         }
         let no_quorum =
             |_| unreachable(&format!("broker {} cannot reach the metadata quorum", self.schemas.base.id));
         metadata.prove_current().await.map_err(no_quorum)?;
         let image = metadata.image();
-        match facts(&image) {
-            (false, _) if image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_created) => {
-                Err(RegistryError::Unavailable("the cluster is being restored, retry later".into()))
-            }
-            (true, false) => Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)),
-            (exists, _) => Ok(exists),
+        let exists = image.names.contains_key(SCHEMAS_TOPIC);
+        if !exists && image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_created) {
+            return Err(RegistryError::Unavailable("the cluster is being restored, retry later".into()));
         }
-    }
-
-    /// Like [`Self::has_topic`], but fails if the feature level does not allow changes.
-    pub(super) async fn prepare_change(&self) -> Result<bool> {
-        let is_allowed = || self.schemas.metadata.image().feature_level.allows(Feature::Schemas);
-        if !is_allowed() && !self.schemas.metadata.level_limit().allows(Feature::Schemas) {
-            return Err(rejected(code::NOT_PERMITTED, NEEDS_LEVEL));
-        }
-        // Below the level, this first brings the image up to date.
-        let has_topic = self.has_topic().await?;
-        if is_allowed() { Ok(has_topic) } else { Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)) }
+        Ok(exists)
     }
 
     /// Applies a change. The first valid change creates the topic and fails with `NotLeader`, so the caller routes it again.
@@ -133,7 +99,7 @@ impl Leader {
         &self,
         plan: impl FnOnce(&Self, &Snapshot) -> Result<Plan> + Send + 'static,
     ) -> Result<Written> {
-        if self.prepare_change().await? {
+        if self.has_topic().await? {
             let leader = self.clone();
             return self.registry().write(move |snapshot| plan(&leader, snapshot)).await;
         }

@@ -10,11 +10,6 @@ use cairn_proto::{v1, v2};
 use cairn_schema::Format;
 
 impl Leader {
-    /// Below level 4 no GUID is reported, because a broker of level 3 could not resolve it.
-    pub(super) fn guid_of(&self, version: &Version) -> Option<String> {
-        self.schemas.has_contracts().then(|| version.guid().to_string())
-    }
-
     pub(super) fn version_message(&self, version: &Version) -> v2::SchemaVersion {
         self.version_with(version, schema_with(&version.schema, version.schema.text.clone()))
     }
@@ -22,7 +17,14 @@ impl Leader {
     pub(super) fn version_with(&self, stored: &Version, schema: v2::Schema) -> v2::SchemaVersion {
         let Version { version, id, deleted, .. } = *stored;
         let subject = stored.subject.to_string();
-        v2::SchemaVersion { subject, version, id, deleted, schema: Some(schema), guid: self.guid_of(stored) }
+        v2::SchemaVersion {
+            subject,
+            version,
+            id,
+            deleted,
+            schema: Some(schema),
+            guid: Some(stored.guid().to_string()),
+        }
     }
 
     pub(super) fn dependencies(

@@ -25,7 +25,6 @@ pub use forward::SchemaPeers;
 
 use crate::{Base, Topics, part::part};
 use cache::SchemaCache;
-use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::{RegistryError, SchemaRegistry};
 use cairn_proto::{
     record::schema_id::Guid,
@@ -41,8 +40,6 @@ pub const SCHEMA_RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// A parsed schema is many times larger than its text. The registry's one writer parses in addition to these.
 const CONCURRENT_PARSES_MAX: usize = 2;
 const CONCURRENT_QUERIES_MAX: usize = 2;
-const NEEDS_CONTRACTS: &str =
-    "contexts, aliases, GUIDs, metadata and rules need feature level 4: finish the upgrade of all brokers";
 
 type Result<T, E = RegistryError> = std::result::Result<T, E>;
 
@@ -81,11 +78,6 @@ impl Schemas {
             parses: Arc::new(Semaphore::new(CONCURRENT_PARSES_MAX)),
             queries: Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX)),
         })
-    }
-
-    /// Whether every broker understands contexts, aliases, GUIDs, metadata and rules.
-    fn has_contracts(&self) -> bool {
-        self.metadata.image().feature_level.allows(Feature::SchemaContracts)
     }
 }
 

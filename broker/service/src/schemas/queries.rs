@@ -52,11 +52,7 @@ impl Leader {
         // If no version can be added, a serializer is better served with the one that it has used so far.
         let may_add = request.for_registration && snapshot.mode(Some(subject)) != Mode::ReadOnly;
         let worst = if may_add { Match::Equivalent } else { Match::Shifted };
-        let search = Search {
-            deleted: request.include_deleted,
-            is_registration: may_add && self.schemas.has_contracts(),
-            version: None,
-        };
+        let search = Search { deleted: request.include_deleted, is_registration: may_add, version: None };
         // An exact match needs no parsing, so it also finds a schema that only another registry accepts.
         match snapshot.find(subject, &schema, search, |_| false) {
             Err(error) if error.code() == code::SCHEMA_NOT_FOUND => {
@@ -136,7 +132,7 @@ impl Leader {
             schema: Some(rendered(snapshot, found, request.serialized)?),
             dependencies: self.dependencies(snapshot, found, request.with_dependencies)?,
             id: found.id,
-            guid: self.guid_of(found),
+            guid: Some(found.guid().to_string()),
             context: context.into(),
             holder: (!context.is_empty()).then_some(holder),
         };

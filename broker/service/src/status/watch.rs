@@ -153,15 +153,10 @@ fn diff_images(
     let empty = ClusterState::new();
     let old = before.unwrap_or(&empty);
     let brokers = changed_brokers(old, &image);
-    let changes_since = |before: Option<&ClusterState>| match names {
+    let (topics, missing) = match names {
         Some(names) => changed_named_topics(before, &image, names),
-        None => changed_topics(before.unwrap_or(&empty), &image),
+        None => changed_topics(old, &image),
     };
-    let (mut topics, missing) = changes_since(before);
-    // The batch limit that clients get for a topic depends on the feature level.
-    if before.is_some_and(|before| before.feature_level != image.feature_level) {
-        (topics, _) = changes_since(None);
-    }
     MetadataUpdate { image, brokers, topics, missing, denied: BTreeMap::new() }
 }
 
@@ -206,25 +201,4 @@ fn changed_topics(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>,
     }
     topics.sort_by(|left, right| left.name.cmp(&right.name));
     (topics, missing)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use cairn_base::levels::FeatureLevel;
-
-    #[test]
-    fn topics_are_reported_again_when_the_feature_level_rises() {
-        let before = crate::fixture::three_brokers();
-        for names in [None, Some(BTreeSet::from(["t".to_owned()]))] {
-            for (level, expected) in [(before.feature_level, 0), (FeatureLevel::LATEST, 1)] {
-                let mut image = before.clone();
-                image.feature_level = level;
-                assert_eq!(
-                    diff_images(Some(&before), Arc::new(image), names.as_ref()).topics.len(),
-                    expected
-                );
-            }
-        }
-    }
 }

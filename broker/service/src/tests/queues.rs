@@ -214,11 +214,7 @@ async fn bad_call_of_a_leader_does_not_fail_the_others() {
     let open_call = |group: &str| StateCall {
         group: group.into(),
         partition: broker.partition(OPEN, 0),
-        kind: StateCallKind::Open {
-            leader_epoch: LeaderEpoch::default(),
-            start: Offset::ZERO,
-            is_log_start: true,
-        },
+        kind: StateCallKind::Open { leader_epoch: LeaderEpoch::default(), start: Offset::ZERO },
     };
     let results = broker.queues().serve_share_calls(vec![open_call("consumers"), open_call(QUEUE)]).await;
     assert!(

@@ -48,7 +48,6 @@ rules! {
     /// The source and the target are one cluster.
     SameCluster, Blocker, "check both addresses";
     /// The target cannot have linked topics yet.
-    FeatureLevel, Blocker, "finish the upgrade of the target; `cairn cluster status` shows which broker holds it back";
     /// A named topic does not exist, or none is selected.
     NoTopic, Blocker, "check the names, and that the link's user may describe the topics on the source";
     /// The link could not read a topic.

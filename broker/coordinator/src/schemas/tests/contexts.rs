@@ -37,7 +37,6 @@ fn hint_selects_the_context_of_an_id() {
     assert!(state.is_ambiguous(1) && state.unread.is_empty());
     let usable = |subject: &str| Vec::from_iter(state.usable_versions(subject).iter().map(|found| found.id));
     assert_eq!(["refunds", "pinned", ":.a:other"].map(usable), [vec![1], vec![2], Vec::new()]);
-    assert!(state.losses(false)[0].contains("feature level 4"));
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn adopted_rules_are_served_and_later_versions_without_them_are_reported() {
     let adopted =
         state.version_with_guid("00000000-0000-0000-0000-000000000001".parse().unwrap(), "").unwrap();
     assert!(adopted.deleted && adopted.schema.contract.encrypts());
-    let losses = state.losses(true);
+    let losses = state.losses();
     assert_eq!(losses.len(), 2, "{losses:?}");
     assert!(
         losses[0].starts_with("version 2 of subject \"s\" has no rules")

@@ -83,7 +83,7 @@ fn external_topic_is_read_only_and_yields_only_committed_valid_records() {
         (Vec::from_iter(state.subjects(true)), state.level(Some("kept"))),
         (vec!["kept"], Level::Full)
     );
-    let losses = state.losses(true);
+    let losses = state.losses();
     for loss in ["malformed context", "`not JSON`", "ignores: \"owner\""] {
         assert!(losses.iter().any(|listed| listed.contains(loss)), "{loss}: {losses:?}");
     }

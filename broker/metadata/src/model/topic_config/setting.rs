@@ -1,9 +1,6 @@
 //! One topic setting: how it is found by name, which values it allows, and which of them feature level 1 can read.
 
-use super::{
-    ConfigError, SETTINGS,
-    table::{MAX_MESSAGE_BYTES, REMOTE_STORAGE_ENABLE},
-};
+use super::{ConfigError, SETTINGS, table::REMOTE_STORAGE_ENABLE};
 use cairn_base::levels::{Feature, FeatureLevel};
 
 /// A setting's type and allowed values.
@@ -115,20 +112,6 @@ impl Setting {
             return Ok(());
         }
         Err(ConfigError::Value { name: self.name, value: truncated(value), allowed: self.kind.describe() })
-    }
-
-    /// The built-in default to report in a cluster at `level`. Clients fill their batches up to the reported
-    /// `max.message.bytes`, so it must be a size that the leaders of earlier releases also accept.
-    pub fn reported_default(&self, level: FeatureLevel) -> &'static str {
-        match self.name {
-            MAX_MESSAGE_BYTES if !level.allows(Feature::KafkaBatchSize) => "1048576",
-            _ => self.default,
-        }
-    }
-
-    /// Whether a cluster at `level` knows this setting.
-    pub fn exists_at(&self, level: FeatureLevel) -> bool {
-        self.level_one.is_some() || level.allows(self.feature)
     }
 }
 
