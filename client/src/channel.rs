@@ -1,7 +1,6 @@
-//! A gRPC channel that adds the client's credentials, and the error codes that it accepts, to each call.
+//! A gRPC channel that adds the client's credentials to each call.
 
 use crate::security::Credentials;
-use cairn_proto::access::ERROR_CODES_HEADER;
 use futures_util::future::Either;
 use std::{
     fmt,
@@ -41,8 +40,6 @@ impl Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let (name, value) = ERROR_CODES_HEADER;
-        request.headers_mut().insert(name, http::HeaderValue::from_static(value));
         match self.credentials.as_ref().map(|header| header()) {
             Some(Ok(header)) => drop(request.headers_mut().insert(http::header::AUTHORIZATION, header)),
             Some(Err(error)) => {

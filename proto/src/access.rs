@@ -4,9 +4,6 @@ use crate::v1;
 use cairn_access::{Acl, AclFilter, Pattern, QuotaEntity, UnknownName};
 use std::{fmt, str::FromStr};
 
-/// The name and value of the request header with which a caller accepts `ERROR_CODE_NOT_AUTHORIZED`. Other callers get
-/// `ERROR_CODE_INVALID_REQUEST` for a denial, because the client of 0.3.0 takes a code that it does not know for an unknown outcome.
-pub const ERROR_CODES_HEADER: (&str, &str) = ("cairn-error-codes", "2");
 /// With the value `true`, this request header lets a change of users or ACLs remove the last administrator.
 pub const FORCE_HEADER: &str = "cairn-force";
 

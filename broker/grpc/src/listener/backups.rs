@@ -103,11 +103,11 @@ impl Services {
         let (report, progress) = watch::channel(Progress::default());
         match broker.admin().start_backup_call(&context, request.into_inner(), report) {
             Err(error) => drop(to_client.try_send(Ok(failure(&error)))),
-            Ok(call) => drop(self.streams.spawn(cairn_service::security::denial_code::inherit(async move {
+            Ok(call) => drop(self.streams.spawn(async move {
                 let last = follow(&broker, &context, call, progress, &to_client);
                 // The send fails only if the client has disconnected.
                 let _ = to_client.try_send(while_logged_in(&broker, &context, last).await);
-            }))),
+            })),
         }
         Response::new(ReceiverStream::new(updates))
     }

@@ -47,14 +47,14 @@ pub(super) fn open(
         paused_until: None,
     };
     let broker = services.broker.clone();
-    services.streams.spawn(cairn_service::security::denial_code::inherit(async move {
+    services.streams.spawn(async move {
         let streams = broker.metrics().streams.clone();
         streams.inc();
         if let Err(status) = while_logged_in(&broker, &context, task.run(requests)).await {
             let _ = task.to_client.send(Err(status)).await;
         }
         streams.dec();
-    }));
+    });
     Ok(ReceiverStream::new(responses))
 }
 

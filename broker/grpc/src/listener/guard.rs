@@ -8,12 +8,7 @@ use axum::{
     response::Response,
 };
 use cairn_access::QuotaKey;
-use cairn_proto::access::ERROR_CODES_HEADER;
-use cairn_service::{
-    Context, ListenerKind, Principal, Security,
-    admin::audit::Caller,
-    security::{LoginError, denial_code},
-};
+use cairn_service::{Context, ListenerKind, Principal, Security, admin::audit::Caller, security::LoginError};
 use tonic::{Status, service::Routes};
 
 /// The only service that needs no authentication.
@@ -60,9 +55,7 @@ pub(super) async fn run_as<F: Future>(
     security.await_quota(&context, QuotaKey::RequestPercentage).await;
     request.extensions_mut().insert(context.clone());
     let caller = Caller { context: context.clone(), audit_log: security.audit_log().clone() };
-    let accepted = request.headers().get(ERROR_CODES_HEADER.0).and_then(|value| value.to_str().ok());
-    let code = denial_code::choose(context.listener, accepted);
-    security.run_metered(&context, denial_code::scope(code, caller.scope(call(request)))).await.0
+    security.run_metered(&context, caller.scope(call(request))).await.0
 }
 
 /// Builds the context of a call, without its deadline.

@@ -88,12 +88,12 @@ pub(super) fn open(
     let reader =
         Reader { services: services.clone(), context: Arc::new(context), session, memory, to_client };
     let reason = Arc::clone(&end);
-    services.streams.spawn(cairn_service::security::denial_code::inherit(async move {
+    services.streams.spawn(async move {
         if let Err(status) = reader.run(requests).await {
             // Set the status before the last sender drops, so that the reply stream finds it when it ends.
             let _ = reason.set(status);
         }
-    }));
+    });
     let keepalive = keepalive_interval(metadata).map(|interval| (interval, Box::pin(sleep(interval))));
     Ok(ProduceReplies { replies, end, ended: false, keepalive })
 }

@@ -1,7 +1,7 @@
 //! The failure of a call. Another leader reports an error code, so this broker's own errors get the same codes, and one rule
 //! decides on a retry in both cases.
 
-use crate::{AdmissionError, ListOffsetsError, TopicAccessError, queues::QueueError, security::denial_code};
+use crate::{AdmissionError, ListOffsetsError, TopicAccessError, queues::QueueError};
 use cairn_proto::{record::BatchError, v1::ErrorCode};
 use cairn_replication::{FetchError, LinkRejection, ProduceError, TransactionRejection};
 use std::fmt::Display;
@@ -58,7 +58,7 @@ impl ApiError for AdmissionError {
         match self {
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::LimitExceeded { .. } => ErrorCode::InvalidRequest,
-            Self::Denied(_) => denial_code::current(),
+            Self::Denied(_) => ErrorCode::NotAuthorized,
         }
     }
 }
@@ -67,7 +67,7 @@ impl ApiError for TopicAccessError {
     fn api_code(&self) -> ErrorCode {
         match self {
             Self::Unknown => ErrorCode::UnknownTopicOrPartition,
-            Self::Denied(_) => denial_code::current(),
+            Self::Denied(_) => ErrorCode::NotAuthorized,
         }
     }
 }

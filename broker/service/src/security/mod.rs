@@ -9,7 +9,6 @@ mod client_loads;
 mod client_problems;
 mod connections;
 mod context;
-pub mod denial_code;
 mod issuer;
 mod login;
 mod passwords;

@@ -42,7 +42,7 @@ pub(super) fn open(handler: &Handler, request: Request<Streaming<v1::ReceiveRequ
     // A queued response holds decoded records, so there is room for only one.
     let (to_client, responses) = mpsc::channel(1);
     let owned = handler.clone();
-    handler.services.streams.spawn(cairn_service::security::denial_code::inherit(async move {
+    handler.services.streams.spawn(async move {
         let broker = owned.broker();
         let served = Box::pin(serve(&owned, &context, requests, &to_client));
         let served =
@@ -53,7 +53,7 @@ pub(super) fn open(handler: &Handler, request: Request<Streaming<v1::ReceiveRequ
         if let Err(status) = ended {
             let _ = to_client.send(Err(status)).await;
         }
-    }));
+    });
     ReceiverStream::new(responses)
 }
 
