@@ -117,7 +117,12 @@ impl Partition {
         let ends = LeaderOffsets { log: log.end(), own };
         let deleted_below = state.tier.deleted_below(log.start());
         if let Role::Leader(leading) = &mut state.role {
+            let earlier = leading.state.high_watermark();
             leading.state.update_metadata(metadata, ends, now);
+            // A smaller ISR commits the records that waited for the removed follower.
+            if leading.state.high_watermark() > earlier {
+                self.shared.attention.push(self, Reason::HighWatermark);
+            }
             if update == MetadataUpdate::NewEpoch && !record.unaligned.is_empty() {
                 // Tiering is off, so a follower that starts earlier would bring records back.
                 leading.state.on_deleted(deleted_below);

@@ -26,6 +26,26 @@ fn lagging_follower_leaves_the_isr_and_rejoins() {
     assert_eq!(cluster.ends(slow, partition), [1, 1, 1]);
 }
 
+/// Only two replicas have this record, so a later election may need the leader's high watermark as evidence.
+#[test]
+fn high_watermark_that_a_smaller_isr_raises_is_stored() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
+    let leader = cluster.leader(partition);
+    let slow = cluster.followers(partition)[0];
+    let is_queued = |cluster: &Cluster| {
+        cluster.member(leader).replicas.inner.shared.attention.has_any(Reason::HighWatermark)
+    };
+    cluster.advance_time(Duration::from_secs(1));
+    cluster.disconnected.insert((leader, slow));
+    let response = cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.run_until_idle();
+    assert!(!is_queued(&cluster));
+    cluster.advance_time(Duration::from_secs(11));
+    assert_eq!(base_offset(&response), 0);
+    assert!(is_queued(&cluster));
+}
+
 /// A hung sync reports no error, so only the leader itself can detect that its disk is stalled.
 #[test]
 fn leader_with_a_hung_disk_resigns_without_acknowledging() {
