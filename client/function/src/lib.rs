@@ -25,7 +25,7 @@ pub use error::PoolError;
 pub use manage::{delete, delete_group, set_paused, wait_for_workers_to_leave};
 pub use module::{load_module, module_of};
 pub use read::{StatusReader, decrypt, read_definitions, read_pool};
-pub use redrive::{Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust};
+pub use redrive::{Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust, SupersededRecord};
 pub use tables::{CreatedTable, NewTable, delete_table, pause_table, resume_table, wait_for_table_workers};
 pub use worker::{
     Event, EventKind, Monitor, TableOptions, TableSettings, WorkerOptions, WrittenTable, parse_column,

@@ -73,6 +73,10 @@ pub struct RedriveSummary {
     pub redriven: u64,
     /// The outputs of those letters.
     pub outputs: u64,
+    /// Their other outputs, which were dropped because they would undo a later record with their key.
+    pub superseded: u64,
+    /// The first ten records that had such an output.
+    pub superseded_records: Vec<SupersededRecord>,
     /// Letters that have failed again.
     pub failed: u64,
     /// Letters whose record is not in the input, and that are tombstones or have no trusted copy, and letters whose outputs
@@ -104,12 +108,26 @@ pub struct RedriveFailure {
     pub reason: String,
 }
 
+/// A record of which a redrive has dropped an output.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct SupersededRecord {
+    /// The record's partition in the input topic.
+    pub partition: u32,
+    /// The record's offset in the input topic.
+    pub offset: i64,
+}
+
 impl RedriveSummary {
     fn add(&mut self, retry: Retry) {
         let reason = match retry.outcome {
             Outcome::Done(outputs) => {
                 self.redriven += 1;
                 self.outputs += outputs.len() as u64;
+                self.superseded += retry.superseded;
+                if retry.superseded > 0 && self.superseded_records.len() < FAILURES_MAX {
+                    let Letter { partition, offset, .. } = retry.letter;
+                    self.superseded_records.push(SupersededRecord { partition, offset });
+                }
                 return;
             }
             Outcome::Failed(reason) => {

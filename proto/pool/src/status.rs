@@ -83,9 +83,12 @@ pub struct RedriveProgress {
     pub has_ended: bool,
     /// Letters on which the function has succeeded.
     pub redriven: u64,
+    /// Their outputs that were dropped, because they would undo a later record with their key.
+    #[serde(default)]
+    pub superseded: u64,
     /// Letters that have failed again.
     pub failed: u64,
-    /// Letters without a copy, whose record is gone from the input.
+    /// Letters whose record is gone from the input, or whose outputs might overwrite newer ones.
     pub missing: u64,
     /// Offsets of the dead-letter topic that were deleted since the last redrive.
     pub deleted_offsets: u64,

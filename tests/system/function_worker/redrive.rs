@@ -229,6 +229,9 @@ async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Res
     worker.terminate()?;
 
     site.run(&format!("{DEPLOY} f --to out --jq .n --key .id"))?;
+    let report = site.cairn.run_in_shell("cairn --output json function redrive f --dry-run")?.json()?;
+    let dropped = [0, 2].map(|offset| json!({ "partition": 0, "offset": offset }));
+    assert_eq!(json!([report["superseded"], report["superseded_records"]]), json!([2, dropped]));
     assert_eq!(site.redrive("", 1)?, json!([3, 0, 1]));
     site.expect("out", [11, 12, 13, 14, 3]).await
 }

@@ -112,9 +112,11 @@ pub(crate) struct FunctionRedrive {
     pub(crate) worker: String,
     /// Letters on which the function has succeeded.
     pub(crate) redriven: u64,
+    /// Outputs that were dropped, because they would undo a later record with their key.
+    pub(crate) superseded: u64,
     /// Letters that have failed again. They are at the end of the dead-letter topic again, like the missing ones.
     pub(crate) failed: u64,
-    /// Letters without a copy, whose record is gone from the input.
+    /// Letters whose record is gone from the input, or whose outputs might overwrite newer ones.
     pub(crate) missing: u64,
     /// Offsets of the dead-letter topic that were deleted since the redrive before.
     pub(crate) deleted_offsets: u64,
@@ -190,6 +192,7 @@ impl From<RedriveView> for FunctionRedrive {
             requested_ms: request.requested_ms,
             worker: request.worker,
             redriven: progress.redriven,
+            superseded: progress.superseded,
             failed: progress.failed,
             missing: progress.missing,
             deleted_offsets: progress.deleted_offsets,

@@ -247,7 +247,11 @@ fn progress(redrive: &FunctionRedrive) -> Html {
             p { strong { (text) } }
             @if redrive.state != RedriveState::Waiting { p {
                 (number(redrive.redriven)) " succeeded, " (number(redrive.failed)) " failed again"
-                @if redrive.missing > 0 { ", " (number(redrive.missing)) " had neither a copy nor an original" } "."
+                @if redrive.missing > 0 { ", " (number(redrive.missing)) " could not be retried" } "."
+                @if redrive.missing > 0 { " " code { "cairn function redrive --dry-run" } " shows why." }
+                @if redrive.superseded > 0 {
+                    " It dropped " (counted(redrive.superseded, "output")) " that a later record with the same key had superseded."
+                }
                 @if redrive.deleted_offsets > 0 {
                     " " (counted(redrive.deleted_offsets, "offset")) " had been deleted before a redrive read them."
                 }

@@ -31,6 +31,8 @@ pub(super) struct Retry {
     /// The key of the record that failed.
     pub(super) input_key: Option<Vec<u8>>,
     is_tombstone: bool,
+    /// How many outputs were removed, because they would undo a later record.
+    pub(super) superseded: u64,
 }
 
 /// One output of a retried record.
@@ -59,7 +61,9 @@ impl Retry {
 
     pub(super) fn retain_outputs(&mut self, is_kept: impl FnMut(&Produced) -> bool) {
         if let Outcome::Done(outputs) = &mut self.outcome {
+            let before = outputs.len();
             outputs.retain(is_kept);
+            self.superseded += (before - outputs.len()) as u64;
         }
     }
 
@@ -128,6 +132,7 @@ impl Runner {
                     keeps_reason: false,
                     input_key: None,
                     is_tombstone: false,
+                    superseded: 0,
                 });
             }
         };
@@ -154,7 +159,7 @@ impl Runner {
             Some(Err(reason)) => Outcome::Failed(reason),
             None => Outcome::Failed("the sandbox returned no outcome".to_owned()),
         };
-        Ok(Retry { letter, outcome, keeps_reason: false, input_key, is_tombstone })
+        Ok(Retry { letter, outcome, keeps_reason: false, input_key, is_tombstone, superseded: 0 })
     }
 
     /// Returns the record that failed, or why it is missing.

@@ -64,9 +64,10 @@ async fn run(shared: &Shared, name: &str, request: &RedriveRequest) {
         }
         Err(error) => (RedriveProgress::default(), Err(error)),
     };
-    let RedriveProgress { redriven, failed, missing, deleted_offsets, .. } = progress;
+    let RedriveProgress { redriven, superseded, failed, missing, deleted_offsets, .. } = progress;
     let counts = format!(
-        "{redriven} succeeded, {failed} failed again, {missing} cannot be retried, and {deleted_offsets} offsets were already deleted"
+        "{redriven} succeeded, {failed} failed again, {missing} cannot be retried, {superseded} superseded outputs were dropped, \
+         and {deleted_offsets} offsets were already deleted"
     );
     let error = match result {
         Ok(()) => {
@@ -90,6 +91,7 @@ fn progress_of(summary: &RedriveSummary) -> RedriveProgress {
     let deleted = summary.deleted.iter().map(|deleted| deleted.offsets.end.abs_diff(deleted.offsets.start));
     RedriveProgress {
         redriven: summary.redriven,
+        superseded: summary.superseded,
         failed: summary.failed,
         missing: summary.missing,
         deleted_offsets: deleted.sum(),

@@ -11,7 +11,9 @@ use crate::support::{
     values::now_ms,
 };
 use cairn_client::{TransactionError, dead_letter::TrustedCopies};
-use cairn_function::{PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust};
+use cairn_function::{
+    PoolError, Redrive, RedriveFailure, RedriveOptions, RedriveSummary, RedriveTrust, SupersededRecord,
+};
 use cairn_pool::{definitions_topic, group, redrive_id};
 use serde::Serialize;
 use serde_json::Value;
@@ -119,6 +121,16 @@ fn text(summary: &RedriveSummary, is_dry_run: bool) -> String {
         counted(*redriven, "dead letter"),
         counted(*outputs, "output")
     );
+    if summary.superseded > 0 {
+        text += &format!(
+            "{} {} that a later record with the same key has superseded\n",
+            if is_dry_run { "would drop" } else { "dropped" },
+            counted(summary.superseded, "output")
+        );
+    }
+    for SupersededRecord { partition, offset } in &summary.superseded_records {
+        text += &format!("partition {partition}, offset {offset}: superseded\n");
+    }
     if failed + missing > 0 {
         text += &format!("{failed} failed again, and {missing} cannot be retried\n");
     }
@@ -154,7 +166,7 @@ fn explain(error: PoolError, options: &RedriveOptions) -> Failure {
     failure.advise(format!(
         "a redrive needs read on the topic {} and on the groups that start with {}+,\n\
          read and write on the dead-letter topic, write on the outputs and on the transactional id {},\n\
-         and read on the input for tombstones and for letters without a trusted copy; grant them with: cairn acl allow",
+         describe-configs on the outputs, and read on the compacted ones and on the input; grant them with: cairn acl allow",
         definitions_topic(&options.pool),
         group(&options.pool, &options.name),
         redrive_id(&options.pool, &options.name)
