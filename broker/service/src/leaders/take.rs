@@ -3,6 +3,7 @@
 
 use super::{call::LeaderCall, failure::Failure};
 use crate::{
+    AdmissionError,
     queues::{Delivered, FetchLimits, Locks, QueueSession},
     retry::{Cutoff, Retry},
 };
@@ -63,6 +64,10 @@ impl LeaderCall<'_> {
             // The first round does not wait, so that every leader that has records can get a share of the calls.
             let mut wait = if previous.is_some() { next_wait() } else { Duration::ZERO };
             loop {
+                // Every further round would fail, and the shutdown waits for this call.
+                if self.leaders.base.admission.draining().is_cancelled() {
+                    return Break(Err(Failure::from(AdmissionError::ShuttingDown)));
+                }
                 match Box::pin(take.run_round(wait)).await {
                     Ok(taken) if !taken.ready && taken.records.is_empty() && !wait_left().is_zero() => {
                         wait = next_wait();

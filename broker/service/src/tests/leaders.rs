@@ -1,7 +1,8 @@
-//! Tests which writes [`Leaders`] sends again, with a leader that responds from a script.
+//! Tests which calls [`Leaders`] sends again, with a leader that responds from a script.
 
 use super::{
     fixture::{Fixture, TIMEOUT},
+    requests::OPEN,
     scripted_leaders::{
         ScriptedLeaders,
         Step::{self, Interrupted, Respond, Silent, Unreachable},
@@ -10,12 +11,17 @@ use super::{
 use crate::{
     Context,
     fixture::{PARTITION, three_brokers},
-    leaders::{ConditionalWrite, Failure, LeaderCall, Leaders},
+    leaders::{ConditionalWrite, Failure, LeaderCall, Leaders, TakePage},
+    queues::{Delivered, FetchLimits, QueueSession},
 };
 use bytes::Bytes;
-use cairn_base::{clock::Monotonic, ids::BrokerId};
-use cairn_proto::v1::ErrorCode;
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerId, TopicPartition},
+};
+use cairn_proto::v1::{self, ErrorCode};
 use cairn_replication::StoredWrite;
+use futures_util::future::BoxFuture;
 use std::{future::ready, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -78,5 +84,46 @@ async fn conditional_append_stays_unknown_until_an_attempt_succeeds() {
     let rejection = Respond(ErrorCode::InvalidRecord);
     assert_eq!(run(&broker, &[Interrupted, rejection], append_at).await, (ErrorCode::OutcomeUnknown, 2));
     assert_eq!(run(&broker, &[Unreachable, rejection], append_at).await, (ErrorCode::InvalidRecord, 2));
+    broker.stop().await;
+}
+
+/// The page of a call that acquires nothing.
+struct EmptyPage(Vec<v1::QueueRecord>);
+
+impl TakePage for EmptyPage {
+    fn limits(&self) -> FetchLimits {
+        unreachable!("the call fetches nothing")
+    }
+
+    fn add<'a>(
+        &'a mut self,
+        _: &'a QueueSession,
+        _: &'a str,
+        _: TopicPartition,
+        _: Delivered,
+    ) -> BoxFuture<'a, ()> {
+        unreachable!("the call fetches nothing")
+    }
+
+    fn records(&mut self) -> &mut Vec<v1::QueueRecord> {
+        &mut self.0
+    }
+}
+
+#[tokio::test]
+async fn take_is_not_retried_once_this_broker_shuts_down() {
+    let broker = Fixture::start().await;
+    let deadline = Some(Monotonic(broker.clock().now().0 + Duration::from_secs(2)));
+    let context = Context { deadline, ..broker.root.clone() };
+    let request = v1::TakeRequest {
+        group: "workers".into(),
+        topics: vec![OPEN.into()],
+        max_records: 1,
+        ..Default::default()
+    };
+    let call = broker.leaders().start_call(&context).unwrap();
+    broker.admission().close();
+    let failure = call.take(&request, |_| EmptyPage(Vec::new())).await.unwrap_err();
+    assert_eq!(failure.code, ErrorCode::ShuttingDown);
     broker.stop().await;
 }
