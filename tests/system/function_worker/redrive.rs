@@ -235,3 +235,22 @@ async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Res
     assert_eq!(site.redrive("", 1)?, json!([3, 0, 1]));
     site.expect("out", [11, 12, 13, 14, 3]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn letter_stays_if_the_current_output_may_come_from_an_earlier_record() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["in"]).await?;
+    site.run("cairn topic create out --partitions 1 --config cleanup.policy=compact")?;
+    site.run(&format!("{DEPLOY} f --to out --jq 'if . == 2 then error else select(. < 3) end'"))?;
+    let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
+    site.send(["1", "2", "3"].map(|value| Record::to("in").key("a").value(value).timestamp_ms(now_ms)))
+        .await?;
+    let worker = site.worker("")?;
+    site.read("dead", 1).await?;
+    site.read("out", 1).await?;
+    worker.terminate()?;
+
+    site.run(&format!("{DEPLOY} f --to out --jq 'select(. < 3)'"))?;
+    assert_eq!(site.redrive("", 1)?, json!([0, 0, 1]));
+    Ok(())
+}

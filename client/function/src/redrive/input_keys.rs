@@ -1,6 +1,6 @@
 //! Finds the last record that the input partition has for the key of a retried record.
 //!
-//! The first lookup reads the input from the retried record on, for the keys of as
+//! The first lookup reads the input from the retried record's timestamp on, for the keys of as
 //! many of the remaining letters as fit in memory. Each later lookup for those keys reads only what the input has gained.
 
 use super::{retry::Retry, stable_ranges};
@@ -9,7 +9,7 @@ use crate::{
     letter::Letter,
     read::{BUFFER_BYTES, next_run},
 };
-use cairn_client::{AdminError, Client, ConsumedRecord, StartAt};
+use cairn_client::{AdminError, Client, ConsumedRecord, OffsetAt, StartAt};
 use std::{
     collections::{BTreeMap, HashMap},
     ops::Range,
@@ -18,7 +18,7 @@ use std::{
 /// Limits the memory for the keys of letters that the redrive has yet to reach.
 const KEYS_BYTES_MAX: usize = 16 << 20;
 /// The cost of a key besides its content.
-const ENTRY_BYTES: usize = 80;
+const ENTRY_BYTES: usize = 88;
 
 /// A key's last record in the input.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,8 @@ pub(super) struct Last {
     pub(super) offset: i64,
     pub(super) timestamp_ms: i64,
     pub(super) is_tombstone: bool,
+    /// The offset from which all of the key's records have this timestamp.
+    pub(super) tie_start: i64,
 }
 
 /// The tracked keys of one input partition.
@@ -33,6 +35,8 @@ pub(super) struct Last {
 struct Keys {
     /// The next offset to read.
     next: i64,
+    /// The lowest timestamp of the retried records, until `next` is moved back to it.
+    since_ms: Option<i64>,
     last: HashMap<Vec<u8>, Option<Last>>,
 }
 
@@ -83,9 +87,10 @@ impl InputKeys {
     }
 
     fn track(&mut self, letter: &Letter, key: &[u8]) {
-        let new = || Keys { next: letter.offset, last: HashMap::new() };
+        let new = || Keys { next: letter.offset, since_ms: None, last: HashMap::new() };
         let keys = self.partitions.entry(letter.partition).or_insert_with(new);
         keys.next = keys.next.min(letter.offset);
+        keys.since_ms = keys.since_ms.into_iter().chain(letter.timestamp_ms.filter(|ms| *ms >= 0)).min();
         keys.last.insert(key.to_vec(), None);
     }
 
@@ -126,13 +131,22 @@ impl InputKeys {
         let ranges = Box::pin(stable_ranges(client, &self.input, count)).await?;
         for (partition, range) in (0_u32..).zip(ranges) {
             let Some(keys) = self.partitions.get_mut(&partition) else { continue };
+            if let Some(since_ms) = keys.since_ms.take() {
+                let found =
+                    admin.list_offsets(&self.input, &[partition], OffsetAt::Timestamp(since_ms)).await?;
+                keys.next = found.iter().filter_map(|found| found.offset).fold(keys.next, i64::min);
+            }
             let offsets = keys.next.max(range.start)..range.end;
             let visit = |record: ConsumedRecord| {
-                if let Some(last) = record.key.as_deref().and_then(|key| keys.last.get_mut(key)) {
+                if let Some(last) = record.key.as_deref().and_then(|key| keys.last.get_mut(key))
+                    && last.is_none_or(|last| last.offset < record.offset)
+                {
+                    let tied = last.filter(|last| last.timestamp_ms == record.timestamp_ms);
                     *last = Some(Last {
                         offset: record.offset,
                         timestamp_ms: record.timestamp_ms,
                         is_tombstone: record.value.is_none(),
+                        tie_start: tied.map_or(record.offset, |tied| tied.tie_start),
                     });
                 }
                 true

@@ -84,8 +84,10 @@ impl Candidate {
         if let Some((_, other)) = current.origin.filter(|origin| origin.0 == partition) {
             return if other > offset { Decision::Drop } else { Decision::Write };
         }
-        if later.is_some_and(|later| later.timestamp_ms == current.timestamp_ms) {
-            return Decision::Drop;
+        // The later record may have had no output, so it supersedes this one only if `current` cannot come from an earlier record.
+        if let Some(later) = later.filter(|later| later.timestamp_ms <= current.timestamp_ms) {
+            let is_from_later = later.timestamp_ms == current.timestamp_ms && later.tie_start >= offset;
+            return if is_from_later { Decision::Drop } else { Decision::Postpone };
         }
         match (self.timestamp_ms.map(|own| current.timestamp_ms.cmp(&own)), self.is_last()) {
             (Some(Ordering::Less), _) | (Some(Ordering::Equal) | None, true) => Decision::Write,
@@ -258,8 +260,11 @@ mod tests {
 
     #[test]
     fn output_is_written_only_if_its_key_has_nothing_newer() {
-        let value = |offset, timestamp_ms| Some(Last { offset, timestamp_ms, is_tombstone: false });
-        let tombstone = Some(Last { offset: 6, timestamp_ms: 110, is_tombstone: true });
+        let value = |offset, timestamp_ms| {
+            Some(Last { offset, timestamp_ms, is_tombstone: false, tie_start: offset })
+        };
+        let tombstone = Some(Last { offset: 6, timestamp_ms: 110, is_tombstone: true, tie_start: 6 });
+        let tied = Some(Last { offset: 6, timestamp_ms: 100, is_tombstone: false, tie_start: 4 });
         let stored = |timestamp_ms| Some(Current { timestamp_ms, origin: None });
         let retried = |offset| Some(Current { timestamp_ms: 100, origin: Some((0, offset)) });
         for (case, last, current, expected) in [
@@ -269,6 +274,8 @@ mod tests {
             ("a tie", None, stored(100), Postpone),
             ("a tie with an earlier record", value(5, 100), stored(100), Write),
             ("a tie with a later record", value(6, 100), stored(100), Drop),
+            ("a tie with an earlier and a later record", tied, stored(100), Postpone),
+            ("an output that is newer than the last record", value(6, 105), stored(110), Postpone),
             ("a later record with a lower timestamp", value(6, 90), stored(90), Drop),
             ("a later record without an output", value(6, 110), stored(90), Write),
             ("a newer output without a later record", value(5, 100), stored(110), Postpone),
