@@ -14,14 +14,19 @@ use super::{
 use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{ClusterState, ProposeError};
 use cairn_quorum::{Handle, Heartbeats};
-use cairn_service::{LevelRecorder, Phase, Readiness};
+use cairn_service::{AppliedImages, LevelRecorder, Phase, Readiness};
 use std::sync::Arc;
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, interval_at},
+    time::{Instant, interval_at, timeout},
 };
 use tokio_util::sync::CancellationToken;
+
+/// Whether the cluster's level keeps this broker from serving.
+pub(super) fn is_too_low(metadata: &Handle) -> bool {
+    metadata.image().feature_level < FeatureLevel::LOWEST_SERVING
+}
 
 /// Returns once the metadata is at a level at which this broker may serve.
 pub(super) async fn wait(
@@ -32,7 +37,7 @@ pub(super) async fn wait(
     readiness: &Readiness,
 ) -> Result<(), StartError> {
     let Stores { metadata, replicas, .. } = stores;
-    if metadata.image().feature_level >= FeatureLevel::LOWEST_SERVING {
+    if !is_too_low(metadata) {
         return Ok(());
     }
     let (_, nothing_applied) = watch::channel(Arc::new(ClusterState::new()));
@@ -50,6 +55,14 @@ pub(super) async fn wait(
         reason = registration::wait_until_replaced(metadata, broker, registered.epoch) => NodeFailure::Replaced(reason),
     };
     Err(StartError::Failed(failure))
+}
+
+/// Returns once the other brokers that waited for the raise are unfenced too. A fenced broker is the preferred leader of no new
+/// partition, so the first topics of a new cluster would otherwise lack their share of leaders.
+pub(super) async fn wait_for_peers(mut images: AppliedImages) {
+    let unfenced = images.wait_for(|image| image.brokers.values().all(|record| !record.fenced));
+    // All of them ran a moment ago. One that has failed since must not keep the others from serving.
+    let _ = timeout(WAIT_LOG_INTERVAL, unfenced).await;
 }
 
 async fn wait_for_raise(

@@ -64,12 +64,16 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     startup.serve_http(certificates)?;
     let recovered = startup.recover(&directory, &extra, security_options).await?;
     let registered = startup.register(&recovered, directory, extra, last_shutdown).await?;
+    let awaits_raise = feature_level::is_too_low(&recovered.stores.metadata);
     let level = startup.wait_for_level(&recovered, &registered).await?;
     startup.cluster_tasks.set_replicas(&recovered.stores.replicas);
     startup.start_clock(&recovered.stores, &registered.directory).await;
     let defaults =
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
     let joined = startup.join(&recovered, &registered, level, defaults, bootstrap).await?;
+    if awaits_raise {
+        feature_level::wait_for_peers(joined.images.clone()).await;
+    }
     quorum_flag::log_difference(&startup.config, &recovered.stores.metadata);
     startup.serve(recovered, registered, joined, remote_store).await
 }

@@ -80,6 +80,34 @@ async fn first_request_to_a_new_cluster_may_need_the_latest_level() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_topics_of_a_new_cluster_prefer_every_broker_as_a_leader() -> Result<()> {
+    let fixture = fixture()?;
+    // The controller's own broker is then unfenced well before the others.
+    let round_trip = Some(Duration::from_millis(200));
+    let options = ClusterOptions { round_trip, ..ClusterOptions::of(3).expecting_warnings() };
+    let mut cluster = Cluster::stopped(&fixture, &options)?;
+    let mut requests = JoinSet::new();
+    for (index, address) in cluster.addresses().into_iter().enumerate() {
+        requests.spawn(async move {
+            let client = Client::builder(address).wait_for_broker(TIMEOUT).build().await?;
+            let name = format!("first-{index}");
+            match client.admin().create_topic(NewTopic::named(name.as_str()).partitions(3)).await {
+                // The broker stalled, or the controller changed.
+                Err(AdminError::OutcomeUnknown { .. }) => return Ok(()),
+                result => result?,
+            };
+            let partitions = client.admin().describe_topic(&name).await?.partitions;
+            let mut preferred: Vec<_> = partitions.iter().map(|partition| partition.replicas[0]).collect();
+            preferred.sort_unstable();
+            anyhow::ensure!(preferred == [1, 2, 3], "{name} prefers the brokers {preferred:?}");
+            Ok(())
+        });
+    }
+    block_in_place(|| cluster.start_all())?;
+    requests.join_all().await.into_iter().collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_names_no_topic_while_acls_are_enforced() -> Result<()> {
     let fixture = fixture()?;
     let cluster = catching_up(&fixture, AclMode::Enforce).await?;
