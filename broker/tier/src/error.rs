@@ -27,7 +27,7 @@ pub enum TierError {
     NotStored(String),
     /// The metadata names no marker yet.
     #[error(
-        "the cluster has no store yet, because no broker can write to it : \
+        "the cluster has no store yet, because no broker can write to it: \
          `cairn tier status` shows the store's error"
     )]
     NoStore,

@@ -24,7 +24,7 @@ impl Admin {
     /// Encrypts texts, so that a program can store them in a topic with more readers. Each entry is a topic and a text that only
     /// its readers may see. A call takes up to 1,000 texts, with 1 MiB in all.
     ///
-    /// Returns `None` if the cluster encrypts nothing, because its ACL mode is `off` .
+    /// Returns `None` if the cluster encrypts nothing, because its ACL mode is `off`.
     ///
     /// # Errors
     /// See [`AdminError`]. The call is safe to repeat.

@@ -10,7 +10,7 @@ use cairn_proto::kafka::{
 const SOFTWARE_NAME_SINCE: i16 = 3;
 /// Features are tagged fields, which librdkafka before 2.2 misparses. It sends version 3.
 const FEATURES_SINCE: i16 = 4;
-/// Kafka's features by which clients choose a protocol, each with its version .
+/// Kafka's features by which clients choose a protocol, each with its version.
 pub(super) const FEATURES: [(&str, i16); 3] =
     [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
 

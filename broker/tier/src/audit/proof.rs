@@ -223,7 +223,7 @@ pub(super) async fn entries_at(
     Ok(entries)
 }
 
-/// Whether the index is intact, and the log object has its full length .
+/// Whether the index is intact, and the log object has its full length.
 async fn exists(context: &Context, partition: TopicPartition, entry: &Entry) -> Result<bool, TierError> {
     let name = Kind::Log.name(partition, entry.id);
     let last_byte = async {

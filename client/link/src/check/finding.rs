@@ -47,7 +47,6 @@ rules! {
          the cluster and create topics; `cairn cluster up` starts a local one";
     /// The source and the target are one cluster.
     SameCluster, Blocker, "check both addresses";
-    /// The target cannot have linked topics yet.
     /// A named topic does not exist, or none is selected.
     NoTopic, Blocker, "check the names, and that the link's user may describe the topics on the source";
     /// The link could not read a topic.
