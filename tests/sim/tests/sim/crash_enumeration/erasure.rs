@@ -156,6 +156,9 @@ fn erasure_of_a_segment_survives_a_power_failure_at_any_call() -> Result<()> {
         ensure!(log.start() == start && log.end() >= durable, "state {number} ends at {}", log.end());
         let read = log.read(start, Offset(5), 1 << 20, Residency::MayBlock)?;
         ensure!(read.bytes == live, "state {number} has other records");
+        // A killed process may not have synced its removal of the old file. If that returns, the next startup removes it.
+        let disk = disk.crash(CrashPolicy::NOTHING, &mut ChaCha8Rng::seed_from_u64(0));
+        open(&disk, &clock)?;
         assert_eq!(holders(&disk, &secret)?, Vec::<PathBuf>::new(), "state {number}");
     }
     Ok(())
