@@ -73,43 +73,45 @@ impl Broker {
         let schemas =
             Schemas::new(topics.clone(), metadata.clone(), parts.schema_registry.clone(), parts.schema_peers);
         let lag_source = Arc::from(parts.lag_source);
-        let admin = Admin::from(admin::Fields {
-            base: base.clone(),
-            topics,
-            partitions: partitions.clone(),
-            metadata: metadata.clone(),
-            heartbeats: parts.heartbeats,
-            replicas: replicas.clone(),
-            balancer: Arc::clone(&balancer),
-            directories: parts.directories.clone(),
-            settings: parts.settings.into(),
-            readiness: parts.readiness.clone(),
-            lag_source: Arc::clone(&lag_source),
-            tier: Arc::clone(&tier),
-            tier_runtime: OnceLock::new(),
-            config_changes: RwLock::new(()),
-            revocations: Semaphore::new(1),
-        });
         let reports = Status::from(status::Fields {
             base: base.clone(),
             queues: queues.clone(),
             transactions: transactions.clone(),
-            metadata,
-            replicas,
+            metadata: metadata.clone(),
+            replicas: replicas.clone(),
             coordinator: parts.coordinator,
             schema_registry: parts.schema_registry,
-            balancer,
-            directories: parts.directories,
-            readiness: parts.readiness,
+            balancer: Arc::clone(&balancer),
+            directories: parts.directories.clone(),
+            readiness: parts.readiness.clone(),
             metrics,
-            tier,
-            lag_source,
+            tier: Arc::clone(&tier),
+            lag_source: Arc::clone(&lag_source),
             lag: Default::default(),
             started,
             start_time: wall_time.saturating_sub(started.0),
             requests: Arc::default(),
             partition_changes: Default::default(),
             partition_summary: Default::default(),
+        });
+        let admin = Admin::from(admin::Fields {
+            base: base.clone(),
+            topics,
+            partitions: partitions.clone(),
+            groups: groups.clone(),
+            status: reports.clone(),
+            metadata,
+            heartbeats: parts.heartbeats,
+            replicas,
+            balancer,
+            directories: parts.directories,
+            settings: parts.settings.into(),
+            readiness: parts.readiness,
+            lag_source,
+            tier,
+            tier_runtime: OnceLock::new(),
+            config_changes: RwLock::new(()),
+            revocations: Semaphore::new(1),
         });
         let router = parts.router;
         Self::from(Fields {
@@ -196,7 +198,7 @@ impl Broker {
         &self.admin
     }
 
-    /// Reports the state of the broker and the cluster. The name `status` belongs to a released method.
+    /// Reports the state of the broker and the cluster.
     pub fn reports(&self) -> &Status {
         &self.reports
     }

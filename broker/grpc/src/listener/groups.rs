@@ -289,7 +289,7 @@ impl Services {
     ) -> Result<(), Failure> {
         self.require_groups(context, Access::group(Operation::Delete, &request.group))?;
         let consent = if request.allow_data_loss { Consent::Given } else { Consent::Withheld };
-        Ok(self.broker.delete_group(context, &request.group, consent).await?)
+        Ok(self.broker.admin().delete_group(context, &request.group, consent).await?)
     }
 
     /// Fails with "not found" if the offsets topic does not exist yet, because no group can exist before it.

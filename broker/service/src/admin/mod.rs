@@ -8,6 +8,7 @@ pub(super) mod configs;
 mod deletion_counts;
 pub(super) mod elections;
 mod group_configs;
+mod group_deletion;
 mod kafka_broker_configs;
 pub(super) mod links;
 pub(super) mod log_dirs;
@@ -26,7 +27,7 @@ mod writers;
 pub use crate::audit;
 
 use crate::{
-    Balancer, BrokerSetting, Directories, LagSource, Partitions, Readiness, Topics,
+    Balancer, BrokerSetting, Directories, Groups, LagSource, Partitions, Readiness, Status, Topics,
     base::{Base, TierSlot},
     part::part,
 };
@@ -48,6 +49,8 @@ pub struct Fields {
     pub(crate) base: Base,
     pub(crate) topics: Topics,
     pub(crate) partitions: Partitions,
+    pub(crate) groups: Groups,
+    pub(crate) status: Status,
     pub(crate) metadata: Handle,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) replicas: Replicas,

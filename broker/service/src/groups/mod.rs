@@ -5,7 +5,6 @@
 //! then the group holds its data, under the group's own limit.
 
 mod consumers;
-mod deletion;
 mod offset_changes;
 mod stable_offsets;
 
@@ -326,7 +325,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Deletes an empty group of any type, with its offsets or dead jobs. [`crate::Broker::delete_group`] asks for consent first.
+    /// Deletes an empty group of any type, with its offsets or dead jobs. [`crate::Admin::delete_group`] asks for consent first.
     ///
     /// # Errors
     /// See [`GroupCallError`].
