@@ -1,9 +1,8 @@
 //! Shows the difference between two texts, line by line. Does no I/O.
 
 use maud::{Html, html};
-use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
+use similar::{ChangeTag, TextDiff};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The number of unchanged lines to show before and after a change.
 const CONTEXT_LINES: usize = 4;
@@ -15,9 +14,8 @@ fn compare<'a>(old: &'a str, new: &'a str) -> Vec<(ChangeTag, &'a str)> {
     let new: Vec<_> = new.lines().collect();
     // A line of JSON gains a comma when an item is added after it, which is no change of its own.
     let keys = |lines: &[&'a str]| lines.iter().map(|line| line.trim_end_matches(',')).collect::<Vec<_>>();
-    let deadline = (Instant::now() + TIMEOUT).into_std();
-    let ranges = capture_diff_slices_deadline(Algorithm::Myers, &keys(&old), &keys(&new), Some(deadline));
-    let changes = ranges.iter().flat_map(|range| range.iter_changes(&old, &new));
+    let diff = TextDiff::configure().timeout(TIMEOUT).diff_slices(&keys(&old), &keys(&new));
+    let changes = diff.ops().iter().flat_map(|range| range.iter_changes(&old, &new));
     // An equal line has the comma of the new version.
     changes
         .map(|change| {
