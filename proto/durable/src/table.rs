@@ -81,7 +81,7 @@ pub const STATES: &[State] = &[
         mirror: Omitted(""),
         link: Moved(MoveStep::Queues, "from the first unfinished record, without dead jobs"),
         trust: trust::GROUPS,
-        code: &["STATE_KEY", "STARTED_KEY"],
+        code: &["STATE_KEY", "STARTED_KEY", "UPDATE_KEY"],
     },
     State {
         name: "the settings of queues and groups",
