@@ -115,7 +115,7 @@ pub enum ProduceError {
     },
     /// The record was sent, but the producer cannot determine whether it was appended. Sending it again may create a
     /// duplicate.
-    #[error("the record may have been appended, so read the partition to find out: {reason}")]
+    #[error("{reason}; the record may have been appended. Read the partition to find out")]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,
