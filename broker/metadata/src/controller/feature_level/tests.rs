@@ -1,3 +1,5 @@
+//! Tests when the feature level rises, and which brokers hold it back.
+
 use super::*;
 use crate::{DiskCondition, DiskLoad, Heartbeat, LivenessOptions, testing::Cluster};
 use cairn_base::ids::MetadataIndex;
