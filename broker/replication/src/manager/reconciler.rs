@@ -20,6 +20,7 @@ use super::table::ReplicaTable;
 use crate::{
     error::missing_log,
     partition::{Partition, Settings, SharedState},
+    stream::attention::Reason,
 };
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
@@ -233,7 +234,12 @@ impl Reconciler {
     }
 
     fn take_role(&self, replica: &Arc<Partition>, partition: &PartitionRecord) {
-        replica.journals_high_watermark.store(partition.needs_durable_high_watermark(), Ordering::Relaxed);
+        let journals = partition.needs_durable_high_watermark();
+        let has_journaled = replica.journals_high_watermark.swap(journals, Ordering::Relaxed);
+        // A follower may have received a high watermark of the smaller ISR before this image.
+        if journals && !has_journaled && replica.log.as_ref().is_some_and(|log| log.end() > log.start()) {
+            self.shared.attention.push_log(replica.log_id, Reason::HighWatermark);
+        }
         match partition.leader {
             Some(leader) if leader == self.broker => replica.lead(partition),
             Some(_) => replica.follow(partition),

@@ -46,6 +46,21 @@ fn high_watermark_that_a_smaller_isr_raises_is_stored() {
     assert!(is_queued(&cluster));
 }
 
+#[test]
+fn follower_stores_its_high_watermark_again_when_the_isr_shrinks() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
+    let followers = cluster.followers(partition);
+    let take_queued = |cluster: &Cluster| {
+        cluster.member(followers[0]).replicas.inner.table.take_queued(Reason::HighWatermark).len()
+    };
+    cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.advance_time(Duration::from_secs(1));
+    take_queued(&cluster);
+    cluster.fence(followers[1]);
+    assert_eq!(take_queued(&cluster), 1);
+}
+
 /// A hung sync reports no error, so only the leader itself can detect that its disk is stalled.
 #[test]
 fn leader_with_a_hung_disk_resigns_without_acknowledging() {
