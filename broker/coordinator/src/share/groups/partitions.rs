@@ -29,6 +29,12 @@ impl ShareGroups {
         token: Token,
     ) -> Result<(Opened, ShareWrite), StateError> {
         self.check_not_deleting(group)?;
+        // An open that built on a reset in flight would store it, even if the reset itself is then rejected.
+        let slot = self.groups.get(group).and_then(|group| group.partitions.get(&partition));
+        let in_flight = slot.and_then(|slot| slot.latest.as_ref().filter(|_| slot.latest != slot.durable));
+        if in_flight.is_some_and(|state| state.token.is_none()) {
+            return Err(StateError::Unavailable("the queue's position is being set".into()));
+        }
         let state = DurableState::opened(self.latest(group, partition), leader_epoch, start, token)?;
         let opened = Opened { token, snapshot: Snapshot::clone(&state.snapshot) };
         Ok((opened, self.begin_write(group, vec![ShareRecord::State(partition, Some(state))])))

@@ -279,6 +279,17 @@ fn reset_needs_an_empty_group_voids_the_token_and_keeps_the_totals() {
 }
 
 #[test]
+fn open_does_not_store_a_reset_that_is_rejected_later() {
+    let mut shard = Fixture::new(1);
+    shard.open(1, 0).unwrap();
+    let reset = shard.groups.reset(GROUP, &[(PARTITION, Offset(4))].into(), &[]).unwrap();
+    assert!(matches!(shard.open(2, 0), Err(StateError::Unavailable(_))));
+    shard.groups.on_written(reset, false);
+    shard.open(2, 0).unwrap();
+    assert_eq!(shard.start(), Some(0));
+}
+
+#[test]
 fn deletion_blocks_new_state_until_it_ends_and_can_be_repeated() {
     let mut shard = Fixture::new(1);
     let partition = |index| (TopicPartition { topic: JOBS, partition: PartitionIndex(index) }, Offset(1));
