@@ -75,7 +75,8 @@ pub enum Form {
 ///
 /// No input may make a method panic or overflow a stack of 2 MiB.
 pub(crate) trait Language: Sized + Send + Sync {
-    /// The caller has checked the sizes, and removed repeated dependencies. The implementation limits the nesting.
+    /// The caller has checked the sizes, and removed byte order marks and repeated dependencies. The
+    /// implementation limits the nesting.
     fn parse(text: &str, dependencies: &[Dependency<'_>]) -> Result<Self, SchemaError>;
 
     fn canonical(&self) -> String;

@@ -260,6 +260,8 @@ fn prepare(text: &str) -> Result<&str, SchemaError> {
             text.len()
         )));
     }
+    // An adopted registry keeps its texts as they are, so a stored schema may start with a byte order mark.
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.trim().is_empty() { Err(SchemaError::new("the schema is empty")) } else { Ok(text) }
 }
 
@@ -286,4 +288,29 @@ fn prepare_dependencies<'a>(
         }
     }
     Ok(distinct)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_schema_and_its_reference_may_start_with_a_byte_order_mark() {
+        for (format, text, reference) in [
+            (Format::Avro, r#"{"type":"array","items":"R"}"#, r#"{"type":"fixed","name":"R","size":1}"#),
+            (Format::Json, r#"{"$ref":"R"}"#, r#"{"type":"integer"}"#),
+            (
+                Format::Protobuf,
+                r#"syntax = "proto3"; import "R"; message M { R r = 1; }"#,
+                r#"syntax = "proto3"; message R {}"#,
+            ),
+        ] {
+            let canonical = |mark: &str| {
+                let reference = format!("{mark}{reference}");
+                let dependencies = [Dependency { name: "R", text: &reference }];
+                Schema::parse(format, &format!("{mark}{text}"), &dependencies).unwrap().canonical().to_owned()
+            };
+            assert_eq!(canonical("\u{feff}"), canonical(""));
+        }
+    }
 }

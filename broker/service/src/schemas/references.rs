@@ -73,9 +73,8 @@ impl<'a> Dependencies<'a> {
             .iter()
             .map(|(name, version)| Dependency { name, text: &version.schema.text })
             .collect();
-        // A client may send a file as it was saved. The registry stores the canonical text.
-        let text = cairn_values::file::text(schema.text.as_bytes()).map_err(invalid)?;
-        cairn_schema::Schema::parse(schema.format.parse().map_err(invalid)?, &text, &texts).map_err(invalid)
+        cairn_schema::Schema::parse(schema.format.parse().map_err(invalid)?, &schema.text, &texts)
+            .map_err(invalid)
     }
 }
 
