@@ -314,9 +314,15 @@ async fn status(channel: Channel) -> Result<Box<StatusResponse>, AddressError> {
 }
 
 fn failed_call(status: &Status) -> AddressError {
+    let cause = FailureCause::of(status);
     AddressError {
-        message: root_cause(status),
-        cause: FailureCause::of(status),
+        // The description of the gRPC code would contradict a cause: a forming cluster has exhausted no resource.
+        message: if cause == FailureCause::Unspecified {
+            root_cause(status)
+        } else {
+            status.message().into()
+        },
+        cause,
         is_rejected_login: matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied),
     }
 }
@@ -397,4 +403,16 @@ async fn limited<T>(
 /// Has no cause, because the host may be down. [`listeners::explain_failure`] finds out.
 fn no_response(limit: Duration) -> AddressError {
     format!("no response within {limit:?}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_with_a_cause_shows_only_the_brokers_message() {
+        let error =
+            failed_call(&FailureCause::ClusterForming.attach_to(Status::resource_exhausted("not ready")));
+        assert_eq!((error.cause, error.message.as_str()), (FailureCause::ClusterForming, "not ready"));
+    }
 }
