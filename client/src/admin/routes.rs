@@ -48,7 +48,7 @@ impl Admin {
     /// #     stored_topic_id: String,
     /// # ) -> Result<(), cairn_client::Error> {
     /// if admin.sync_routes("orders").await? && admin.routed_topic_id("orders").await? != Some(stored_topic_id) {
-    ///     println!("the topic was deleted or recreated, so the stored offsets are denied");
+    ///     println!("the topic was deleted or recreated, so the stored offsets are invalid");
     /// }
     /// # Ok(())
     /// # }
