@@ -69,6 +69,7 @@ pub(crate) fn produce_outcome(code: ErrorCode) -> ProduceOutcome {
         | ErrorCode::CoordinatorNotReady
         | ErrorCode::UnknownGroup
         | ErrorCode::GroupNotEmpty
+        | ErrorCode::QueueHasDeadJobs
         | ErrorCode::GroupOfOtherKind
         | ErrorCode::GroupFull
         | ErrorCode::UnknownMember

@@ -145,7 +145,8 @@ fn http_status(code: ErrorCode) -> StatusCode {
         | E::InvalidPartitions
         | E::InvalidReplicationFactor
         | E::InvalidRecord
-        | E::InvalidTimestamp => StatusCode::BAD_REQUEST,
+        | E::InvalidTimestamp
+        | E::QueueHasDeadJobs => StatusCode::BAD_REQUEST,
         E::OffsetOutOfRange | E::LogTruncated => StatusCode::GONE,
         E::BatchTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         E::Throttled => StatusCode::TOO_MANY_REQUESTS,

@@ -118,7 +118,7 @@ async fn discard_shows_the_jobs_and_needs_a_confirmation() -> Result<()> {
     reject_one(&client, [0, 0, 2]).await?;
     let errors = cairn.run("queue discard workers", 1)?.errors;
     assert!(errors.contains("discard 2 dead jobs") && errors.contains("jobs/0: at 0, 1\n"), "{errors}");
-    assert!(cairn.run("group delete workers", 1)?.errors.contains("discard 2 dead jobs"));
+    assert!(cairn.run("group delete workers", 1)?.errors.contains("discard dead jobs"));
     cairn.run("queue discard workers --topic= --yes", 2)?;
     assert_eq!(cairn.fields("queue discard workers --dry-run", &["discarded"])?, json!([[2]]));
     assert_eq!(
@@ -144,7 +144,7 @@ async fn deletion_of_a_queue_with_dead_jobs_needs_consent() -> Result<()> {
     let error = client.admin().delete_group(GROUP).await.unwrap_err().to_string();
     assert!(error.contains("would delete 1 dead job. Nothing was changed"), "{error}");
     for request in ["DELETE queues/workers", "DELETE groups/workers"] {
-        assert_eq!(http.error(request, "").await?, "400 INVALID_REQUEST");
+        assert_eq!(http.error(request, "").await?, "400 QUEUE_HAS_DEAD_JOBS");
     }
     http.ok("DELETE queues/workers?allow_data_loss=true", "").await?;
     reject_one(&client, [0, 0, 1]).await?;

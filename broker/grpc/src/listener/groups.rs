@@ -338,7 +338,8 @@ impl ToErrorCode for GroupCallError {
         match self {
             Self::Rejected(rejection) => rejection.code(),
             Self::Topic(error) => error.code(),
-            Self::InvalidPattern(_) | Self::HasDeadJobs(_) => ErrorCode::InvalidRequest,
+            Self::InvalidPattern(_) => ErrorCode::InvalidRequest,
+            Self::HasDeadJobs(_) => ErrorCode::QueueHasDeadJobs,
             Self::Coordinator(error) => error.code(),
         }
     }

@@ -40,21 +40,17 @@ pub(super) async fn run(name: &str, is_confirmed: bool, session: &Session) -> Re
 /// Deletes the group. If the broker reports dead jobs, it asks the user first.
 async fn delete_or_ask(name: &str, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
-    let Err(error) = admin.delete_group(name).await else { return Ok(()) };
-    let Some(jobs) = dead_jobs_in(&error) else { return Err(error.into()) };
+    match admin.delete_group(name).await {
+        Err(GroupError::Refused { code: "QUEUE_HAS_DEAD_JOBS", .. }) => {}
+        result => return Ok(result?),
+    }
     let question =
-        format!("This will permanently discard {jobs}. Delete queue '{}'? [y/N] ", printable(name));
+        format!("This will permanently discard its dead jobs. Delete queue '{}'? [y/N] ", printable(name));
     if prompt::is_interactive() && !session.output.is_json() && prompt::confirm(question).await {
         return Ok(admin.delete_group_with_dead_jobs(name).await?);
     }
-    Err(Failure::failed(format!("the command would permanently discard {jobs}; nothing was changed"))
+    Err(Failure::failed("the command would permanently discard dead jobs; nothing was changed")
         .advise("list them with `cairn queue dead-jobs`, or add --yes to confirm"))
-}
-
-/// Returns the broker's words for the dead jobs that a rejected deletion would discard, such as "2 dead jobs".
-fn dead_jobs_in(error: &GroupError) -> Option<&str> {
-    let GroupError::Refused { reason, .. } = error else { return None };
-    Some(reason.strip_prefix("the change would delete ")?.split_once(". ")?.0)
 }
 
 fn restore_note(group: &str, entry: &GroupOffset) -> String {
