@@ -401,7 +401,7 @@ impl Startup {
     }
 }
 
-/// Serves only cluster status requests while startup waits for a lost quorum.
+/// Serves only cluster status requests while startup waits for a lost quorum or a missing broker.
 async fn serve_status_while_waiting(
     listeners: &[BoundListener],
     broker: WaitingBroker,
@@ -410,7 +410,7 @@ async fn serve_status_while_waiting(
 ) -> ! {
     if !listeners.is_empty() {
         tokio::time::sleep(registration::WAIT_LOG_INTERVAL).await;
-        broker.await_quorum_loss().await;
+        broker.await_stall().await;
         if let Err(problem) = grpc::serve_waiting(listeners, broker, options, metrics.clone()).await {
             tracing::warn!("{problem}");
         }

@@ -186,6 +186,12 @@ async fn wait_for_absent_broker(keeps_its_data: bool) -> Result<()> {
     let http = Http::new(&brokers.addresses()[0].replace(":9095", ":9644"), None);
     let (code, reason) = http.get("/readyz").await?;
     ensure!(code == 503 && reason.contains("waiting for the feature level"), "{code}: {reason}");
+    eventually("the status to name the absent broker", async || {
+        let status = block_in_place(|| cairn(&brokers).run(["cluster", "status"]))?;
+        ensure!(format!("{status:?}").contains(advice), "{status:?}");
+        Ok(())
+    })
+    .await?;
     ensure!(meta_level(&std::fs::read(brokers.data(1)?.join("cairn.meta"))?)? == 1, "the level has risen");
 
     if !keeps_its_data {

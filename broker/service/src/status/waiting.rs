@@ -1,11 +1,12 @@
-//! A broker that is waiting for the metadata quorum or for a restore. It serves only status requests, which show what it is
-//! waiting for.
+//! A broker that is waiting for the metadata quorum, a higher feature level or a restore. It serves only status requests,
+//! which show what it is waiting for.
 
 use super::{PartitionSummary, StatusInput, describe};
 use crate::{ClusterStatus, Directories, status::quorum::quorum_view};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
+    levels::FeatureLevel,
 };
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
@@ -43,11 +44,17 @@ impl fmt::Debug for WaitingBroker {
 }
 
 impl WaitingBroker {
-    /// Returns once the quorum is known to be lost, because a majority of voters is unreachable.
-    pub async fn await_quorum_loss(&self) {
-        while self.metadata.quorum_loss().await.is_none() {
+    /// Returns once the wait needs an operator: a majority of voters is unreachable, or an upgrade lacks a broker.
+    pub async fn await_stall(&self) {
+        while !self.is_upgrading() && self.metadata.quorum_loss().await.is_none() {
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether the cluster has an older release's topics, and its level is still too low to serve them.
+    fn is_upgrading(&self) -> bool {
+        let image = self.metadata.image();
+        image.feature_level < FeatureLevel::LOWEST_SERVING && !image.topics.is_empty()
     }
 
     /// Returns the cluster's last known status, or `None` if the process is exiting.
@@ -68,6 +75,7 @@ impl WaitingBroker {
         });
         let mut status = described.await.ok()?.with_quorum_loss(quorum_loss);
         status.problems.extend(self.readiness.pending_restore());
+        status.problems.extend(self.readiness.not_ready_reason().filter(|_| self.is_upgrading()));
         if status.image.cluster.is_none() {
             // Explain the empty lists, so that the operator does not conclude that the data is lost.
             status.problems.push(format!(
