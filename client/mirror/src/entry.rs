@@ -1,6 +1,6 @@
 //! The records of the state topic. Does no I/O.
 //!
-//! The first released mirror must be able to read every entry, so that an upgrade can be rolled back. It ignores unknown fields and
+//! The previous release's mirror must be able to read every entry, so that an upgrade can be rolled back. It ignores unknown fields and
 //! record keys, but fails on an unknown kind of entry, an unknown loss cause or a tombstone.
 
 use crate::{

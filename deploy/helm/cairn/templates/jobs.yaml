@@ -7,7 +7,6 @@
   {{- $steps = append $steps (dict "args" (list "cluster" "health" "--wait" .Values.upgrade.healthTimeout)) }}
 {{- end }}
 {{- range reverse $surplus }}
-  {{- /* The image of version 0.1.0 ignores this variable, but would reject the flag --if-exists. */}}
   {{- $env := dict "CAIRN_DECOMMISSION_IF_EXISTS" "true" }}
   {{- $steps = append $steps (dict "args" (list "cluster" "decommission" (toString .)) "env" $env) }}
 {{- end }}
