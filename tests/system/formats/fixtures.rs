@@ -188,7 +188,8 @@ async fn wait_for_absent_broker(keeps_its_data: bool) -> Result<()> {
     ensure!(code == 503 && reason.contains("waiting for the feature level"), "{code}: {reason}");
     eventually("the status to name the absent broker", async || {
         let status = block_in_place(|| cairn(&brokers).run(["cluster", "status"]))?;
-        ensure!(format!("{status:?}").contains(advice), "{status:?}");
+        let text = String::from_utf8(status.output)? + &status.errors;
+        ensure!(text.contains(advice), "{text}");
         Ok(())
     })
     .await?;
