@@ -163,6 +163,7 @@ fn ensure_nothing_is_left(directory: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn store_outage_under_cold_reads_loses_no_record() -> Result<()> {
     let fixture = fixture()?;
     let report =
@@ -173,6 +174,7 @@ fn store_outage_under_cold_reads_loses_no_record() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn local_faults_are_detected_and_lose_no_record() -> Result<()> {
     let fixture = fixture()?;
     let chaos = start_local_chaos(fixture.path(), "--fault kill,isolate --hold 6s --seed 1")?;

@@ -127,6 +127,7 @@ impl Clusters {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Result<()> {
     let clusters = Clusters::start()?;
     let _link = clusters.run_link("").await?;
@@ -192,6 +193,7 @@ async fn listed_acls_suffice_to_move_all() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
     let clusters = Clusters::start()?;
     let (deploying, _) =

@@ -126,6 +126,7 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn real_text_round_trips_byte_for_byte() -> Result<()> {
     let fixture = crate::fixture()?;
     let mut text = Vec::new();

@@ -28,6 +28,7 @@ async fn browser_may_keep_only_the_assets_of_this_release() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn pages_of_a_long_timeline_show_each_event_once() -> Result<()> {
     let fixture = fixture()?;
     let (_cluster, [http, _, _]) = start(&fixture, &[]).await?;

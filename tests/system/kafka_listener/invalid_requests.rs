@@ -573,6 +573,7 @@ fn long_request(api: ApiKey, version: i16) -> Result<RequestBody> {
 
 /// Pipelines 10,000 requests from clients that read nothing, and from one that reads every response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn pipelined_requests_complete_despite_clients_that_never_read() -> Result<()> {
     const REQUESTS: usize = 10_000;
     let tester = Tester::start().await?;

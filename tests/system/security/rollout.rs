@@ -114,6 +114,7 @@ impl Rollout {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn cluster_is_secured_and_its_authorities_are_replaced_without_a_client_error() -> Result<()> {
     const SECURE: &str = "kafka://HOST:9192?name=secure grpc://HOST:9195?name=secure";
     let fixture = crate::fixture()?;

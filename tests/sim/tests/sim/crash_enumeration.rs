@@ -20,7 +20,7 @@ use std::{
 };
 
 /// Minimum number of states that a test run recovers and compares. `.ci/extended simulation` checks more.
-const STATES_MIN: u64 = 30_000;
+const STATES_MIN: u64 = 10_000;
 
 fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()

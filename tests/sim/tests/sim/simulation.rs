@@ -65,13 +65,13 @@ fn invariants_hold_when_most_brokers_are_observers() {
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    run(Scenario::default(), 400);
+    run(Scenario::default(), 100);
 }
 
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.
 #[test]
 fn no_seed_breaks_an_invariant_while_disks_fail() {
-    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 100);
+    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 40);
 }
 
 #[test]
