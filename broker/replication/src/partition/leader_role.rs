@@ -130,6 +130,10 @@ impl Partition {
             leading.watch_for_joiners(self);
         } else {
             self.become_leader(&mut state, &mut effects, metadata, ends, log.start(), now);
+            // An only replica commits its whole log at once. Compaction and erasure stop at the stored value.
+            if state.high_watermark() > Some(state.last_high_watermark) {
+                self.shared.attention.push(self, Reason::HighWatermark);
+            }
         }
         if update == MetadataUpdate::NewEpoch {
             log.limit_cleaning_to_end();

@@ -61,6 +61,19 @@ fn follower_stores_its_high_watermark_again_when_the_isr_shrinks() {
     assert_eq!(take_queued(&cluster), 1);
 }
 
+/// No append may follow, and the log erases nothing above the stored high watermark.
+#[test]
+fn high_watermark_that_an_election_raises_is_stored() {
+    let mut cluster = Cluster::start(1);
+    let partition = cluster.create(5, 1, &[]);
+    cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.run_until_idle();
+    cluster.kill(1);
+    cluster.boot(1);
+    assert_eq!(cluster.leader(partition), 1);
+    assert!(cluster.member(1).replicas.inner.shared.attention.has_any(Reason::HighWatermark));
+}
+
 /// A hung sync reports no error, so only the leader itself can detect that its disk is stalled.
 #[test]
 fn leader_with_a_hung_disk_resigns_without_acknowledging() {
