@@ -137,7 +137,8 @@ impl ClusterState {
             let Some(name) = self.first_tightened(defaults) else { break };
             held.push(format!(
                 "topic-defaults: {name} keeps its value, because the new one could delete records of existing topics; \
-                 confirm it with `cairn cluster config --set {name}={}`",
+                 confirm it with `cairn cluster config --set {name}={}`, and then run \
+                 `cairn cluster config --reset {name}`, or later changes of topic-defaults have no effect on it",
                 defaults.effective(name, &Values::new())
             ));
             match self.topic_defaults.configured.get(name) {

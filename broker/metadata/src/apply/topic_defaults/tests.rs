@@ -132,6 +132,7 @@ fn configured_default_that_could_delete_records_waits_for_consent() {
             assert_eq!(cluster.state.topic_defaults.configured, map(&[MONTH, OTHER]), "{values:?}");
             let held = cluster.state.held_defaults(&map(values));
             assert!(held[0].contains(&format!("--set {name}={value}`")), "{held:?}");
+            assert!(held[0].contains(&format!("--reset {name}`")), "{held:?}");
             assert!(level < FeatureLevel::LATEST || cluster.state.pending_defaults() == held);
 
             set_defaults(&mut cluster, &[(name, value)]).expect("valid");
