@@ -59,7 +59,8 @@ fn restart_with_a_shorter_retention_changes_nothing_until_it_is_confirmed() -> R
     run_with_input(&cairn, "produce t", "a\nb\nc\n")?.expect_code(0)?;
     stop_cleanly(broker)?;
 
-    let broker = fixture.broker().argument("--topic-defaults=retention.ms=30").start()?;
+    let command = fixture.broker().argument("--topic-defaults=retention.ms=30");
+    let broker = command.expecting_warning(CONFIRM).start()?;
     let cairn = fixture.cairn(&broker);
     let shown = text(&cairn, "cluster config")?;
     ensure!(shown.contains(CONFIRM), "{shown}");

@@ -219,6 +219,8 @@ async fn old_cluster_serves_once_a_lost_broker_starts_on_an_empty_directory() ->
 async fn kill_during_raise(delay: Duration) -> Result<()> {
     let mut brokers = Brokers::new(LOWEST_SERVING, 3)?;
     archive::restore("three-killed", &brokers)?;
+    brokers.set_version(1, Version::Current)?;
+    brokers.set_version(2, Version::Current)?;
     brokers.set_version(3, Version::Held)?;
     brokers.start_all()?;
     brokers.pause(1, true)?;
