@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, interval_at, timeout},
+    time::{interval, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -72,7 +72,9 @@ async fn wait_for_raise(
     readiness: &Readiness,
 ) {
     let mut images = metadata.watch();
-    let mut reports = interval_at(Instant::now() + WAIT_LOG_INTERVAL, WAIT_LOG_INTERVAL);
+    let mut reports = interval(WAIT_LOG_INTERVAL);
+    // The first report is due after one interval.
+    reports.reset();
     reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let mut image = Arc::clone(&images.borrow_and_update());
