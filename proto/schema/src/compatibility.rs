@@ -140,14 +140,16 @@ impl fmt::Display for Conflict {
 /// The step budget and the findings of one comparison in one direction.
 pub(crate) struct Check {
     direction: Direction,
+    /// Whether later versions are compared with the old schema too.
+    pub(crate) is_transitive: bool,
     /// `None` once the budget is exhausted.
     steps: Option<usize>,
     reasons: Vec<Incompatibility>,
 }
 
 impl Check {
-    pub(crate) fn new(direction: Direction) -> Self {
-        Self { direction, steps: Some(MAX_STEPS), reasons: Vec::new() }
+    pub(crate) fn new(direction: Direction, is_transitive: bool) -> Self {
+        Self { direction, is_transitive, steps: Some(MAX_STEPS), reasons: Vec::new() }
     }
 
     /// Returns `backward` if the reader is the new schema, otherwise `forward`. A user can change only the new

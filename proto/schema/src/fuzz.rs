@@ -27,8 +27,9 @@ pub fn schema(data: &[u8]) -> bool {
             continue;
         };
         if let Ok(old) = Schema::parse(format, &other, &[]) {
-            let backward = new.check(&old, Level::Backward);
-            let forward = old.check(&new, Level::Forward);
+            // The other levels have a rule that depends on which schema is the newer one.
+            let backward = new.check(&old, Level::BackwardTransitive);
+            let forward = old.check(&new, Level::ForwardTransitive);
             assert_eq!(backward.is_empty(), forward.is_empty(), "{backward:?} {forward:?}");
         }
         convert(&new, body);

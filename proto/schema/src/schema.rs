@@ -117,7 +117,7 @@ impl Schema {
     pub fn check(&self, old: &Self, level: Level) -> Vec<Incompatibility> {
         let mut reasons = Vec::new();
         for &direction in level.directions() {
-            let mut check = Check::new(direction);
+            let mut check = Check::new(direction, level.is_transitive());
             match check.pick((&self.parsed, &old.parsed), (&old.parsed, &self.parsed)) {
                 (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.check_reads(writer, &mut check),
                 (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {

@@ -135,9 +135,12 @@ impl<'a> Candidate<'a> {
     /// Describes the first conflicts with `earlier`.
     pub(super) fn conflicts(&self, level: Level, earlier: &[&Version]) -> Result<Vec<String>> {
         let level = match level {
-            Level::Full | Level::FullTransitive => cairn_schema::Level::Full,
-            Level::Backward | Level::BackwardTransitive => cairn_schema::Level::Backward,
-            Level::Forward | Level::ForwardTransitive => cairn_schema::Level::Forward,
+            Level::Full => cairn_schema::Level::Full,
+            Level::FullTransitive => cairn_schema::Level::FullTransitive,
+            Level::Backward => cairn_schema::Level::Backward,
+            Level::BackwardTransitive => cairn_schema::Level::BackwardTransitive,
+            Level::Forward => cairn_schema::Level::Forward,
+            Level::ForwardTransitive => cairn_schema::Level::ForwardTransitive,
             Level::None => return Ok(Vec::new()),
         };
         let mut conflicts = Vec::new();

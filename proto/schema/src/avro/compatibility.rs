@@ -210,10 +210,12 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// A plain integer may become a date or a time. It may not become plain again, because most levels would compare the next
-    /// version only with that one, and accept any unit.
+    /// A plain integer may become a date or a time. Only a transitive level lets it become plain again, because the others would
+    /// compare the next version only with that one, and accept any unit.
     fn annotations(&mut self, reader: Option<Annotation>, writer: Option<Annotation>) {
-        if let (Some(old), None) = self.old_and_new(reader, writer) {
+        if let (Some(old), None) = self.old_and_new(reader, writer)
+            && !self.check.is_transitive
+        {
             let old = old.name;
             self.report(
                 format!("the type changed from {old} to a plain integer, so a later version could read it in another unit"),

@@ -46,9 +46,6 @@ fn logical_type_cannot_change_what_stored_data_means() {
     let fixed = |attributes: &str| format!("{{'type':'fixed','name':'F','size':8{attributes}}}");
     for (old, new) in [
         (millis.clone(), micros.clone()),
-        // Otherwise the next version could be in microseconds.
-        (millis.clone(), "'long'".to_owned()),
-        (debezium("Timestamp"), "'long'".to_owned()),
         (debezium("Timestamp"), debezium("MicroTimestamp")),
         (debezium("MicroTimestamp"), millis.clone()),
         (millis.clone(), logical("long", "local-timestamp-millis")),
@@ -63,6 +60,11 @@ fn logical_type_cannot_change_what_stored_data_means() {
         for form in ["@", "['null','boolean',@]", "{'type':'map','values':{'type':'array','items':@}}"] {
             assert_backward_and_forward(&form.replace('@', &old), &form.replace('@', &new), false, false);
         }
+    }
+    // Unless the level is transitive, the next version could be in microseconds.
+    for old in [millis.clone(), debezium("Timestamp")] {
+        let results = Level::ALL.map(|level| conflicts(&old, "'long'", level).is_empty());
+        assert_eq!(results, [true, false, true, false, true, false, true]);
     }
     assert_backward_and_forward("'long'", &millis, true, true);
     assert_backward_and_forward(&debezium("Timestamp"), &millis, true, true);
