@@ -205,7 +205,7 @@ async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Res
     let site = Site::start().await?;
     site.create(&["in"]).await?;
     site.run("cairn topic create out --partitions 1 --config cleanup.policy=compact")?;
-    site.run(&format!("{DEPLOY} f --to out --jq 'if .old then error else .n end' --key .id"))?;
+    site.run(&format!("{DEPLOY} f --to out --jq 'if .old then error else .n end' --key '$value.id'"))?;
     let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let record = |key: &'static str, id: &str, n: u8, age_ms: i64| {
         let value = json!({ "id": id, "n": n, "old": n < 10 }).to_string();
@@ -228,7 +228,7 @@ async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Res
     site.read("out", 4).await?;
     worker.terminate()?;
 
-    site.run(&format!("{DEPLOY} f --to out --jq .n --key .id"))?;
+    site.run(&format!("{DEPLOY} f --to out --jq .n --key '$value.id'"))?;
     let report = site.cairn.run_in_shell("cairn --output json function redrive f --dry-run")?.json()?;
     let dropped = [0, 2].map(|offset| json!({ "partition": 0, "offset": offset }));
     assert_eq!(json!([report["superseded"], report["superseded_records"]]), json!([2, dropped]));
