@@ -157,7 +157,7 @@ impl Log {
             && let Some(segment) = state.segments.last_mut()
         {
             shortening.apply(&self.engine, log, segment, has_readers)?;
-            files.remove(log, segment.index_name())?;
+            // The index file stays until a checkpoint replaces it, because a replay needs its gap checksums.
             truncate_index(files, log, segment)?;
         }
         crate::engine::copy_on_write::roll_if_copy_on_write(files, log, state);
@@ -259,7 +259,7 @@ fn byte_range_of(segment: &Segment, offset: Offset, position: u64) -> ByteRange 
     }
 }
 
-/// Trims a segment's index to its lowered end. The index file has been or will be removed.
+/// Trims a segment's index to its lowered end, and stops using the index file. An incomplete index is rebuilt from the batches.
 pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Segment) -> DiskResult<()> {
     let append_ms = segment.index.last_append_ms();
     let max_timestamp_ms = segment.index.max_timestamp_ms();

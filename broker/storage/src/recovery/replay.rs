@@ -305,14 +305,22 @@ impl Replay<'_> {
         position: u64,
         snapshot: Option<Producers>,
     ) -> DiskResult<()> {
+        // An index that is rebuilt from the batches would confirm a corrupt base offset, so keep as much of it as possible.
+        let split = state.segments.iter_mut().find(|segment| segment.base < end && end < segment.end);
+        let is_split = split.is_some();
+        if let Some(segment) = split.filter(|segment| !segment.index_complete) {
+            segment.load_index(self.files, log);
+        }
         for open in state.lower_end(end, position).iter().filter_map(|segment| segment.open.upgrade()) {
             self.files.evict(&open);
         }
         if let Some(segment) = state.segments.last_mut().filter(|_| position > 0) {
-            match truncate_index(self.files, log, segment) {
-                // A later log start removed the segment, or it is missing, which a read of it will report.
-                Err(error) if error.kind == DiskErrorKind::NotFound => {}
-                other => other?,
+            if is_split {
+                match truncate_index(self.files, log, segment) {
+                    // A later log start removed the segment, or it is missing, which a read of it will report.
+                    Err(error) if error.kind == DiskErrorKind::NotFound => {}
+                    other => other?,
+                }
             }
             // The file is truncated again before the next append. There are no readers yet.
             segment.trim_due = true;

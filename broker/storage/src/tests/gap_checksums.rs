@@ -219,6 +219,24 @@ fn checksums_follow_appends_truncations_restarts_and_the_feature_level() {
 }
 
 #[test]
+fn replayed_truncation_does_not_give_a_moved_batch_new_checksums() {
+    // At the end of the first segment, and inside it.
+    for end in [offset_of(BATCHES - 1) + 1, offset_of(BATCHES - 2)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("data");
+        store_gaps(&path, true);
+        move_batch(&path, offset_of(1), 4);
+        let (store, log) = open_log(&path, FeatureLevel::LATEST);
+        log.truncate(Offset(end)).expect("truncated");
+        drop((log, store));
+
+        let (_store, log) = open_log(&path, FeatureLevel::LATEST);
+        let served = served(&log);
+        assert!(!served.contains(&offset_of(1)) && served.contains(&offset_of(BATCHES - 3)), "{served:?}");
+    }
+}
+
+#[test]
 fn level_5_stores_no_checksums() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
