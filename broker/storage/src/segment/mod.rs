@@ -254,8 +254,8 @@ impl Segment {
     /// one.
     ///
     /// The file may have extra entries if the broker was killed between writing it and writing the checkpoint that
-    /// records it. Its first entries are still the same: entries are only ever added to a file, and a truncation, which
-    /// removes the file, is recorded in the journal.
+    /// records it. Its first entries are still the same: entries are only ever added to a file, except after a truncation,
+    /// whose replay discards the entries that may differ.
     pub(crate) fn load_index(&mut self, files: &SegmentFiles, log: LogId) -> bool {
         let path = files.file(log, self.index_name());
         let Ok(content) = read_file(&*files.disk, &path, INDEX_BYTES_MAX) else { return false };
