@@ -251,7 +251,8 @@ impl World {
 
     /// With `durability=async`, no leader is elected automatically after all complete replicas shut down uncleanly. The
     /// operator decides: it waits until all brokers are back and picks the best log. The operator also decides if too few
-    /// logs are trusted, because a rebuilt one stays suspect when its broker crashes right after it rejoined the ISR.
+    /// logs are trusted, because a rebuilt one stays suspect when its broker crashes right after it rejoined the ISR. So it does
+    /// if a minimum ISR of 1 has left one complete replica, which is corrupt and has a shorter log than another.
     fn unclean_election(&self, latest: &ClusterState) -> Option<Command> {
         let cleared_at = self.nemesis.faults_cleared_at?;
         if self.env.now().saturating_sub(cleared_at) < UNCLEAN_ELECTION_DELAY {
@@ -261,12 +262,20 @@ impl World {
             let record = latest.partition(partition)?;
             let leaderless = record.leaderless.as_ref()?;
             let with_losses = &self.nemesis.directories.with_losses;
+            let logs = &leaderless.log_ends;
+            let is_corrupt_and_behind = record.min_isr == 1
+                && logs.iter().any(|log| {
+                    leaderless.candidates.as_slice() == [log.broker]
+                        && record.unfit.contains(log.broker)
+                        && logs.iter().any(|other| (other.last_epoch, other.end) > (log.last_epoch, log.end))
+                });
             let needs_operator = record.election_durability() == Durability::Async
-                || leaderless.log_ends.iter().any(|end| end.suspect && with_losses.contains(&end.broker));
+                || is_corrupt_and_behind
+                || logs.iter().any(|end| end.suspect && with_losses.contains(&end.broker));
             if !needs_operator || !record.elr.is_empty() {
                 return None;
             }
-            let best = leaderless.log_ends.iter().max_by_key(|end| {
+            let best = logs.iter().max_by_key(|end| {
                 let is_intact = !end.suspect && !record.suspects.contains(end.broker);
                 (is_intact, end.last_epoch, end.end)
             })?;
