@@ -183,11 +183,24 @@ fn prefault_reads_exactly_its_range_without_major_faults() -> Result<()> {
     let file = OsDisk::shared().open(&path, OpenMode::Read, Caching::Buffered)?;
     let before = major_faults()?;
     file.prefault(MIB + 100, (6 << 20) - 100)?;
+    ensure!(file.is_resident(MIB, 6 << 20)?, "the range is incomplete");
+    ensure!(file.slice(MIB, 6 << 20)?.iter().step_by(4096).all(|byte| *byte == 7), "wrong bytes");
     let faults = major_faults()? - before;
     // The program's own code may cause a few.
     ensure!(faults < 16, "{faults} pages were read one at a time");
-    ensure!(file.is_resident(MIB, 6 << 20)?, "the range is incomplete");
     ensure!(!file.is_resident(MIB - 1, 1)? && !file.is_resident(7 * MIB, 1)?, "the kernel read ahead");
+    Ok(())
+}
+
+#[test]
+fn prefault_fails_if_another_process_truncated_the_file() -> Result<()> {
+    let directory = directory()?;
+    let path = directory.path().join("segment.log");
+    std::fs::write(&path, vec![7; 1 << 20])?;
+    let file = OsDisk::shared().open(&path, OpenMode::Read, Caching::Buffered)?;
+    file.prefault(0, 1 << 20)?;
+    std::fs::write(&path, [7; 4096])?;
+    ensure!(file.prefault(0, 1 << 20).is_err_and(|error| error.implies_corruption()), "no error");
     Ok(())
 }
 

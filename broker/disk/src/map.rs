@@ -51,8 +51,9 @@ impl FileMap {
         Some(Bytes::from_owner(MapSlice { map: Arc::clone(self), range }))
     }
 
-    /// Whether every page of the range is in memory.
-    pub(crate) fn is_resident(&self, range: Range<usize>, path: &Path) -> DiskResult<bool> {
+    /// Returns the first position of the range that is not in memory. A page that is still being read, or whose read
+    /// failed, is not in memory.
+    pub(crate) fn first_missing(&self, range: Range<usize>, path: &Path) -> DiskResult<Option<usize>> {
         let page_bytes = rustix::param::page_size();
         let end = range.end.min(self.map.len());
         let mut start = range.start - range.start % page_bytes;
@@ -67,27 +68,13 @@ impl FileMap {
             if result != 0 {
                 return Err(DiskError::from_io("ask residency of", path, &std::io::Error::last_os_error()));
             }
-            if pages.iter().take(length.div_ceil(page_bytes)).any(|page| page & 1 == 0) {
-                return Ok(false);
+            let missing = pages.iter().take(length.div_ceil(page_bytes)).position(|page| page & 1 == 0);
+            if let Some(page) = missing {
+                return Ok(Some(range.start.max(start + page * page_bytes)));
             }
             start += length;
         }
-        Ok(true)
-    }
-
-    /// Reads the range into the page cache, returning any I/O error. Returns `false` if the kernel does not support
-    /// this (before Linux 5.14).
-    pub(crate) fn populate(&self, range: Range<usize>, path: &Path) -> DiskResult<bool> {
-        let start = range.start.min(self.map.len());
-        let length = range.end.min(self.map.len()).saturating_sub(start);
-        loop {
-            match self.map.advise_range(Advice::PopulateRead, start, length) {
-                Ok(()) => return Ok(true),
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(false),
-                Err(error) => return Err(DiskError::from_io("read", path, &error)),
-            }
-        }
+        Ok(None)
     }
 }
 

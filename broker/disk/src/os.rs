@@ -282,7 +282,6 @@ mod tests {
             assert!(!open_error("open", path, error).implies_corruption(), "{error}");
         }
         assert!(!os_error("map", path, Errno::NODEV).implies_corruption());
-        // MADV_POPULATE_READ reports an unreadable page as EFAULT.
         for error in [Errno::IO, Errno::FAULT, Errno::BADMSG] {
             assert!(os_error("read", path, error).implies_corruption(), "{error}");
         }

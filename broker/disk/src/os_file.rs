@@ -37,6 +37,8 @@ const MAP_BYTES_MIN: u64 = 64 << 20;
 /// Linux silently shortens `POSIX_FADV_WILLNEED` to the device's largest request or its read-ahead, whichever is greater. So each
 /// request of one of these sizes is repeated in smaller ones, in which the kernel skips the pages that it already has or is reading.
 const READ_REQUEST_BYTES: [usize; 3] = [1 << 20, 256 << 10, 64 << 10];
+/// A prefault waits for a missing page by reading this many bytes from it on.
+const WAIT_BYTES: usize = 64 << 10;
 
 /// A file, its current map, and its known length.
 pub(crate) struct OsFile {
@@ -265,7 +267,7 @@ impl DiskFile for OsFile {
             return Ok(true);
         }
         let (map, range) = self.map_covering(position, length)?;
-        map.is_resident(range, &self.path)
+        Ok(map.first_missing(range, &self.path)?.is_none())
     }
 
     fn release(&self, position: u64, length: u64) {
@@ -293,18 +295,20 @@ impl DiskFile for OsFile {
         if length == 0 {
             return Ok(());
         }
-        let (map, range) = self.map_covering(position, length)?;
-        self.start_read(position, length);
-        if map.populate(range, &self.path)? {
-            return Ok(());
-        }
-        let mut read = 0;
-        let mut buffer = vec![0; length.min(64 << 10)];
-        while read < length {
-            buffer.truncate(length - read);
-            match self.read_at(position + read as u64, &mut buffer)? {
-                0 => break,
-                count => read += count,
+        let (map, mut rest) = self.map_covering(position, length)?;
+        let mut buffer = Vec::new();
+        // Waits with pread, because on Linux 6.1 MADV_POPULATE_READ retries an unreadable page indefinitely. Pages that
+        // arrive in the meantime are not copied.
+        while !rest.is_empty()
+            && let Some(missing) = map.first_missing(rest.clone(), &self.path)?
+        {
+            if buffer.is_empty() {
+                self.start_read(missing as u64, rest.end - missing);
+            }
+            rest.start = rest.end.min(missing + WAIT_BYTES);
+            buffer.resize(rest.start - missing, 0);
+            if self.read_at(missing as u64, &mut buffer)? < buffer.len() {
+                return Err(self.invalid_access("read", format!("the file ends before byte {}", rest.start)));
             }
         }
         Ok(())
