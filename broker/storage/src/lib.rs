@@ -16,6 +16,7 @@
 //! * After a failed sync, or a failed write into allocated blocks, the store appends and acknowledges nothing more.
 
 mod decode;
+mod delay;
 mod engine;
 pub mod error;
 #[doc(hidden)]
@@ -36,6 +37,7 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
+pub use delay::{DelayMean, DelayProbe};
 pub use error::{AppendError, OpenError, ReadError, RepairError, StoreFailure, TruncateError};
 pub use journal::SyncStats;
 pub use load::{DiskLimit, DiskLoad};

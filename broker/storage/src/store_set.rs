@@ -173,6 +173,12 @@ impl StoreSet {
         self.all().map(Store::sync_stats).fold(SyncStats::default(), SyncStats::merged)
     }
 
+    /// Returns the mean delay of appends since the last call, in the working directory where it is longest. Appends that still wait
+    /// count with their age. Returns `None` if there were no appends. Never waits for a disk.
+    pub fn take_append_delay_us(&self) -> Option<u64> {
+        self.working().filter_map(|store| store.engine().journal.take_delays().micros()).max()
+    }
+
     /// Returns the recent load of each directory in the configured order. Never waits for a disk.
     pub fn disk_loads(&self) -> Vec<DiskLoad> {
         self.by_directory().map(|store| store.map(Store::disk_load).unwrap_or_default()).collect()

@@ -256,7 +256,7 @@ impl Committer {
         self.group.frames.clear();
         self.unsynced.append(&mut self.ends);
         merge(&mut self.unsynced);
-        shared.group_written(group, only_sync_marker, is_awaited);
+        shared.group_written(group, sequence, only_sync_marker, is_awaited);
         Ok(())
     }
 

@@ -9,6 +9,7 @@
 //! * Nothing is reported durable before the sync that covers it has succeeded. The first failed write or sync of a
 //!   group is permanent: nothing is written, synced or reported after it.
 
+mod append_timer;
 mod chain;
 mod check;
 pub(crate) mod commits;
@@ -45,7 +46,8 @@ pub use io_timer::SyncStats;
 pub(crate) use queue::{BatchLocation, Queued};
 pub(crate) use scan::Scan;
 
-use crate::{JournalOptions, OpenError, StoreFailure, load::DiskMonitor, options::Planted};
+use crate::{DelayMean, JournalOptions, OpenError, StoreFailure, load::DiskMonitor, options::Planted};
+use append_timer::TimedAppend;
 use cairn_base::{
     clock::SharedClock,
     ids::{LogId, Offset},
@@ -158,7 +160,8 @@ impl Journal {
         let queued = frame.into();
         let bytes = encoded_bytes(&queued.frame);
         let ring_bytes = (bytes as u64).next_multiple_of(self.0.shared.block_bytes);
-        self.0.shared.queue.push(queued, bytes, ring_bytes).ok_or_else(|| self.0.shared.closed_error())
+        let shared = &self.0.shared;
+        shared.queue.push(queued, bytes, ring_bytes, &*shared.clock).ok_or_else(|| shared.closed_error())
     }
 
     /// Announces several frames, so that the first does not start a commit group alone. [`Journal::end_round`] must follow.
@@ -259,6 +262,20 @@ impl Journal {
 
     pub(crate) fn sync_stats(&self) -> SyncStats {
         self.0.shared.timer.stats(&*self.0.shared.clock)
+    }
+
+    /// Times an append for [`Journal::take_delays`]. Drop the result once the append's frames are queued.
+    pub(crate) fn time_append(&self) -> TimedAppend<'_> {
+        self.0.shared.appends.start(&*self.0.shared.clock)
+    }
+
+    /// Returns how long appends have waited since the last call, both to be queued and to be committed. Never waits for the disk.
+    pub(crate) fn take_delays(&self) -> DelayMean {
+        let shared = &self.0.shared;
+        let now = shared.clock.now();
+        let mut delays = shared.appends.take(now);
+        delays += shared.queue.lock().delay.take(now);
+        delays
     }
 
     /// Whether appends are waiting for ring space, which makes a checkpoint urgent. That checkpoint must use the

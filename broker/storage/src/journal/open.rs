@@ -7,6 +7,7 @@
 
 use super::{
     Journal, JournalSetup, Scan,
+    append_timer::AppendTimer,
     committer::Committer,
     erase,
     file::{RingFile, UnfinishedFile},
@@ -119,6 +120,7 @@ impl Journal {
             listener: Mutex::new(None),
             failure: OnceLock::new(),
             timer: IoTimer::default(),
+            appends: AppendTimer::default(),
             bytes_uncovered: AtomicU64::new(0),
             wants_prepare: AtomicBool::new(false),
             has_begun: AtomicBool::new(has_begun),

@@ -1,8 +1,8 @@
 //! The queue of frames for the committer, and the threads that wait on it. It has one lock, and nothing slow runs under
 //! it.
 
-use super::{Room, frame::Frame};
-use crate::segment::files::OpenSegment;
+use super::{Room, frame::Frame, group::is_append};
+use crate::{DelayProbe, segment::files::OpenSegment};
 use cairn_base::clock::{Clock, Monotonic};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{collections::VecDeque, sync::Weak, time::Duration};
@@ -109,6 +109,8 @@ pub(super) struct State {
     pub(super) queued_bytes: usize,
     /// Threads that are queuing several frames, and will wake the committer after the last one.
     writers_in_round: usize,
+    /// Times appends, by sequence, until they are synced. If no caller waits for the sync, it times them until they are written.
+    pub(super) delay: DelayProbe<u64>,
     pub(super) stage: Stage,
 }
 
@@ -225,6 +227,7 @@ impl Queue {
             is_lingering: false,
             queued_bytes: 0,
             writers_in_round: 0,
+            delay: DelayProbe::default(),
             stage: Stage::Open,
         };
         Self { state: Mutex::new(state), work: Condvar::new(), progress: Condvar::new() }
@@ -235,12 +238,22 @@ impl Queue {
     }
 
     /// Queues a frame and returns its sequence, or `None` if the journal no longer accepts frames.
-    pub(super) fn push(&self, frame: Queued, bytes: usize, ring_bytes: u64) -> Option<u64> {
+    pub(super) fn push(
+        &self,
+        frame: Queued,
+        bytes: usize,
+        ring_bytes: u64,
+        clock: &dyn Clock,
+    ) -> Option<u64> {
         let mut state = self.state.lock();
         if state.stage != Stage::Open {
             return None;
         }
+        let is_timed = is_append(&frame.frame);
         let sequence = state.push(frame, bytes, ring_bytes);
+        if is_timed {
+            state.delay.start(sequence + 1, || clock.now());
+        }
         let is_awaited = state.is_awaited() && !state.may_delay_wake();
         drop(state);
         if is_awaited {
@@ -371,10 +384,11 @@ impl Queue {
 mod tests {
     use super::*;
     use crate::journal::frame::FrameBody;
-    use cairn_base::ids::LogId;
+    use cairn_base::{clock::SystemClock, ids::LogId};
 
     fn push(queue: &Queue, bytes: usize) {
-        queue.push(Frame { log: LogId(1), body: FrameBody::Synced }.into(), bytes, 4096).expect("open");
+        let frame = Frame { log: LogId(1), body: FrameBody::Synced };
+        queue.push(frame.into(), bytes, 4096, &*SystemClock::shared()).expect("open");
     }
 
     /// Returns a queue whose last group had this many frames and was synced at time 0.

@@ -3,6 +3,7 @@
 
 use super::{
     CommitListener,
+    append_timer::AppendTimer,
     committer::Committer,
     group::GroupBytes,
     io_timer::IoTimer,
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub(super) listener: Mutex<Option<Arc<dyn CommitListener>>>,
     pub(super) failure: OnceLock<StoreFailure>,
     pub(super) timer: IoTimer,
+    pub(super) appends: AppendTimer,
     pub(super) monitor: DiskMonitor,
     pub(super) planted: Planted,
     pub(super) bytes_uncovered: AtomicU64,
@@ -86,10 +88,19 @@ impl Shared {
         self.queue.notify();
     }
 
-    /// Records a written group. If a caller waits for it, its sync becomes due.
-    pub(super) fn group_written(&self, group: GroupBytes, only_sync_marker: bool, is_awaited: bool) {
+    /// Records a written group that ends before the sequence `below`. If a caller waits for it, its sync becomes due.
+    pub(super) fn group_written(
+        &self,
+        group: GroupBytes,
+        below: u64,
+        only_sync_marker: bool,
+        is_awaited: bool,
+    ) {
         let now = self.clock.now();
         let mut queue = self.queue.lock();
+        if !is_awaited {
+            queue.delay.advance(below, now);
+        }
         queue.bytes -= group.bytes;
         queue.ring_bytes -= group.ring_bytes;
         queue.last_group_at = if only_sync_marker { None } else { Some(now) };
@@ -107,6 +118,7 @@ impl Shared {
         let mut queue = self.queue.lock();
         assert!(queue.synced < below, "the synced sequence went from {} to {below}", queue.synced);
         queue.synced = below;
+        queue.delay.advance(below, now);
         queue.last_group_at = queue.last_group_at.map(|_| now);
         queue.unsynced_since = None;
         let bytes = std::mem::take(&mut queue.unsynced_bytes);

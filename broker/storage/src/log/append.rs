@@ -65,6 +65,7 @@ impl Log {
         resumes: bool,
         claim: Option<Claim>,
     ) -> Result<Appended, AppendError> {
+        let _timed = self.engine.journal.time_append();
         // Wait before locking: making room may take a checkpoint, which locks this log's state.
         self.engine.wait_for_room(batch.total_bytes())?;
         let now_ms = self.engine.clock.wall_ms();

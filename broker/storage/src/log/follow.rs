@@ -138,6 +138,8 @@ impl Log {
         let mut rest = batches;
         while let Some(first) = rest.first() {
             let first_bytes = first.header().total_bytes();
+            // A backlog yields to other work on the disk, and no producer waits for it.
+            let _timed = (urgency != Urgency::Backlog).then(|| self.engine.journal.time_append());
             self.engine.wait_for_room(first_bytes)?;
             let mut time = AppendTime::of_copy(arrival, self.engine.clock.wall_ms());
             time.is_import = B::IS_IMPORTED;
