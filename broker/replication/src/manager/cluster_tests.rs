@@ -3,6 +3,7 @@
 
 mod ages;
 mod data_loss;
+mod delays;
 mod deleting;
 mod disk_stall;
 mod disk_traffic;

@@ -3,10 +3,12 @@
 use super::Replicas;
 use crate::{
     DiskLoad, DiskTraffic, FetchError, FollowerLag, Read, ReadRequest, Residency, SyncStats, Traffic,
-    partition::Partition,
+    partition::Partition, stream::attention::Reason,
 };
 use cairn_base::ids::{BrokerId, Offset, TopicId, TopicPartition};
+use cairn_metadata::Delays;
 use cairn_record::{Arrival, BatchHeader};
+use cairn_storage::{DelayMean, Store};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// One call of [`Replicas::unread`] reads at most this many batches from disk.
@@ -110,6 +112,25 @@ impl Replicas {
     /// Returns the journals' sync statistics. Takes no lock.
     pub fn sync_stats(&self) -> SyncStats {
         self.inner.stores.sync_stats()
+    }
+
+    /// Like [`Replicas::sync_stats`], for each data directory that was opened.
+    pub fn sync_stats_by_directory(&self) -> Vec<SyncStats> {
+        self.inner.stores.all().map(Store::sync_stats).collect()
+    }
+
+    /// Returns how long appends have waited for this broker's disks and for its followers since the last call. Appends that still wait
+    /// count with their age. Visits only the partitions that had appends, and never waits for a disk.
+    pub fn take_delays(&self) -> Delays {
+        let now = self.inner.clock.now();
+        let mut followers = BTreeMap::<BrokerId, DelayMean>::new();
+        for partition in self.inner.table.take_queued(Reason::Delays) {
+            partition.take_follower_delays(now, |follower, delays| {
+                *followers.entry(follower).or_default() += delays
+            });
+        }
+        let means = followers.into_iter().filter_map(|(follower, delays)| Some((follower, delays.micros()?)));
+        Delays { disk_us: self.inner.stores.take_append_delay_us(), followers_us: means.collect() }
     }
 
     /// Returns the recent load of each data directory, in the configured order. Never waits for a disk.

@@ -12,8 +12,11 @@ use crate::{
     },
     stream::attention::Reason,
 };
-use cairn_base::ids::{BrokerId, Offset};
-use cairn_storage::{Cleaning, DeletionCause, Log, ReadError, ReadRun, Residency};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerId, Offset},
+};
+use cairn_storage::{Cleaning, DelayMean, DeletionCause, Log, ReadError, ReadRun, Residency};
 use std::sync::Arc;
 
 /// A partition with at most this many unsent bytes does not wait for a follower that is behind.
@@ -177,6 +180,10 @@ impl LeaderRole {
     /// Queues all followers' streams after an append or a new probe.
     pub(super) fn push_records(&mut self, partition: &Arc<Partition>, effects: &mut Effects) {
         self.streams.queue_all(partition, &self.state, effects);
+        let log_end = partition.log.as_ref().map_or(Offset::ZERO, Log::end);
+        if self.state.time_followers(log_end, || partition.shared.clock.now()) {
+            partition.shared.attention.push(partition, Reason::Delays);
+        }
         if !self.state.followers.is_empty() {
             partition.shared.attention.push(partition, Reason::Tick);
         }
@@ -208,6 +215,19 @@ impl Partition {
     /// Whether this broker leads the partition, and its high watermark waits for the follower.
     pub(crate) fn waits_for(&self, follower: BrokerId) -> bool {
         matches!(&self.state.lock().role, Role::Leader(leading) if leading.state.waits_for(follower))
+    }
+
+    /// Passes each follower's delays since the last call to `visit`, if this broker leads the partition.
+    pub(crate) fn take_follower_delays(
+        self: &Arc<Self>,
+        now: Monotonic,
+        visit: impl FnMut(BrokerId, DelayMean),
+    ) {
+        if let Role::Leader(leading) = &mut self.state.lock().role
+            && leading.state.take_follower_delays(now, visit)
+        {
+            self.shared.attention.put_back(self, Reason::Delays);
+        }
     }
 
     /// Builds the next push for this sender's follower, with about `bytes_max` of records. Sends nothing unless the

@@ -6,6 +6,7 @@ pub(crate) mod cold_queue;
 pub(crate) mod fair_queue;
 pub(crate) mod floor;
 pub(crate) mod follower;
+pub(crate) mod follower_delay;
 pub(crate) mod imported_age;
 pub(crate) mod isr;
 pub(crate) mod leader;

@@ -22,6 +22,8 @@ pub(crate) enum Reason {
     Proofs,
     /// The high watermark advanced. Maintenance passes it to the log.
     HighWatermark,
+    /// The leader has timed its followers. The load report collects their delays.
+    Delays,
     /// The leader has an ISR change or a resignation to propose.
     IsrChange,
     /// Corruption was found or repaired, or the log's directory failed. The reconciler reports the replica's fitness.
@@ -114,7 +116,7 @@ impl AttentionQueue {
     /// Wakes the consumer of `reason`, unless it runs periodically.
     pub(crate) fn wake(&self, reason: Reason) {
         let events = match reason {
-            Reason::Tick | Reason::Proofs | Reason::HighWatermark => return,
+            Reason::Tick | Reason::Proofs | Reason::HighWatermark | Reason::Delays => return,
             Reason::IsrChange => &self.isr_events,
             Reason::Fitness | Reason::Diverged | Reason::Disputed => &self.report_events,
         };

@@ -5,6 +5,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, Offset},
 };
+use cairn_storage::DelayProbe;
 use std::time::Duration;
 
 /// A follower's reported state.
@@ -37,6 +38,8 @@ pub(crate) struct Progress {
     /// The follower's replicated offset when this leader last proposed to remove it from the ISR. It must pass that
     /// offset to rejoin. Otherwise followers with full disks would leave and rejoin at every tick.
     pub(crate) removed_at: Option<Offset>,
+    /// Times appends until the follower reports them as replicated.
+    pub(crate) delay: DelayProbe<Offset>,
     reported_at: Monotonic,
     lag: Lag,
 }
@@ -63,6 +66,7 @@ impl Progress {
             is_joining: false,
             is_paused: false,
             removed_at: None,
+            delay: DelayProbe::default(),
             reported_at: now,
             lag,
         }
@@ -72,6 +76,7 @@ impl Progress {
     pub(super) fn record_report(&mut self, report: FollowerReport, now: Monotonic) {
         self.report = Some(report);
         self.reported_at = now;
+        self.delay.advance(report.replicated, now);
     }
 
     /// Whether the follower has reported within `lag_time`.
