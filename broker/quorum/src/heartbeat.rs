@@ -11,7 +11,7 @@ pub use sender::{Heartbeats, HeartbeatsSetup};
 
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, MetadataIndex};
-use cairn_metadata::{Heartbeat, InboundLinks, plan::LevelHolders};
+use cairn_metadata::{Delays, Heartbeat, InboundLinks, plan::LevelHolders};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,6 +23,9 @@ struct HeartbeatRequest {
     /// Builds below level 3 omit the field, and ignore it.
     #[serde(default)]
     links: InboundLinks,
+    /// The latest measurement, repeated until there is another. Release 0.3.0 omits the field, and ignores it.
+    #[serde(default)]
+    delays: Delays,
 }
 
 /// The controller's response to a heartbeat.

@@ -55,7 +55,7 @@ impl PeerStreamServer for Arc<Receiver> {
 
 impl HeartbeatStream {
     fn handle_heartbeat(&mut self, message: &[u8]) -> Result<Bytes, String> {
-        let HeartbeatRequest { heartbeat, links } = decode_heartbeat(message)?;
+        let HeartbeatRequest { heartbeat, links, delays } = decode_heartbeat(message)?;
         let receiver = &self.receiver;
         if !receiver.quorum.borrow().is_leader {
             return Err("this broker is not the controller".into());
@@ -74,6 +74,7 @@ impl HeartbeatStream {
         let is_new = liveness.status(broker, epoch, now) != SessionStatus::Alive
             || disk_before != Some(heartbeat.disk);
         liveness.record_heartbeat(self.stream_id, heartbeat, now);
+        liveness.record_delays(&heartbeat, delays);
         let has_new_links = liveness.record_links(&heartbeat, links, now);
         self.broker = Some(broker);
         if is_new || has_new_links || state.broker(broker).is_some_and(|record| record.fenced) {

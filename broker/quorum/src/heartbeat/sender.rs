@@ -6,7 +6,8 @@ use crate::{BoxStream, Handle, PeerAddress, PeerStreamKind, PeerTransport, Trans
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
 use cairn_metadata::{
-    ClusterState, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions, plan::LevelHolders,
+    ClusterState, Delays, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions,
+    plan::LevelHolders,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
@@ -47,7 +48,7 @@ pub struct HeartbeatsSetup {
 #[derive(Clone, Debug)]
 pub struct Heartbeats {
     disk: watch::Sender<DiskCondition>,
-    load: watch::Sender<DiskLoad>,
+    load: watch::Sender<(DiskLoad, Delays)>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
     applied_by_broker: watch::Receiver<BTreeMap<BrokerId, MetadataIndex>>,
     level_holders: watch::Receiver<LevelHolders>,
@@ -60,7 +61,7 @@ impl Heartbeats {
         let (disk, disk_receiver) = watch::channel(DiskCondition::Healthy);
         let (applied_everywhere, applied_receiver) = watch::channel(MetadataIndex(0));
         let (last_error, error_receiver) = watch::channel("it has not answered yet".to_string());
-        let (load, load_receiver) = watch::channel(DiskLoad::default());
+        let (load, load_receiver) = watch::channel((DiskLoad::default(), Delays::default()));
         let (by_broker, applied_by_broker) = watch::channel(BTreeMap::new());
         let (holders, level_holders) = watch::channel(LevelHolders::default());
         let task = Task {
@@ -91,9 +92,10 @@ impl Heartbeats {
         self.disk.send_if_modified(|known| std::mem::replace(known, condition) != condition);
     }
 
-    /// Sets the disk load that the next heartbeat reports.
-    pub fn set_load(&self, load: DiskLoad) {
-        self.load.send_replace(load);
+    /// Sets the disk usage and the delays that heartbeats report. A change is sent immediately.
+    pub fn set_load(&self, usage: DiskLoad, delays: Delays) {
+        let load = (usage, delays);
+        self.load.send_if_modified(|known| std::mem::replace(known, load.clone()) != load);
     }
 
     /// Returns why the last stream to the controller ended.
@@ -122,7 +124,7 @@ impl Heartbeats {
 struct Task {
     setup: HeartbeatsSetup,
     disk: watch::Receiver<DiskCondition>,
-    load: watch::Receiver<DiskLoad>,
+    load: watch::Receiver<(DiskLoad, Delays)>,
     applied_everywhere: watch::Sender<MetadataIndex>,
     applied_by_broker: watch::Sender<BTreeMap<BrokerId, MetadataIndex>>,
     level_holders: watch::Sender<LevelHolders>,
@@ -247,6 +249,7 @@ impl Task {
             () = sleep(interval) => {}
             () = progress => {}
             Ok(()) = self.disk.changed() => {}
+            Ok(()) = self.load.changed() => {}
             Ok(()) = self.setup.links.changed() => {}
         }
     }
@@ -256,9 +259,13 @@ impl Task {
         let applied = self.setup.applied.borrow_and_update().index;
         let level_max = self.setup.metadata.image().level_to_report(self.setup.metadata.level_limit());
         let disk = *self.disk.borrow_and_update();
-        let load = *self.load.borrow();
+        let (load, delays) = self.load.borrow_and_update().clone();
         let links = self.setup.links.borrow_and_update().clone();
-        HeartbeatRequest { heartbeat: Heartbeat { broker, epoch, applied, disk, level_max, load }, links }
+        HeartbeatRequest {
+            heartbeat: Heartbeat { broker, epoch, applied, disk, level_max, load },
+            links,
+            delays,
+        }
     }
 
     fn handle_response(&self, response: &[u8]) -> Result<(), String> {
