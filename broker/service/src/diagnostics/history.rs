@@ -3,6 +3,7 @@
 
 use crate::Totals;
 use cairn_base::clock::Monotonic;
+use cairn_replication::SyncStats;
 use std::{collections::VecDeque, time::Duration};
 
 const RECENT_SAMPLES_MAX: usize = 720;
@@ -16,7 +17,7 @@ const LONG_INTERVAL: Duration = Duration::from_secs(300);
 pub struct Counters {
     /// The number of produced records.
     pub records: u64,
-    /// The number of syncs.
+    /// The number of syncs. With several data directories, each reading adds those of the slowest one.
     pub syncs: u64,
     /// The total duration of those syncs.
     pub sync_time: Duration,
@@ -26,9 +27,31 @@ pub struct Counters {
     pub produce_time: Duration,
 }
 
-impl From<Totals> for Counters {
-    fn from(Totals { records, syncs, sync_time, produces, produce_time, .. }: Totals) -> Self {
-        Self { records, syncs, sync_time, produces, produce_time }
+/// Adds up the syncs of whichever data directory was slowest between two readings. A mean over all directories would let a busy
+/// healthy disk hide a slow one.
+#[derive(Debug, Default)]
+pub(super) struct SlowestSyncs {
+    /// Each directory's syncs at the last reading.
+    before: Vec<SyncStats>,
+    syncs: u64,
+    sync_time: Duration,
+}
+
+impl SlowestSyncs {
+    /// Takes a reading of each directory's syncs, and returns the counters since startup.
+    pub(super) fn count(&mut self, totals: Totals, directories: Vec<SyncStats>) -> Counters {
+        self.before.resize(directories.len(), SyncStats::default());
+        let added = directories.iter().zip(&self.before).map(|(now, before)| {
+            let syncs = now.durations.count.saturating_sub(before.durations.count);
+            (syncs, now.durations.sum.saturating_sub(before.durations.sum))
+        });
+        let slowest = added.max_by_key(|(syncs, time)| time.as_nanos().checked_div(u128::from(*syncs)));
+        let (syncs, sync_time) = slowest.unwrap_or_default();
+        self.syncs += syncs;
+        self.sync_time += sync_time;
+        self.before = directories;
+        let Totals { records, produces, produce_time, .. } = totals;
+        Counters { records, syncs: self.syncs, sync_time: self.sync_time, produces, produce_time }
     }
 }
 
@@ -124,6 +147,27 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn busy_directory_does_not_hide_a_slow_one() {
+        let directory = |count, total_ms| {
+            let mut stats = SyncStats::default();
+            stats.durations.count = count;
+            stats.durations.sum = Duration::from_millis(total_ms);
+            stats
+        };
+        let mut slowest = SlowestSyncs::default();
+        let mut count = |directories| {
+            let counters = slowest.count(Totals::default(), directories);
+            (counters.syncs, counters.sync_time.as_millis())
+        };
+        assert_eq!(count(vec![directory(1_000, 1_000), directory(2, 400)]), (2, 400));
+        assert_eq!(
+            count(vec![directory(1_010, 1_010), directory(2, 400)]),
+            (12, 410),
+            "the slow one is idle"
+        );
+    }
 
     #[test]
     fn two_days_of_readings_leave_bounded_series_of_differences() {

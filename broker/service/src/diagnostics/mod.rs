@@ -38,7 +38,7 @@ use cairn_quorum::PeerAddress;
 use cairn_replication::{ReplicasStatus, Traffic};
 use disk_use::DiskWindow;
 use groups::{GroupObservation, GroupTracker};
-use history::{Gauges, History};
+use history::{Gauges, History, SlowestSyncs};
 use lag_history::LagHistory;
 use parking_lot::Mutex;
 use queues::{QueueObservation, QueueTracker};
@@ -70,6 +70,7 @@ pub struct Monitor {
 #[derive(Debug, Default)]
 struct State {
     history: History,
+    slowest_syncs: SlowestSyncs,
     lags: LagHistory,
     traffic: TrafficWindow,
     disk_traffic: DiskWindow,
@@ -315,6 +316,7 @@ impl Monitor {
         self.mark_disk_traffic();
         status.directories.fail_missing(&status.replicas);
         let totals = status.totals();
+        let syncs = status.replicas.sync_stats_by_directory();
         let free_bytes = status.directories.fullest().1;
         let groups = self.observe_groups();
         let now = status.base.clock.now();
@@ -324,7 +326,8 @@ impl Monitor {
         let queues = self.observe_queues();
         let mut state = self.state.lock();
         state.queues.record(now, queues, is_mark_due);
-        state.history.record(now, Gauges { free_bytes, lag }, totals.into());
+        let counters = state.slowest_syncs.count(totals, syncs);
+        state.history.record(now, Gauges { free_bytes, lag }, counters);
         if let Some(groups) = groups {
             state.groups.record(now, groups, is_mark_due);
         }
