@@ -192,7 +192,7 @@ settings! {
     journal_ring_bytes_max: u64 = "journal-ring-bytes-max", Kind::Number(8 * MIB, 64 * GIB), "1073741824", "Maximum size of all journal files together";
     journal_file_bytes_max: u64 = "journal-file-bytes-max", Kind::Number(2 * MIB, GIB), "67108864", "Maximum size of one journal file, and so of one batch";
     journal_group_bytes_max: usize = "journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Maximum bytes in one commit group, which is one write and sync of the journal. A slow disk gets a lower limit automatically";
-    journal_in_place_bytes_min: usize = "journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A commit group of at least this size is synced in the segments instead of being written twice. A disk with little bandwidth gets a lower threshold automatically";
+    journal_in_place_bytes_min: usize = "journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A commit group of at least this size is synced in the segments instead of being written twice. Little bandwidth lowers the threshold, and a long latency raises it";
     journal_queue_bytes_max: usize = "journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Maximum bytes queued for the journal; appends wait above it. The default follows the cores and the memory";
     cache_bypass: CacheBypass = "cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas bypass the page cache while no consumer reads them; unread includes leaders. The default is off with less than 512 MiB of memory";
     checkpoint_after_bytes: u64 = "checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Bytes written to the journal before a checkpoint starts";

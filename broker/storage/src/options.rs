@@ -24,7 +24,8 @@ pub struct JournalOptions {
     /// One write and sync covers at most this many payload bytes, and fewer on a disk that would take long for them.
     pub group_bytes_max: usize,
     /// A commit group syncs the segments that receive an eighth of this each, if they receive this much together, and
-    /// does not copy their batches into the journal. The disk's measured costs can lower both amounts.
+    /// does not copy their batches into the journal. The disk's measured costs can lower both amounts, and a long
+    /// latency raises the second.
     pub in_place_bytes_min: usize,
     /// Appends wait while more than this is queued and not yet written, or more than three groups on a slow disk.
     pub queue_bytes_max: usize,

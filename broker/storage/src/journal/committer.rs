@@ -212,6 +212,8 @@ impl Committer {
     fn choose(&mut self, options: &JournalOptions, queue: &State, now: Monotonic) -> CommitPlan {
         let plan = match options.random_plans {
             true => CommitPlan::random(queue.next_sequence, options),
+            // A group always takes its first frame.
+            false if self.cost.wants_probe() => CommitPlan { group_bytes: 0, ..self.cost.plan(options, now) },
             false => self.cost.plan(options, now),
         };
         let may_defer = queue.awaited_frames == 0 && (options.random_plans || self.deferred.is_useful(now));

@@ -6,8 +6,8 @@ use crate::segment::layout::{TEMPORARY_SUFFIX, journal_file_name};
 use cairn_disk::{AlignedBuffer, Caching, Disk, DiskFile, DiskResult, OpenMode};
 use std::{path::Path, sync::Arc};
 
-/// Bytes per write while zero-filling.
-const ZERO_BYTES: usize = 1 << 20;
+/// The most bytes per write while zero-filling.
+const ZERO_BYTES: usize = 8 << 20;
 
 /// An open file of the ring.
 #[derive(Clone)]
@@ -83,10 +83,11 @@ impl UnfinishedFile {
     /// It does not sync, which would make the file system write the inodes of all recently appended segments each time.
     pub(super) fn write_zeros(&mut self, bytes_max: u64) -> DiskResult<bool> {
         // Large enough for a huge page, which the device receives as one range instead of hundreds.
-        let zeros = AlignedBuffer::new(2 * ZERO_BYTES)?;
+        let buffer_bytes = usize::try_from(bytes_max).unwrap_or(ZERO_BYTES).clamp(2 << 20, ZERO_BYTES);
+        let zeros = AlignedBuffer::new(buffer_bytes)?;
         let end = self.bytes.min(self.written.saturating_add(bytes_max));
         while self.written < end {
-            let length = usize::try_from(end - self.written).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
+            let length = usize::try_from(end - self.written).unwrap_or(buffer_bytes).min(buffer_bytes);
             self.file.write_at(self.written, &[zeros.as_slice().get(..length).unwrap_or_default()])?;
             self.written += length as u64;
         }

@@ -6,7 +6,8 @@ use super::{file::UnfinishedFile, ring::Ring, shared::Shared};
 use crate::{StoreFailure, load::PIECE_BYTES};
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 
-/// Bytes of zeros per call, on a disk that is idle or fast. Otherwise a call writes [`PIECE_BYTES`].
+/// Bytes of zeros per call, on a disk that is idle or fast. Otherwise a call writes [`PIECE_BYTES`], or more if the
+/// disk has a long latency.
 pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 /// Free files to keep ready: one for the next generation, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
@@ -91,7 +92,9 @@ impl Shared {
         }
         preparation.bytes_seen = ring.journal_bytes();
         let is_fast = written > 2 * CHUNK_BYTES && !self.monitor.lacks_bytes();
-        preparation.chunk_bytes = if written == 0 || is_fast { CHUNK_BYTES } else { piece_bytes };
+        let chunk_bytes = if written == 0 || is_fast { CHUNK_BYTES } else { piece_bytes };
+        // Pieces are written one at a time. With a long latency, small ones would grow the ring more slowly than appends fill it.
+        preparation.chunk_bytes = chunk_bytes.max(piece_bytes * self.monitor.latency_factor());
         // The first call only creates the file.
         (due / preparation.chunk_bytes).max(1) + u64::from(preparation.unfinished.is_none())
     }

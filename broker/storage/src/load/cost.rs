@@ -8,18 +8,17 @@
 //! A group is limited by time, because a limit in bytes that suits a local disk lets seconds of work queue on a cloud
 //! volume.
 
-use super::byte_cost::ByteCost;
+use super::{
+    byte_cost::ByteCost,
+    sync_cost::{SMALL_BYTES, SyncCost},
+};
 use crate::JournalOptions;
 use cairn_base::clock::Monotonic;
 use std::time::Duration;
 
-/// A journal write up to this size measures the cost of a sync, and a larger one the cost of its bytes.
-const SMALL_BYTES: usize = 32 << 10;
 /// Copying a byte takes at least this long if the bandwidth is what limits a disk. On a faster one, the CPU time of more
 /// syncs costs more than the copy.
 const SCARCE_NANOS_PER_BYTE: f64 = 12.0;
-/// A disk that has once synced this quickly is local.
-const LOCAL_SYNC: Duration = Duration::from_micros(300);
 /// The limit of scarce bytes on a local disk. Other writers are what usually slows it, and each segment's sync would wait for them.
 const LOCAL_SCARCE_NANOS_PER_BYTE: f64 = 32.0;
 /// Each segment's sync costs CPU time and file system updates, however fast the disk is.
@@ -32,6 +31,9 @@ const SEGMENT_DIVISOR: usize = 8;
 const GROUP_TIME: Duration = Duration::from_millis(20);
 /// On a disk with slow syncs, a full group may take as long as this many of them.
 const GROUP_SYNCS: u32 = 16;
+/// Limits in bytes suit a disk whose sync takes up to this long. They grow with a longer one, up to [`LATENCY_FACTOR_MAX`] times.
+const LATENCY_UNIT: Duration = Duration::from_millis(8);
+const LATENCY_FACTOR_MAX: u8 = 32;
 /// The limit of a group never falls below this.
 const GROUP_BYTES_MIN: usize = 512 << 10;
 
@@ -76,6 +78,8 @@ pub(crate) struct CommitPlan {
     pub(crate) in_place_bytes_min: usize,
     /// The disk's bandwidth limits commits.
     pub(crate) lacks_bytes: bool,
+    /// How many times larger than usual an operation must be to be worth the disk's latency. At least 1.
+    pub(crate) latency_factor: u8,
 }
 
 impl CommitPlan {
@@ -88,6 +92,7 @@ impl CommitPlan {
             segment_bytes_min: up_to(options.in_place_bytes_min / 4, segment),
             in_place_bytes_min: up_to(2 * options.in_place_bytes_min, all),
             lacks_bytes: lacks < 64,
+            latency_factor: 1,
         }
     }
 }
@@ -95,10 +100,7 @@ impl CommitPlan {
 /// The estimates for one disk.
 #[derive(Debug)]
 pub(crate) struct DiskCost {
-    /// A low quantile of the durations of small commits.
-    sync: Option<Duration>,
-    /// A small commit has taken less than [`LOCAL_SYNC`].
-    is_local: bool,
+    sync: SyncCost,
     /// The cost of large groups that were copied into the journal, without their syncs.
     copied: ByteCost,
     group_bytes: usize,
@@ -109,8 +111,7 @@ pub(crate) struct DiskCost {
 impl DiskCost {
     pub(crate) fn new(options: &JournalOptions) -> Self {
         Self {
-            sync: None,
-            is_local: false,
+            sync: SyncCost::default(),
             copied: ByteCost::default(),
             group_bytes: options.group_bytes_max,
             unsynced_time: Duration::ZERO,
@@ -120,40 +121,37 @@ impl DiskCost {
     /// Whether a commit with a live append took clearly longer than a small one takes on the idle disk. If other commits counted,
     /// a follower that catches up in an idle cluster would yield to itself.
     pub(crate) fn is_delayed(&self, commit: &Commit) -> bool {
-        commit.is_live && self.sync.is_some_and(|sync| commit.time() > 2 * sync + Duration::from_millis(1))
+        commit.is_live && self.sync.is_exceeded_by(commit.time())
+    }
+
+    /// Whether the next group should have only one frame, to measure the cost of a sync.
+    pub(crate) fn wants_probe(&self) -> bool {
+        self.sync.wants_probe()
     }
 
     pub(crate) fn record(&mut self, commit: &Commit, options: &JournalOptions, now: Monotonic) {
-        match commit.journal_bytes {
-            0 => {}
-            // The write of an async group is not followed by a sync.
-            1..=SMALL_BYTES if commit.durable_bytes == 0 => {}
-            1..=SMALL_BYTES => self.record_sync(commit.journal_time),
-            _ if commit.segments > 0 => {}
-            bytes => self.copied.record(bytes, commit.journal_time, self.sync.unwrap_or_default(), now),
+        let is_probe = self.wants_probe();
+        if self.sync.record(commit) {
+            // Its samples took the latency for the cost of bytes.
+            self.copied = ByteCost::default();
         }
         if commit.segments > 0 {
             self.copied.discard_partial_sample();
+        } else if commit.journal_bytes > SMALL_BYTES && !is_probe {
+            self.copied.record(commit.journal_bytes, commit.journal_time, self.sync.time(), now);
         }
         self.unsynced_time += commit.time();
         if commit.durable_bytes > 0 {
             let time = std::mem::take(&mut self.unsynced_time);
-            self.resize_groups(commit.durable_bytes, time, options);
+            if !is_probe {
+                self.resize_groups(commit.durable_bytes, time, options);
+            }
         }
-    }
-
-    fn record_sync(&mut self, time: Duration) {
-        self.is_local |= time < LOCAL_SYNC;
-        self.sync = Some(match self.sync {
-            None => time,
-            Some(sync) if time < sync => sync - (sync - time) / 4,
-            Some(sync) => sync + (time - sync).min(sync + Duration::from_millis(1)) / 128,
-        });
     }
 
     /// Moves the limit of a group halfway to what the disk commits in the target time.
     fn resize_groups(&mut self, bytes: usize, time: Duration, options: &JournalOptions) {
-        let target = GROUP_TIME.max(self.sync.unwrap_or_default() * GROUP_SYNCS);
+        let target = GROUP_TIME.max(self.sync.time() * GROUP_SYNCS);
         // The duration of a small, quick group says nothing about a full one.
         if time <= target && bytes < self.group_bytes / 2 {
             return;
@@ -166,13 +164,13 @@ impl DiskCost {
     pub(crate) fn plan(&self, options: &JournalOptions, now: Monotonic) -> CommitPlan {
         let is_current = self.copied.is_current(now);
         let estimate = self.copied.nanos_per_byte();
-        let scarce = if self.is_local { LOCAL_SCARCE_NANOS_PER_BYTE } else { SCARCE_NANOS_PER_BYTE };
+        let scarce = if self.sync.is_local() { LOCAL_SCARCE_NANOS_PER_BYTE } else { SCARCE_NANOS_PER_BYTE };
         let is_scarce = estimate >= scarce;
         let nanos_per_byte = if is_current && is_scarce { estimate } else { 0.0 };
         // The groups that renew the estimate are written twice, so they stay small.
         let is_renewing = !is_current && is_scarce;
         // Segments are synced in parallel, but all of them wait for their data and then for the file system's commit.
-        let sync = self.sync.unwrap_or_default();
+        let sync = self.sync.time();
         let per_segment = (sync / 2).max(SEGMENT_SYNC_MIN);
         let per_group = (2 * sync).max(3 * SEGMENT_SYNC_MIN);
         let segment_bytes = bytes_in(per_segment, nanos_per_byte).max(SEGMENT_BYTES_MIN);
@@ -182,11 +180,15 @@ impl DiskCost {
             bytes if bytes >= options.group_bytes_max / 2 => options.group_bytes_max,
             bytes => bytes,
         };
+        let latency_units = u8::try_from(sync.as_millis() / LATENCY_UNIT.as_millis()).unwrap_or(u8::MAX);
+        let latency_factor = latency_units.clamp(1, LATENCY_FACTOR_MAX);
+        let in_place_bytes = options.in_place_bytes_min.saturating_mul(latency_factor.into());
         CommitPlan {
             group_bytes,
             segment_bytes_min: segment_bytes.min(options.in_place_bytes_min / SEGMENT_DIVISOR),
-            in_place_bytes_min: bytes_in(per_group, nanos_per_byte).min(options.in_place_bytes_min),
+            in_place_bytes_min: bytes_in(per_group, nanos_per_byte).min(in_place_bytes),
             lacks_bytes: is_current && is_scarce,
+            latency_factor,
         }
     }
 }
@@ -235,6 +237,17 @@ mod tests {
                 self.cost.record(&commit, &self.options, self.now);
             }
             self.cost.plan(&self.options, self.now)
+        }
+
+        /// Like [`Fixture::copy`], but commits one block when a probe is due. Returns the number of probes.
+        fn copy_and_probe(&mut self, groups: usize, bytes: usize) -> usize {
+            let mut probes = 0;
+            for _ in 0..groups {
+                let is_probe = self.cost.wants_probe();
+                probes += usize::from(is_probe);
+                self.copy(1, if is_probe { 4096 } else { bytes });
+            }
+            probes
         }
     }
 
@@ -309,6 +322,38 @@ mod tests {
         let slow = Commit { journal_time: 10 * disk.sync, ..Commit::default() };
         assert!(!disk.cost.is_delayed(&slow));
         assert!(disk.cost.is_delayed(&Commit { is_live: true, ..slow }));
+    }
+
+    #[test]
+    fn risen_latency_is_not_taken_for_a_lack_of_bandwidth() {
+        // Each group has what 3 MB/s add during one commit.
+        for (millis, bytes, groups, factor) in [(30, 100_000, 60, 3), (200, 600_000, 16, 25)] {
+            let mut volume = Fixture::new(700, 20);
+            volume.sync = Duration::from_millis(millis);
+            assert_eq!(volume.copy_and_probe(groups, bytes), 3, "{millis} ms");
+            assert_eq!(volume.copy_and_probe(100, bytes), 0, "the estimate explains the commits");
+            let plan = volume.copy(0, 0);
+            assert!(plan.in_place_bytes_min > 10 * bytes && plan.group_bytes >= 2 * bytes, "{plan:?}");
+            assert_eq!(plan.latency_factor, factor);
+            volume.sync = Duration::from_micros(700);
+            assert_eq!(volume.copy(1, 4096).latency_factor, 1, "the disk has recovered");
+        }
+    }
+
+    #[test]
+    fn lack_of_bandwidth_is_not_taken_for_latency() {
+        let mut volume = Fixture::new(700, 250);
+        assert!((10..=13).contains(&volume.copy_and_probe(110, 512 << 10)), "about one probe per second");
+        let plan = volume.copy(0, 0);
+        assert!(plan.lacks_bytes && plan.in_place_bytes_min < 16 << 10, "{plan:?}");
+    }
+
+    #[test]
+    fn single_stall_starts_no_probe() {
+        let mut disk = Fixture::new(150, 1);
+        disk.sync = Duration::from_secs(5);
+        disk.copy(1, 4096);
+        assert!(!disk.cost.wants_probe());
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod cost;
 mod meter;
 mod pressure;
 mod scheduler;
+mod sync_cost;
 
 pub(crate) use cost::{Commit, CommitPlan, DiskCost};
 pub use meter::{DiskLimit, DiskLoad};
@@ -18,7 +19,7 @@ use meter::Meter;
 use parking_lot::Mutex;
 use scheduler::Scheduler;
 use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -33,6 +34,7 @@ pub(crate) struct DiskMonitor {
     committed_at: Mutex<Monotonic>,
     group_bytes: AtomicUsize,
     lacks_bytes: AtomicBool,
+    latency_factor: AtomicU8,
     is_in_place: AtomicBool,
     has_slow_appends: AtomicBool,
 }
@@ -46,6 +48,7 @@ impl DiskMonitor {
             committed_at: Mutex::default(),
             group_bytes: AtomicUsize::new(group_bytes),
             lacks_bytes: AtomicBool::new(false),
+            latency_factor: AtomicU8::new(1),
             is_in_place: AtomicBool::new(false),
             has_slow_appends: AtomicBool::new(false),
         }
@@ -61,6 +64,7 @@ impl DiskMonitor {
         }
         self.group_bytes.store(plan.group_bytes, Ordering::Relaxed);
         self.lacks_bytes.store(plan.lacks_bytes, Ordering::Relaxed);
+        self.latency_factor.store(plan.latency_factor, Ordering::Relaxed);
         if let Some(is_in_place) = commit.is_in_place() {
             self.is_in_place.store(is_in_place, Ordering::Relaxed);
         }
@@ -83,6 +87,11 @@ impl DiskMonitor {
     /// Whether the disk's bandwidth has recently limited commits.
     pub(crate) fn lacks_bytes(&self) -> bool {
         self.lacks_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The current [`CommitPlan::latency_factor`].
+    pub(crate) fn latency_factor(&self) -> u64 {
+        self.latency_factor.load(Ordering::Relaxed).into()
     }
 
     pub(crate) fn set_slow_appends(&self, are_slow: bool) {
@@ -134,8 +143,13 @@ mod tests {
     fn disk_that_lacked_bandwidth_is_not_busy_once_commits_stop() {
         let clock = Arc::<ManualClock>::default();
         let monitor = DiskMonitor::new(Arc::clone(&clock) as SharedClock, 1);
-        let plan =
-            CommitPlan { group_bytes: 1, segment_bytes_min: 1, in_place_bytes_min: 1, lacks_bytes: true };
+        let plan = CommitPlan {
+            group_bytes: 1,
+            segment_bytes_min: 1,
+            in_place_bytes_min: 1,
+            lacks_bytes: true,
+            latency_factor: 1,
+        };
         monitor.record_commit(&Commit::default(), false, &plan, monitor.clock.now());
         assert!(monitor.is_busy());
         clock.advance(IDLE_AFTER);
