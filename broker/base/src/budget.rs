@@ -3,7 +3,9 @@
 //! * Up to three quarters of a budget, every request is admitted.
 //! * The last quarter is a reserve. A client may grow only while it holds less than is free, and the largest client only while it
 //!   holds less than an eighth of that. A flood therefore leaves room for other clients.
-//! * Loaded and replicated state is always accepted. It has no owner, and never takes the reserve.
+//! * Loaded and replicated state is always accepted. It has no owner, and never takes the reserve. It may be another client's
+//!   flood, so a client that holds less is not the largest. That exemption ends at the budget's real limit, because each restart
+//!   turns a flood's own state into loaded state.
 //!
 //! A budget rejects new state instead of evicting producers or offsets: a log that has forgotten a producer would append
 //! its retry twice.
@@ -141,7 +143,9 @@ impl Ledger {
         }
         let Some(free) = self.bytes_max.checked_sub(used) else { return false };
         let held = self.accounts.get(account).copied().unwrap_or(0) + bytes;
+        let really_free = free.saturating_sub(self.unowned.saturating_sub(self.reserve_start()));
         held <= free / LARGEST_CLIENT_DIVISOR
+            || (held <= really_free && self.unowned > held)
             || (held <= free && self.accounts.values().any(|other| *other > held))
     }
 

@@ -58,3 +58,22 @@ fn loaded_state_beyond_the_budget_blocks_only_a_flood() {
     loaded.resize(5);
     assert_eq!((budget.usage().bytes, budget.usage().largest), (5, None));
 }
+
+#[test]
+fn replicated_flood_leaves_room_for_the_largest_known_client() {
+    let budget = Budget::new("producers", BYTES_MAX);
+    let _established = budget.admit(&client("billing", 1), 4000).unwrap();
+    let _replicated = budget.charge(71_000);
+    assert!(budget.admit(&client("billing", 1), 4000).is_ok());
+}
+
+#[test]
+fn flood_after_a_restart_takes_at_most_half_of_the_free_bytes() {
+    for (loaded, admitted) in [(75_000, 12_500), (90_000, 5000)] {
+        let budget = Budget::new("producers", BYTES_MAX);
+        let _loaded = budget.charge(loaded);
+        let _charges = flood(&budget, |_| client("job", 1));
+        assert_eq!(budget.usage().bytes, loaded + admitted);
+        assert!(budget.admit(&client("billing", 1), 4000).is_ok());
+    }
+}
