@@ -1,11 +1,17 @@
 //! Sockets that may use TLS. A handshake runs in its connection's task, so a slow client never delays another one.
 
+mod handshake_queue;
+
 use crate::{
     Certificates, ListenerPolicy, Security,
     security::{Client, InternalTls},
 };
-use cairn_security::{rustls::ServerConfig, tls};
+use cairn_security::{
+    rustls::{ServerConfig, server::Acceptor},
+    tls,
+};
 use futures_util::future::BoxFuture;
+use handshake_queue::HandshakeQueue;
 use std::{
     io,
     net::SocketAddr,
@@ -19,11 +25,14 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::either::Either;
 
 /// The first byte of a TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// All client listeners share one queue, because they share the processors.
+static CLIENT_HANDSHAKES: HandshakeQueue = HandshakeQueue::new();
 
 /// A client listener with its sockets.
 #[derive(Debug)]
@@ -45,17 +54,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Transport for S {}
 async fn handshake<S: Transport>(
     stream: S,
     config: Option<Arc<ServerConfig>>,
+    queue: Option<&HandshakeQueue>,
     listener: &str,
     peer: SocketAddr,
 ) -> io::Result<Box<TlsStream<S>>> {
     let config = config.ok_or_else(|| io::Error::other("the listener has no certificate"))?;
-    let accepted = TlsAcceptor::from(config).accept(stream).await.inspect_err(|error| {
+    // Boxed to keep the future of a plaintext connection small.
+    let steps = Box::pin(async {
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        // This call computes the key exchange and the signature, and does no I/O.
+        let respond = || hello.into_stream(config);
+        let rest = match queue {
+            Some(queue) => queue.run(respond).await,
+            None => respond(),
+        };
+        rest.await.map(Box::new)
+    });
+    steps.await.inspect_err(|error| {
         // Other errors come from clients that only connect and disconnect, such as probes.
         if error.kind() == io::ErrorKind::InvalidData {
             tracing::warn!(listener, client_address = %peer, "a TLS handshake failed: {}", tls::explain(error));
         }
-    });
-    accepted.map(Box::new)
+    })
 }
 
 /// Runs the TLS handshake if the client's listener has one, and records the principal of the client's certificate.
@@ -68,7 +88,8 @@ pub async fn accept_tls<S: Transport>(
         return Ok(Either::Left(stream));
     }
     let config = certificates.server_config(&client.listener);
-    let stream = handshake(stream, config, &client.listener.to_string(), client.address).await?;
+    let listener = client.listener.to_string();
+    let stream = handshake(stream, config, Some(&CLIENT_HANDSHAKES), &listener, client.address).await?;
     if let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
         && let Some(subject) = tls::subject(certificate).or_else(|| tls::legacy_subject(certificate))
     {
@@ -121,7 +142,8 @@ pub async fn accept_broker<S: Transport>(
         return Ok(Either::Left(wrap(stream)));
     }
     let peer = stream.peer_addr()?;
-    let stream = handshake(wrap(stream), certificates.internal_server_config(), "internal", peer).await?;
+    let config = certificates.internal_server_config();
+    let stream = handshake(wrap(stream), config, None, "internal", peer).await?;
     if !stream.get_ref().1.peer_certificates().and_then(<[_]>::first).is_some_and(tls::is_broker) {
         tracing::warn!(client_address = %peer, "closing an internal connection: its certificate lacks the name {}", tls::BROKER_NAME);
         return Err(io::ErrorKind::PermissionDenied.into());

@@ -2,7 +2,9 @@
 
 use super::Secured;
 use anyhow::{Result, ensure};
+use cairn_security::rustls::ClientConnection;
 use cairn_tests::{kafka::KafkaConnection, process_status::anonymous_bytes};
+use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -71,5 +73,22 @@ async fn handshake_timeout_closes_health_checks_and_http_connections() -> Result
         let (_, response) = connection.wait_for_close(CLOSE_TIMEOUT).await?;
         assert_eq!(response.starts_with(b"HTTP/1.1 200"), is_served);
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_tls_handshakes_do_not_block_a_burst_of_logins() -> Result<()> {
+    let secured = Secured::start(&["--handshake-timeout-ms=2m"]).await?;
+    let mut hello = Vec::new();
+    ClientConnection::new(secured.files.raw_tls()?, "localhost".try_into()?)?.write_tls(&mut hello)?;
+    let mut stalled = Vec::new();
+    for length in [0, hello.len() / 2, hello.len()].into_iter().cycle().take(120) {
+        let mut connection = KafkaConnection::open(secured.broker.kafka_address()).await?;
+        connection.send_bytes(&hello[..length]).await?;
+        stalled.push(connection);
+    }
+    let connections = timeout(CLOSE_TIMEOUT, try_join_all((0..100).map(|_| secured.kafka()))).await??;
+    timeout(CLOSE_TIMEOUT, secured.user_kafka()).await??;
+    drop((stalled, connections));
     Ok(())
 }
