@@ -162,6 +162,30 @@ async fn message_with_4_gib_length_prefix_is_rejected() -> Result<()> {
     server.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn burst_of_cancelled_calls_does_not_close_the_connection() -> Result<()> {
+    const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0liveness";
+    let server = TestServer::start().await?;
+    let mut bytes = client_preface();
+    let mut headers = call_headers("/cairn.v1.Log/ListOffsets")?;
+    for stream in (1..200).step_by(2) {
+        headers[8] = stream;
+        bytes.extend(&headers);
+        // RST_STREAM with the code CANCEL.
+        bytes.extend([0, 0, 4, 3, 0, 0, 0, 0, stream, 0, 0, 0, 8]);
+    }
+    bytes.extend(PING);
+    let mut connection = TcpStream::connect(server.address()).await?;
+    connection.write_all(&bytes).await?;
+    let mut response = Vec::new();
+    while !response.windows(8).any(|payload| payload == b"liveness") {
+        let read = tokio::time::timeout(CLOSED_WITHIN, connection.read_buf(&mut response)).await??;
+        ensure!(read > 0, "the broker closed the connection: {}", String::from_utf8_lossy(&response));
+    }
+    drop(connection);
+    server.stop().await
+}
+
 /// Whether the frames so far end a stream: HEADERS with END_STREAM, or RST_STREAM, or GOAWAY.
 fn has_trailers(mut bytes: &[u8]) -> bool {
     while let [high, middle, low, kind, flags, ..] = *bytes {

@@ -61,6 +61,9 @@ const LOGIN_CALL_BYTES: usize = 16 << 10;
 const LOGIN_READ_BYTES: usize = 512;
 /// The memory of a decoded header, without its text.
 const HEADER_BYTES: usize = 128;
+/// The most calls that a client may have cancelled before the server reads them, as when deadlines pass during a stall. More
+/// close the connection, which fails its other calls. Each holds its headers, so this equals the default limit of open calls.
+const UNREAD_CANCELLATIONS_MAX: usize = 256;
 
 /// The services and limits of the client listeners.
 pub(super) struct Server {
@@ -143,6 +146,7 @@ impl Driver {
         let http2 = h2::server::Builder::new()
             .initial_window_size(options.memory.base_window_bytes)
             .max_concurrent_streams(options.streams_per_connection_max)
+            .max_pending_accept_reset_streams(UNREAD_CANCELLATIONS_MAX)
             .max_header_list_size(u32::try_from(client.listener.login_bytes_max()).unwrap_or(u32::MAX))
             .max_frame_size(FRAME_BYTES_MAX)
             .handshake(socket)
