@@ -25,7 +25,7 @@ pub use controller::liveness::{DiskLoad, Heartbeat, Liveness, LivenessOptions, S
 pub use controller::plan;
 pub use controller::reachability::InboundLinks;
 pub use controller::recovery;
-pub use controller::slow_brokers::SpeedChange;
+pub use controller::slow_brokers::Delays;
 pub use controller::timeouts::Timeouts;
 pub use model::acls::{Acls, Subject};
 pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};
@@ -41,8 +41,8 @@ pub use model::ownership::{Claim, OwnershipChange};
 pub use model::plant::MetadataPlant;
 pub use model::proposal::{Committed, MetadataFailure, ProposeError};
 pub use model::record::{
-    BrokerRecord, DEFAULT_LISTENER, DeletedTopic, DiskCondition, Durability, Endpoints, FsyncUnconfirmed,
-    LossCause, LossEvent, NamedEndpoints, PartitionRecord, RecoveryState, Topic,
+    BrokerRecord, DEFAULT_LISTENER, DeletedTopic, Demotion, DiskCondition, Durability, Endpoints,
+    FsyncUnconfirmed, LossCause, LossEvent, NamedEndpoints, PartitionRecord, RecoveryState, Topic,
 };
 pub use model::registration::Registration;
 pub use model::rejection::Rejection;

@@ -10,7 +10,7 @@ mod tests;
 
 use cairn_base::ids::{BrokerId, MetadataIndex, TopicId};
 use cairn_metadata::{
-    ClusterState, Command, DiskCondition, Registration, TieringState, Topic, topic_config::Values,
+    ClusterState, Command, Demotion, DiskCondition, Registration, TieringState, Topic, topic_config::Values,
 };
 
 /// One event. `docs/operate/monitoring.md` lists the kinds and their fields.
@@ -105,6 +105,7 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
         | Command::FenceBroker { broker, .. }
         | Command::BeginShutdown { broker, .. }
         | Command::ReportDisk { broker, .. }
+        | Command::SetDemotion { broker, .. }
         | Command::RetireBroker { broker, .. } => broker_changed(*broker, before, after),
         Command::RemoveBroker { broker } | Command::DecommissionBroker { broker } => {
             before.broker(*broker)?;
@@ -185,6 +186,17 @@ fn broker_changed(broker: BrokerId, before: &ClusterState, after: &ClusterState)
         return Some(match new.retiring {
             true => change("drain_started", "broker is draining: its replicas move to other brokers"),
             false => change("drain_cancelled", "broker is no longer draining"),
+        });
+    }
+    if old.demotion != new.demotion {
+        let demoted = change(
+            "broker_demoted",
+            "broker demoted: it is elected last, and leaves the ISRs that can spare it",
+        );
+        return Some(match new.demotion {
+            Some(Demotion::Slow) => Change { is_warning: true, cause: Some("slow"), ..demoted },
+            Some(Demotion::Operator) => Change { cause: Some("operator"), ..demoted },
+            None => change("demotion_ended", "broker is no longer demoted"),
         });
     }
     if new.shutting_down && !old.shutting_down {

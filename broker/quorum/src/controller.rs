@@ -13,8 +13,8 @@ use cairn_base::{
 };
 use cairn_metadata::ProposeError;
 use cairn_metadata::{
-    BrokerSet, ClusterState, Command, FenceDecision, FenceGate, Liveness, LivenessOptions, SessionStatus,
-    SpeedChange,
+    BrokerSet, ClusterState, Command, Demotion, FenceDecision, FenceGate, Liveness, LivenessOptions,
+    SessionStatus,
     plan::{dead_brokers, plan_brokers, plan_level, plan_partitions},
 };
 use futures_util::future::select_all;
@@ -214,10 +214,13 @@ impl Controller {
         let mut guard = self.receiver.liveness.lock();
         let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_DELAY) };
         liveness.poll(image, now);
+        let demotions = liveness.plan_demotions(image, now);
         let mut commands = plan_brokers(image, liveness, now);
+        if commands.is_empty() {
+            commands = demotions;
+        }
         if commands.is_empty() && now.since(self.last_review) >= REVIEW_INTERVAL {
             self.last_review = now;
-            liveness.compare_disks(image, now).into_iter().for_each(log_speed_change);
             let dead = dead_brokers(image, liveness, now);
             dead.iter().filter(|broker| !self.dead.contains(*broker)).for_each(log_dead_broker);
             self.dead = dead;
@@ -246,22 +249,25 @@ async fn keep_polling(receiver: Arc<Receiver>, interval: Duration) {
     }
 }
 
-fn log_speed_change(SpeedChange { broker, is_demoted, sync_us }: SpeedChange) {
+fn log_demotion(broker: BrokerId, to: Option<Demotion>, liveness: &Liveness) {
+    let (delay, peer_delay) = liveness.delays(broker).unzip();
+    let delay_ms = delay.map(|delay| delay.as_secs_f64() * 1e3);
+    let peer_delay_ms = peer_delay.map(|delay| delay.as_secs_f64() * 1e3);
     let broker = broker.get();
-    let sync_ms = sync_us.map(|us| us / 1000);
-    if is_demoted {
+    if to.is_some() {
         tracing::warn!(
             event = "broker_slow",
             broker,
-            sync_ms,
-            "a broker's disk is slow; its leaderships move to other brokers"
+            delay_ms,
+            peer_delay_ms,
+            "a broker is much slower than its peers; it gives up its leaderships and leaves the ISRs that can spare it"
         );
     } else {
         tracing::info!(
             event = "broker_recovered",
             broker,
-            sync_ms,
-            "a broker's disk is no longer slow; it may lead again"
+            delay_ms,
+            "a broker is no longer slow; it returns to its ISRs and may lead again"
         );
     }
 }
@@ -284,6 +290,7 @@ fn log_command(command: &Command, liveness: &Liveness) {
             epoch = epoch.get(),
             "fencing an unresponsive broker; its leaderships move to other brokers"
         ),
+        Command::SetDemotion { broker, to, .. } => log_demotion(*broker, *to, liveness),
         Command::RaiseLevel { level, .. } => {
             tracing::info!(
                 feature_level = level.get(),

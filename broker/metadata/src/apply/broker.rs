@@ -11,8 +11,8 @@
 
 use super::{context::Change, reconcile::reconcile, unclean_stop::PreviousShutdown};
 use crate::{
-    BrokerRecord, BrokerSet, ClusterState, DiskCondition, Generation, LossCause, Outcome, Registration,
-    Rejection, model::plant::is_planted,
+    BrokerRecord, BrokerSet, ClusterState, Demotion, DiskCondition, Generation, LossCause, Outcome,
+    Registration, Rejection, model::plant::is_planted,
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, LogId},
@@ -148,6 +148,21 @@ impl ClusterState {
         self.change_broker(broker, epoch, |record| record.retiring = draining)
     }
 
+    pub(crate) fn set_demotion(
+        &mut self,
+        broker: BrokerId,
+        from: Option<Demotion>,
+        to: Option<Demotion>,
+    ) -> Result<Outcome, Rejection> {
+        let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
+        if record.demotion != from {
+            return Err(Rejection::Invalid(format!(
+                "the demotion of broker {broker} has changed: try again"
+            )));
+        }
+        self.change_broker(broker, record.epoch, |record| record.demotion = to)
+    }
+
     pub(crate) fn remove_broker(&mut self, broker: BrokerId) -> Result<Outcome, Rejection> {
         let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
         if !record.fenced {
@@ -273,5 +288,6 @@ fn new_broker_record(
         logs_created_below: previous.map_or(LogId(0), |previous| previous.logs_created_below),
         disk: DiskCondition::Healthy,
         retiring: previous.is_some_and(|previous| previous.retiring),
+        demotion: previous.and_then(|previous| previous.demotion),
     }
 }

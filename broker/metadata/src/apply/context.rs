@@ -1,6 +1,6 @@
 //! The inputs of the partition rules and the elections, besides the partition's record.
 
-use crate::{BrokerSet, LossCause, PartitionRecord, model::eligibility::Eligibility};
+use crate::{BrokerRecord, BrokerSet, LossCause, PartitionRecord, model::eligibility::Eligibility};
 use cairn_base::{
     ids::{BrokerId, MetadataIndex},
     levels::FeatureLevel,
@@ -11,6 +11,8 @@ use cairn_base::{
 pub(crate) struct PartitionContext<'a> {
     /// Each broker's eligibility.
     pub(crate) eligibility: &'a dyn Fn(BrokerId) -> Eligibility,
+    /// The registered brokers, for their racks and demotions.
+    pub(crate) brokers: &'a imbl::OrdMap<BrokerId, BrokerRecord>,
     /// `min.insync.replicas` of the topic.
     pub(crate) configured_min_isr: u32,
     /// The index of the command being applied.
@@ -25,6 +27,10 @@ impl PartitionContext<'_> {
     /// Whether the broker is unfenced and not shutting down, whatever the state of its disk.
     pub(crate) fn is_running(&self, broker: BrokerId) -> bool {
         (self.eligibility)(broker) > Eligibility::Ineligible
+    }
+
+    pub(crate) fn is_demoted(&self, broker: BrokerId) -> bool {
+        self.brokers.get(&broker).is_some_and(|record| record.demotion.is_some())
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod reported_defaults;
 mod restore;
 mod schemas;
 mod security;
+mod standby;
 pub(crate) mod state;
 mod throttles;
 mod tier_policy;

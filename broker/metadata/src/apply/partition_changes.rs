@@ -25,6 +25,7 @@ impl ClusterState {
         let eligibility = |broker: BrokerId| self.eligibility(broker);
         work(&PartitionContext {
             eligibility: &eligibility,
+            brokers: &self.brokers,
             configured_min_isr: topic.configured_min_isr(),
             index: self.index,
             level: self.feature_level,

@@ -3,7 +3,7 @@
 
 use super::{
     context::{Change, PartitionContext, can_serve, is_unfit},
-    election,
+    election, standby,
 };
 use crate::{
     BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState, ReportedLogEnd,
@@ -48,6 +48,7 @@ pub(crate) fn reconcile(
     after.unconfirmed_epoch.take_if(|_| after.replicas.is_subset(&after.isr));
     after.unaligned =
         after.unaligned.filter(|broker| after.replicas.contains(broker) && !after.isr.contains(broker));
+    standby::update(&mut after, context);
     raise_epochs(before, &mut after, change);
     assert_invariants(before, &after, context);
     after

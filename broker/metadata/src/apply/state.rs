@@ -225,6 +225,7 @@ impl ClusterState {
             Command::BeginShutdown { broker, epoch } => self.begin_shutdown(*broker, *epoch),
             Command::ReportDisk { broker, epoch, disk } => self.report_disk(*broker, *epoch, *disk),
             Command::RetireBroker { broker, retiring } => self.set_draining(*broker, *retiring),
+            Command::SetDemotion { broker, from, to } => self.set_demotion(*broker, *from, *to),
             Command::RemoveBroker { broker } => self.remove_broker(*broker),
             Command::DecommissionBroker { broker } => self.decommission_broker(*broker),
             Command::AlterBalancer { continuous, broker_bytes_per_second } => {

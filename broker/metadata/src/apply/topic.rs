@@ -290,7 +290,7 @@ fn new_partition(
     context: &PartitionContext<'_>,
 ) -> PartitionRecord {
     let isr = replicas.filter(|broker| (context.eligibility)(broker) >= Eligibility::LastResort);
-    let leader = isr.iter().next();
+    let leader = isr.iter().min_by_key(|broker| context.is_demoted(*broker));
     let mut record = PartitionRecord {
         log,
         isr,
@@ -303,6 +303,7 @@ fn new_partition(
         last_elr: BrokerSet::default(),
         suspects: BrokerSet::default(),
         unfit: BrokerSet::default(),
+        standby: BrokerSet::default(),
         unaligned: BrokerSet::default(),
         last_known_leader: leader,
         leader,
@@ -317,5 +318,6 @@ fn new_partition(
         replicas,
     };
     record.min_isr = effective_min_isr(&record, context.configured_min_isr);
+    super::standby::update(&mut record, context);
     record
 }

@@ -96,6 +96,12 @@ pub enum Reason {
         /// Whether the leader has corrupt records, at which the copy stops.
         is_leader_corrupt: bool,
     },
+    /// A replica stays out of the ISR because its broker is demoted.
+    #[error("the replica on broker {broker} is on standby: the broker is demoted")]
+    Standby {
+        /// The affected broker.
+        broker: BrokerId,
+    },
     /// A replica has unreadable records.
     #[error("the replica on broker {broker} is damaged")]
     Damaged {
@@ -183,6 +189,9 @@ impl Reason {
                 )
             }
             Self::BrokerShuttingDown { broker } => format!("Start broker {broker} again after its maintenance."),
+            Self::Standby { broker } => format!(
+                "It rejoins when the demotion ends or the partition needs it. To end the demotion now: cairn cluster demote {broker} --cancel"
+            ),
             Self::CatchingUp { is_leader_corrupt: true, .. } => {
                 "It cannot copy the leader's corrupt records. If it lacks them, waiting does not help: see `cairn doctor explain disk-corrupt`.".into()
             }
@@ -233,7 +242,7 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
             is_paused: any_paused(&record.replicas),
         });
     }
-    for broker in record.replicas.iter() {
+    for broker in record.replicas.iter().filter(|broker| !record.standby.contains(*broker)) {
         reasons.extend(explain_replica(state, id, record, broker));
     }
     if !record.target.is_empty() {
@@ -249,6 +258,7 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
         reasons.push(Reason::BackupDiverged);
     }
     reasons.extend(too_few_replicas(state, id, record));
+    reasons.extend(record.standby.iter().map(|broker| Reason::Standby { broker }));
     reasons
 }
 

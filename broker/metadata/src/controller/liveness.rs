@@ -5,14 +5,14 @@
 use super::{
     preferred_backoff::PreferredElections,
     reachability::{InboundLinks, Reachability},
-    slow_brokers::{SlowBrokers, SpeedChange},
+    slow_brokers::{Delays, SlowBrokers},
     timeouts::Timeouts,
 };
-use crate::{ClusterState, DiskCondition};
+use crate::{ClusterState, Command, DiskCondition};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, MetadataIndex},
-    levels::FeatureLevel,
+    levels::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -26,7 +26,7 @@ pub struct LivenessOptions {
     pub reconnect_grace: Duration,
     /// How long a broker must stay connected before it regains its preferred leaderships.
     pub preferred_leader_delay: Duration,
-    /// A broker whose disk is slow for this long gives up its leaderships. `None` turns that off.
+    /// A broker that is much slower than its peers for this long is demoted. `None` turns that off.
     pub slow_timeout: Option<Duration>,
     /// The replicas of a broker that is silent for this long are rebuilt on others. `None` turns that off.
     pub rebuild_after: Option<Duration>,
@@ -44,12 +44,10 @@ impl Default for LivenessOptions {
     }
 }
 
-/// The speed and the usage of a broker's disk. A broker that reports none counts as idle and full.
+/// The usage of a broker's disk. A broker that reports none counts as full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DiskLoad {
-    /// The recent mean time of a sync in microseconds, or the age of a running one if that is more. `None` while idle.
-    pub sync_us: Option<u64>,
     /// Free space on the file system.
     pub free_bytes: u64,
     /// The size of all logs.
@@ -123,7 +121,7 @@ pub struct Liveness {
     sessions: BTreeMap<BrokerId, Session>,
     /// Recent preferred leader elections.
     pub(crate) preferred_elections: PreferredElections,
-    pub(crate) slow_brokers: SlowBrokers,
+    slow_brokers: SlowBrokers,
     pub(crate) reachability: Reachability,
 }
 
@@ -149,17 +147,36 @@ impl Liveness {
     }
 
     /// Records the preferred leader elections among the commands that are about to be proposed.
-    pub fn record_planned(&mut self, state: &ClusterState, commands: &[crate::Command], now: Monotonic) {
+    pub fn record_planned(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
         self.preferred_elections.record(state, commands, now);
     }
 
-    /// Compares the disk speeds in the latest heartbeats. Call it before planning partitions.
-    pub fn compare_disks(&mut self, state: &ClusterState, now: Monotonic) -> Vec<SpeedChange> {
-        let Some(timeout) = self.options.slow_timeout else { return Vec::new() };
-        let live = state.brokers.iter().filter(|(_, record)| record.is_live());
-        let sync_us = |broker, epoch| self.last_heartbeat(broker, epoch).and_then(|last| last.load.sync_us);
-        let times = live.map(|(broker, record)| (*broker, sync_us(*broker, record.epoch))).collect();
-        self.slow_brokers.observe(&times, timeout, now)
+    /// Records the delays that arrived with a heartbeat, after [`Liveness::record_heartbeat`].
+    pub fn record_delays(&mut self, heartbeat: &Heartbeat, delays: Delays) {
+        if self.session(heartbeat.broker, heartbeat.epoch).is_some() {
+            self.slow_brokers.record(heartbeat.broker, delays);
+        }
+    }
+
+    /// Compares the brokers' latest delays, and returns the demotions that begin or end. Call it at every step.
+    pub fn plan_demotions(&mut self, state: &ClusterState, now: Monotonic) -> Vec<Command> {
+        if !state.feature_level.allows(Feature::MetadataFormat7) {
+            return Vec::new();
+        }
+        match self.options.slow_timeout {
+            Some(timeout) => self.slow_brokers.plan(state, timeout, now).into_iter().collect(),
+            // The detection was turned off, and nothing else would end these demotions.
+            None => {
+                let from = Some(crate::Demotion::Slow);
+                let demoted = state.brokers.iter().filter(|(_, record)| record.demotion == from);
+                demoted.map(|(&broker, _)| Command::SetDemotion { broker, from, to: None }).collect()
+            }
+        }
+    }
+
+    /// Returns the worst delay that points at the broker and the delay among its peers, or `None` if it is idle.
+    pub fn delays(&self, broker: BrokerId) -> Option<(Duration, Duration)> {
+        self.slow_brokers.delays(broker)
     }
 
     pub(crate) fn rebuild_after(&self) -> Option<Duration> {

@@ -5,7 +5,7 @@
 //! unfence brokers that have returned, and then replace leaders that their followers cannot reach.
 //!
 //! Make other changes only while no broker is missing or suspect: hold the unclean
-//! elections that topics allow, restore preferred leaders, move leadership from leaders that are slow or cannot write
+//! elections that topics allow, restore preferred leaders, move leadership from leaders that are a last resort
 //! to better in-sync replicas, move replicas (including pending ones) off draining and dead brokers, and grow internal
 //! topics to the default replication factor. Finally, complete reassignments that nothing else would complete.
 
@@ -14,7 +14,7 @@ pub use super::rebuild::dead_brokers;
 
 use super::{reachability::plan_handover, rebuild::plan_rebuilds, unclean_election::plan_unclean_elections};
 use crate::{
-    ClusterState, Command, DiskCondition, Liveness, PartitionRecord, SessionStatus,
+    ClusterState, Command, Liveness, PartitionRecord, SessionStatus,
     apply::placement::ReplicaPlacer,
     model::{eligibility::Eligibility, plant::is_planted},
 };
@@ -100,14 +100,11 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
         let broker = state.broker(preferred).filter(|_| record.isr.contains(preferred));
         record.leader.is_some_and(|leader| leader != preferred)
             && !record.unfit.contains(preferred)
-            && liveness.slow_brokers.may_lead(preferred)
             && (liveness.reachability.is_reliable(preferred, record, now)
                 || is_planted!(state, UnreachableLeaderPreferred))
             && broker.is_some_and(|broker| {
-                let is_fully_eligible =
-                    broker.is_live() && broker.disk == DiskCondition::Healthy && !broker.retiring;
                 let connected_for = liveness.connected_for(preferred, broker.epoch, now);
-                is_fully_eligible
+                state.eligibility(preferred) == Eligibility::Eligible
                     && connected_for >= liveness.preferred_leader_delay()
                     && !liveness.preferred_elections.is_backing_off(
                         partition,
@@ -130,7 +127,7 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
     moves.take(limit).collect()
 }
 
-/// Returns a fully eligible replacement for a last-resort leader, or for one that is demoted because its disk is slow.
+/// Returns a fully eligible replacement for a last-resort leader.
 /// Elections already avoid a last resort, but a new partition has had no election.
 fn better_leader(
     state: &ClusterState,
@@ -138,15 +135,10 @@ fn better_leader(
     record: &PartitionRecord,
     now: Monotonic,
 ) -> Option<BrokerId> {
-    let leader = record.leader?;
-    let is_last_resort = state.eligibility(leader) != Eligibility::Eligible;
-    if !is_last_resort && !liveness.slow_brokers.is_demoted(leader) {
-        return None;
-    }
+    record.leader.filter(|leader| state.eligibility(*leader) != Eligibility::Eligible)?;
     record.replicas.iter().find(|broker| {
         record.isr.contains(*broker)
             && state.eligibility(*broker) == Eligibility::Eligible
-            && (is_last_resort || liveness.slow_brokers.may_lead(*broker))
             && liveness.reachability.is_reliable(*broker, record, now)
     })
 }

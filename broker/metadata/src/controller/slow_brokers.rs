@@ -1,133 +1,178 @@
-//! Finds brokers whose disk is persistently much slower than their peers'. Pure. The planner moves leadership away from them.
+//! Decides which brokers are demoted for being clearly slower than their peers. Pure.
 //!
-//! Two rules prevent flapping: a broker must be slow for the whole timeout before it is demoted, and it must then be normal
-//! for a probation period that doubles with each relapse.
+//! Each broker reports the delay of its own disk, and of each follower as it sees it. A broker is slow if its disk is, if most
+//! leaders wait for it, or if all of its followers are late only for it. Each is compared with the delays in which that broker has
+//! no part, so a load that is too high for all brokers demotes none.
+//!
+//! Three rules prevent flapping. Slow time must add up to the timeout. A demoted broker must then be well within the limits for a
+//! probation that doubles with each relapse. And fewer than half of the brokers are demoted at a time.
 
+use crate::{ClusterState, Command, Demotion};
 use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_pacing::Backoff;
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A disk is slow if its syncs take at least this long, and `SLOW_RATIO` times as long as the median of its peers.
-const SLOW_SYNC_US: u64 = 50_000;
-const SLOW_RATIO: u64 = 5;
-/// The longest probation, in timeouts.
-const PROBATION_TIMEOUTS_MAX: u32 = 32;
-/// Earlier demotions no longer count after a broker has been normal for this long.
+/// A slow delay is at least this long, and `SLOW_RATIO` times as long as the median of the peers.
+const SLOW_US: u64 = 25_000;
+const SLOW_RATIO: u64 = 4;
+/// Stands for the delay of peers that are all idle, so that only a disk that hardly responds counts as slow.
+const IDLE_PEERS_US: u64 = 500_000;
+/// The first probation and the longest one, in timeouts.
+const PROBATION_TIMEOUTS_MIN: u32 = 10;
+const PROBATION_TIMEOUTS_MAX: u32 = 320;
+/// Earlier demotions no longer count after a broker has not been demoted for this long.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(3600);
+/// One check counts for at most this long. After a longer gap the controller was paused, and its reports are old.
+const STEP_MAX: Duration = Duration::from_secs(1);
+
+/// The delays that a broker measured in about the last second, in microseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Delays {
+    /// From the queueing of an append until it is durable, on the worst disk. `None` while idle.
+    pub disk_us: Option<u64>,
+    /// From an append until a follower has replicated it. Idle followers are absent.
+    pub followers_us: Vec<(BrokerId, u64)>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct History {
-    is_slow: bool,
-    /// When `is_slow` last changed.
-    since: Monotonic,
-    is_demoted: bool,
+    /// Slow time adds to this, and normal time subtracts half as much. At most the timeout.
+    slow_for: Duration,
+    /// For how long a demoted broker has been live and normal.
+    normal_for: Duration,
+    /// The number of recent demotions, and when the broker was last seen demoted.
     demotions: u32,
+    demoted_at: Monotonic,
+    is_demoted: bool,
 }
 
-/// A broker that was demoted, or has completed its probation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SpeedChange {
-    /// The affected broker.
-    pub broker: BrokerId,
-    /// Whether it now gives up its leaderships.
-    pub is_demoted: bool,
-    /// Its current time per sync, in microseconds.
-    pub sync_us: Option<u64>,
-}
-
-/// The recent disk speed of each broker, as far as this controller has observed it.
+/// The recent speed of each broker, as far as this controller has observed it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SlowBrokers(BTreeMap<BrokerId, History>);
+pub(crate) struct SlowBrokers {
+    reports: BTreeMap<BrokerId, Delays>,
+    histories: BTreeMap<BrokerId, History>,
+    checked_at: Option<Monotonic>,
+}
 
 impl SlowBrokers {
-    /// Records each live broker's time per sync, which is `None` for an idle broker.
-    pub(crate) fn observe(
+    pub(crate) fn record(&mut self, broker: BrokerId, delays: Delays) {
+        self.reports.insert(broker, delays);
+    }
+
+    /// Judges the latest reports, and returns at most one command.
+    pub(crate) fn plan(
         &mut self,
-        sync_us: &BTreeMap<BrokerId, Option<u64>>,
+        state: &ClusterState,
         timeout: Duration,
         now: Monotonic,
-    ) -> Vec<SpeedChange> {
-        self.0.retain(|broker, _| sync_us.contains_key(broker));
-        let mut changes = Vec::new();
-        for (&broker, &own) in sync_us {
-            let peers = sync_us.iter().filter(|(peer, _)| **peer != broker).filter_map(|(_, time)| *time);
-            let is_slow = own
-                .zip(median(peers.collect()))
-                .is_some_and(|(own, peers)| own >= SLOW_SYNC_US && own >= peers.saturating_mul(SLOW_RATIO));
-            let history = self.0.entry(broker).or_default();
-            if history.update(is_slow, timeout, now) {
-                changes.push(SpeedChange { broker, is_demoted: history.is_demoted, sync_us: own });
-            }
+    ) -> Option<Command> {
+        let step = self.checked_at.replace(now).map_or(Duration::ZERO, |last| now.since(last).min(STEP_MAX));
+        self.histories.retain(|broker, _| state.brokers.contains_key(broker));
+        self.reports.retain(|broker, _| state.is_live(*broker));
+        for report in self.reports.values_mut() {
+            report.followers_us.retain(|(follower, _)| state.is_live(*follower));
         }
-        changes
+        let demoted = state.brokers.values().filter(|record| record.demotion.is_some()).count();
+        let may_demote = (demoted + 1) * 2 < state.brokers.len();
+        let mut command = None;
+        for (&broker, record) in &state.brokers {
+            let is_demoted = record.demotion == Some(Demotion::Slow);
+            let is_slow = record.is_live().then(|| is_slow(&self.reports, broker, is_demoted));
+            let history = self.histories.entry(broker).or_default();
+            history.record_state(is_demoted, now);
+            history.record_speed(is_slow, step, timeout);
+            let to = match record.demotion {
+                None if may_demote && is_slow == Some(true) && history.slow_for >= timeout => {
+                    Some(Demotion::Slow)
+                }
+                Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => None,
+                _ => continue,
+            };
+            command.get_or_insert(Command::SetDemotion { broker, from: record.demotion, to });
+        }
+        command
     }
 
-    /// Whether the broker must give up its leaderships.
-    pub(crate) fn is_demoted(&self, broker: BrokerId) -> bool {
-        self.0.get(&broker).is_some_and(|history| history.is_demoted)
-    }
-
-    /// Whether the broker may receive leaderships. A new controller therefore returns none to a broker that its predecessor
-    /// demoted and that is still slow.
-    pub(crate) fn may_lead(&self, broker: BrokerId) -> bool {
-        self.0.get(&broker).is_none_or(|history| !history.is_slow && !history.is_demoted)
+    /// The broker's own delay and that of its peers, for operators.
+    pub(crate) fn delays(&self, broker: BrokerId) -> Option<(Duration, Duration)> {
+        let (own, peers) = compare(&self.reports, broker)?;
+        Some((Duration::from_micros(own), Duration::from_micros(peers)))
     }
 }
 
 impl History {
-    /// Returns whether `is_demoted` changed.
-    fn update(&mut self, is_slow: bool, timeout: Duration, now: Monotonic) -> bool {
-        if !self.is_slow && !self.is_demoted && now.since(self.since) >= RELAPSE_WINDOW {
-            self.demotions = 0;
+    fn record_state(&mut self, is_demoted: bool, now: Monotonic) {
+        if is_demoted != self.is_demoted {
+            let is_relapse = now.since(self.demoted_at) < RELAPSE_WINDOW;
+            let demotions = if is_relapse { self.demotions } else { 0 } + u32::from(is_demoted);
+            *self = Self { demotions, demoted_at: now, is_demoted, ..Self::default() };
         }
-        if self.is_slow != is_slow {
-            self.is_slow = is_slow;
-            self.since = now;
+        if is_demoted {
+            self.demoted_at = now;
         }
-        let probation = Backoff::new(timeout, timeout.saturating_mul(PROBATION_TIMEOUTS_MAX));
-        let wait = if is_slow { timeout } else { probation.delay(self.demotions) };
-        let is_due = is_slow != self.is_demoted && now.since(self.since) >= wait;
-        if is_due {
-            self.is_demoted = is_slow;
-            self.demotions += u32::from(is_slow);
-        }
-        is_due
+    }
+
+    /// `is_slow` is `None` for a broker that is not live. One that stalls until it is fenced is therefore not forgiven meanwhile.
+    fn record_speed(&mut self, is_slow: Option<bool>, step: Duration, timeout: Duration) {
+        self.normal_for = if is_slow == Some(false) { self.normal_for + step } else { Duration::ZERO };
+        self.slow_for = match is_slow {
+            Some(true) => (self.slow_for + step).min(timeout),
+            Some(false) => self.slow_for.saturating_sub(step / 2),
+            None => self.slow_for,
+        };
+    }
+
+    fn probation(&self, timeout: Duration) -> Duration {
+        let shortest = timeout.saturating_mul(PROBATION_TIMEOUTS_MIN);
+        let longest = timeout.saturating_mul(PROBATION_TIMEOUTS_MAX);
+        Backoff::new(shortest, longest).delay(self.demotions.saturating_sub(1))
     }
 }
 
-/// The upper median, so that a broker is slow only if it is slower than more than half of its peers.
-fn median(mut values: Vec<u64>) -> Option<u64> {
-    values.sort_unstable();
+/// A demoted broker counts as slow at two thirds of the limits, so that one that is near them stays demoted.
+fn is_slow(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId, is_demoted: bool) -> bool {
+    compare(reports, broker).is_some_and(|(own, peers)| {
+        let limit = peers.saturating_mul(SLOW_RATIO).max(SLOW_US);
+        own >= if is_demoted { limit / 3 * 2 } else { limit }
+    })
+}
+
+/// Returns the worst delay that points at `broker`, and the delay among its peers. `None` if it is idle.
+fn compare(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<(u64, u64)> {
+    let peers = || reports.iter().filter(|(peer, _)| **peer != broker).map(|(_, report)| report);
+    let links = || peers().flat_map(|report| report.followers_us.iter().copied());
+    let own = reports.get(&broker);
+    let disk = own.and_then(|report| report.disk_us);
+    let peer_disks = upper_median(peers().filter_map(|report| report.disk_us));
+    let peer_links = upper_median(links().filter(|(follower, _)| *follower != broker).map(|(_, us)| us));
+    // Without a link between two peers, nothing shows which end of a slow link is at fault.
+    if peer_links.is_none() {
+        return Some((disk?, peer_disks.unwrap_or(IDLE_PEERS_US)));
+    }
+    let as_follower = lower_median(links().filter(|(follower, _)| *follower == broker).map(|(_, us)| us));
+    let as_leader = own.and_then(|report| report.followers_us.iter().map(|(_, us)| *us).min());
+    disk.max(as_follower).max(as_leader).zip(peer_disks.max(peer_links))
+}
+
+/// More than half of the values are at most this.
+fn upper_median(values: impl Iterator<Item = u64>) -> Option<u64> {
+    let values = sorted(values);
     values.get(values.len() / 2).copied()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Runs for 1,000 s, and returns each change with its second. `sync_ms` gives the three brokers' times at a second.
-    fn changes(sync_ms: impl Fn(u64) -> [u64; 3]) -> Vec<(u64, u32, bool)> {
-        let mut brokers = SlowBrokers::default();
-        let step = |second| {
-            let times = (1..).map(BrokerId).zip(sync_ms(second).map(|ms| Some(ms * 1000))).collect();
-            let now = Monotonic(Duration::from_secs(second));
-            let found = brokers.observe(&times, Duration::from_secs(30), now);
-            found.into_iter().map(move |change| (second, change.broker.get(), change.is_demoted))
-        };
-        (0..1000).flat_map(step).collect()
-    }
-
-    #[test]
-    fn probation_doubles_after_a_relapse() {
-        let is_slow = |second| (0..100).contains(&second) || (300..400).contains(&second);
-        let found = changes(|second| [2, if is_slow(second) { 200 } else { 2 }, 3]);
-        assert_eq!(found, [(30, 2, true), (160, 2, false), (330, 2, true), (520, 2, false)]);
-    }
-
-    #[test]
-    fn spikes_shared_slowness_and_fast_outliers_demote_no_broker() {
-        assert_eq!(changes(|second| [2, if second % 30 < 25 { 200 } else { 2 }, 3]), []);
-        assert_eq!(changes(|_| [200, 300, 2]), [], "a majority is slow");
-        assert_eq!(changes(|_| [1, 40, 1]), []);
-    }
+/// More than half of the values are at least this.
+fn lower_median(values: impl Iterator<Item = u64>) -> Option<u64> {
+    let values = sorted(values);
+    values.get(values.len().checked_sub(1)? / 2).copied()
 }
+
+fn sorted(values: impl Iterator<Item = u64>) -> Vec<u64> {
+    let mut values: Vec<u64> = values.collect();
+    values.sort_unstable();
+    values
+}
+
+#[cfg(test)]
+mod tests;

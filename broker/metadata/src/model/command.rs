@@ -213,6 +213,15 @@ pub enum Command {
         /// Whether to move its replicas to other brokers.
         retiring: bool,
     },
+    /// Demotes a broker, or ends its demotion.
+    SetDemotion {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The demotion that the proposer saw. The command is rejected if it has changed since.
+        from: Option<crate::Demotion>,
+        /// The new demotion.
+        to: Option<crate::Demotion>,
+    },
     /// Removes a broker permanently. It must be fenced and hold no replicas.
     RemoveBroker {
         /// The affected broker.

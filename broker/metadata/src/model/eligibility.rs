@@ -9,7 +9,7 @@ pub(crate) enum Eligibility {
     Ineligible,
     /// Its disk failed: it keeps leading only partitions that no other replica can take over.
     DiskFailed,
-    /// Its disk is full or it is being drained: it can be in an ISR but is elected last.
+    /// Its disk is full, or it is demoted or being drained: it can be in an ISR but is elected last.
     LastResort,
     /// Fully eligible.
     Eligible,
@@ -21,7 +21,7 @@ impl Eligibility {
             Some(record) if record.is_live() => match record.disk {
                 DiskCondition::Failed => Self::DiskFailed,
                 DiskCondition::Full => Self::LastResort,
-                DiskCondition::Healthy if record.retiring => Self::LastResort,
+                DiskCondition::Healthy if record.retiring || record.demotion.is_some() => Self::LastResort,
                 DiskCondition::Healthy => Self::Eligible,
             },
             _ => Self::Ineligible,

@@ -32,6 +32,8 @@ pub enum MetadataPlant {
     TierEpochUnchecked,
     /// Followers stay electable when tiering is turned off, wherever their logs start.
     StartsNotCompared,
+    /// A demoted broker leaves an ISR that then falls below its minimum.
+    StandbyBelowMinIsr,
 }
 
 /// Whether `$holder.plant` enables this variant of `MetadataPlant`. Constant `false` without the feature

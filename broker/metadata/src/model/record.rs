@@ -38,6 +38,16 @@ pub enum DiskCondition {
     Failed,
 }
 
+/// Why a broker is elected last, and is only in the ISRs that need it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Demotion {
+    /// The controller found it much slower than its peers, and ends the demotion after a probation.
+    Slow,
+    /// An operator demoted it, and only an operator ends that.
+    Operator,
+}
+
 /// A broker's advertised addresses, each `HOST:PORT`; `None` for a listener that is off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -125,6 +135,9 @@ pub struct BrokerRecord {
     /// Whether the broker is being drained: it gets no new replicas, and its existing ones are reassigned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retiring: bool,
+    /// Set while the broker is demoted, also across its restarts. From feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demotion: Option<Demotion>,
 }
 
 impl BrokerRecord {
@@ -226,6 +239,9 @@ pub struct PartitionRecord {
     /// Replicas that reported damage.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub unfit: BrokerSet,
+    /// Running replicas on demoted brokers that the ISR can spare. They replicate, but do not join the ISR.
+    #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
+    pub standby: BrokerSet,
     /// Replicas that have not rejoined the ISR since tiering was turned off. Their logs may start after the leader's.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub unaligned: BrokerSet,

@@ -88,6 +88,10 @@ fn cause_of(command: &Command, after: &ClusterState) -> (Cause, Option<TopicPart
             (planned("controlled_shutdown", Some(broker)), None)
         }
         Command::ReportDisk { broker, .. } => (fault("disk_state_changed", broker), None),
+        Command::SetDemotion { broker, to: Some(cairn_metadata::Demotion::Slow), .. } => {
+            (fault("broker_slow", broker), None)
+        }
+        Command::SetDemotion { broker, .. } => (planned("demotion", Some(broker)), None),
         Command::RetireBroker { broker, .. } => (planned("drain", Some(broker)), None),
         Command::ReportLogEnds { .. } => (planned("longest_log_elected", None), None),
         Command::DisputeLeaders { broker, .. } => (fault("leader_lacks_records", broker), None),

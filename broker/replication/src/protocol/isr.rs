@@ -122,6 +122,7 @@ impl LeaderState {
             let registered = follower.report.filter(|report| {
                 !metadata.isr.contains(follower.broker)
                     && !metadata.unfit.contains(follower.broker)
+                    && !metadata.standby.contains(follower.broker)
                     && (context.joinable)(follower.broker) == Some(report.broker_epoch)
             });
             let is_complete = |replicated: Offset| {
@@ -173,11 +174,16 @@ impl LeaderState {
         }
     }
 
+    /// The replicas that commits can rely on: the ISR, and the standby replicas, which replace a member that leaves it.
+    fn candidates(&self) -> impl Iterator<Item = BrokerId> {
+        self.metadata.isr.iter().chain(self.metadata.standby.iter())
+    }
+
     /// How long a member may lag. A paused one gets less time if commits can continue without the paused members.
     fn allowed_lag(&self, follower: &Progress, context: IsrContext<'_>) -> Duration {
-        let isr = &self.metadata.isr;
-        let paused = self.followers.iter().filter(|other| other.is_paused && isr.contains(other.broker));
-        if follower.is_paused && self.metadata.meets_min_isr(isr.len() - paused.count()) {
+        let is_paused = |broker| self.followers.iter().any(|other| other.broker == broker && other.is_paused);
+        let working = || self.candidates().filter(|broker| !is_paused(*broker)).count();
+        if follower.is_paused && self.metadata.meets_min_isr(working()) {
             context.lag_time / PAUSED_LAG_DIVISOR
         } else {
             context.lag_time
@@ -188,8 +194,7 @@ impl LeaderState {
     /// ISR, where the controller can make it the leader.
     fn is_cut_off(&self, follower: BrokerId, context: IsrContext<'_>) -> bool {
         let Some(down_for) = (context.down_for)(follower) else { return false };
-        let connected =
-            self.metadata.isr.iter().filter(|member| (context.down_for)(*member).is_none()).count();
+        let connected = self.candidates().filter(|member| (context.down_for)(*member).is_none()).count();
         self.metadata.meets_min_isr(connected)
             && (connected > 1 || down_for >= HANDOVER_GRACE)
             && !is_planted!(self, DownLinkAwaited)

@@ -24,6 +24,8 @@ pub(crate) struct PartitionMetadata {
     pub(crate) isr: BrokerSet,
     /// Replicas that have reported corruption. They may not join the ISR.
     pub(crate) unfit: BrokerSet,
+    /// Replicas on demoted brokers that the ISR can spare. They may not join it either.
+    pub(crate) standby: BrokerSet,
     pub(crate) min_isr: u32,
     /// Whether a record counts as replicated once it is synced, or once it is written.
     pub(crate) durability: Durability,
@@ -32,8 +34,8 @@ pub(crate) struct PartitionMetadata {
 impl PartitionMetadata {
     pub(crate) fn of(record: &PartitionRecord) -> Self {
         let PartitionRecord { leader_epoch, partition_epoch, min_isr, durability, .. } = *record;
-        let PartitionRecord { replicas, isr, unfit, .. } = record.clone();
-        Self { leader_epoch, partition_epoch, replicas, isr, unfit, min_isr, durability }
+        let PartitionRecord { replicas, isr, unfit, standby, .. } = record.clone();
+        Self { leader_epoch, partition_epoch, replicas, isr, unfit, standby, min_isr, durability }
     }
 
     pub(super) fn meets_min_isr(&self, members: usize) -> bool {

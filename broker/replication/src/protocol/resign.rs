@@ -91,6 +91,7 @@ mod tests {
             replicas: (1..=3).map(BrokerId).collect(),
             isr: (1..=isr).map(BrokerId).collect(),
             unfit: [].into_iter().collect(),
+            standby: [].into_iter().collect(),
             min_isr: 2,
             durability: Durability::Fsync,
         };

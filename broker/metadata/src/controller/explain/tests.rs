@@ -20,6 +20,18 @@ fn healthy_partition_has_no_reasons() {
 }
 
 #[test]
+fn standby_replica_is_not_said_to_catch_up() {
+    let mut cluster = Cluster::with_brokers(3);
+    cluster.state.feature_level = cairn_base::levels::FeatureLevel::LATEST;
+    cluster.create_on(1, &[], &[1, 2, 3]);
+    let broker = BrokerId(3);
+    cluster
+        .apply(Command::SetDemotion { broker, from: None, to: Some(crate::Demotion::Slow) })
+        .expect("accepted");
+    assert_eq!(explain(&cluster.state, partition(1, 0)), [Reason::Standby { broker }]);
+}
+
+#[test]
 fn missing_brokers_are_named_with_advice() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);

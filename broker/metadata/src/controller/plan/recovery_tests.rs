@@ -2,19 +2,20 @@
 
 use super::*;
 use crate::{
-    DiskLoad, Heartbeat, LivenessOptions,
+    Delays, DiskCondition, DiskLoad, Heartbeat, LivenessOptions,
     testing::{Cluster, set},
 };
 use cairn_base::{ids::MetadataIndex, levels::FeatureLevel};
 use std::time::Duration;
 
-const NORMAL: DiskLoad = DiskLoad { sync_us: Some(2_000), free_bytes: 100 << 30, log_bytes: 10 << 30 };
-const SLOW: DiskLoad = DiskLoad { sync_us: Some(300_000), ..NORMAL };
+const NORMAL: DiskLoad = DiskLoad { free_bytes: 100 << 30, log_bytes: 10 << 30 };
 
 struct Fixture {
     cluster: Cluster,
     liveness: Liveness,
     second: u64,
+    /// The broker whose disk is slow.
+    slow: Option<u32>,
 }
 
 impl Fixture {
@@ -22,12 +23,12 @@ impl Fixture {
     fn new(brokers: u32) -> Self {
         let mut cluster = Cluster::with_brokers(brokers);
         cluster.create_on(1, &[], &[1, 2, 3]);
-        Self { cluster, liveness: Self::new_term(0), second: 0 }
+        Self { cluster, liveness: Self::new_term(0), second: 0, slow: None }
     }
 
     fn new_term(second: u64) -> Liveness {
         let options = LivenessOptions {
-            slow_timeout: Some(Duration::from_secs(30)),
+            slow_timeout: Some(Duration::from_secs(3)),
             rebuild_after: Some(Duration::from_secs(600)),
             ..LivenessOptions::default()
         };
@@ -49,9 +50,13 @@ impl Fixture {
                     load,
                 };
                 self.liveness.record_heartbeat(broker.into(), heartbeat, now);
+                let disk_us = Some(if self.slow == Some(broker) { 300_000 } else { 2_000 });
+                self.liveness.record_delays(&heartbeat, Delays { disk_us, ..Delays::default() });
             }
             self.liveness.poll(&self.cluster.state, now);
-            self.liveness.compare_disks(&self.cluster.state, now);
+            for command in self.liveness.plan_demotions(&self.cluster.state, now) {
+                self.cluster.apply(command).expect("accepted");
+            }
             for command in plan(&self.cluster.state, &self.liveness, now) {
                 self.cluster.apply(command).expect("accepted");
             }
@@ -64,23 +69,32 @@ impl Fixture {
 }
 
 #[test]
-fn slow_broker_gives_up_leadership_and_regains_it_after_its_probation() {
+fn new_controller_keeps_a_demotion_until_the_probation_has_passed() {
     let mut fixture = Fixture::new(3);
-    let slow = [(1, SLOW), (2, NORMAL), (3, NORMAL)];
-    fixture.run(30, &slow);
+    fixture.cluster.state.feature_level = FeatureLevel::LATEST;
+    fixture.cluster.create_on(2, &[("min.insync.replicas", "3")], &[1, 2, 3]);
+    let needed_leader = |fixture: &Fixture| fixture.cluster.record(2, 0).leader.map(BrokerId::get);
+    let all = [(1, NORMAL), (2, NORMAL), (3, NORMAL)];
+    fixture.slow = Some(1);
+    fixture.run(3, &all);
     assert_eq!(fixture.leader(), Some(1));
-    fixture.run(1, &slow);
+    fixture.run(1, &all);
     assert_eq!(fixture.leader(), Some(2));
     fixture.liveness = Fixture::new_term(fixture.second);
     for _ in 0..100 {
-        fixture.run(1, &slow);
-        assert_eq!(fixture.leader(), Some(2), "a new controller returns nothing to a slow broker");
+        fixture.run(1, &all);
+        assert_eq!(
+            needed_leader(&fixture),
+            Some(2),
+            "an ISR that needs the broker does not make it the leader"
+        );
     }
-    let normal = [(1, NORMAL), (2, NORMAL), (3, NORMAL)];
-    fixture.run(60, &normal);
-    assert_eq!(fixture.leader(), Some(2));
-    fixture.run(1, &normal);
-    assert_eq!(fixture.leader(), Some(1));
+    fixture.slow = None;
+    fixture.run(29, &all);
+    assert_eq!(fixture.cluster.record(1, 0).standby, set(&[1]));
+    fixture.run(1, &all);
+    assert!(fixture.cluster.record(1, 0).standby.is_empty());
+    assert_eq!(needed_leader(&fixture), Some(1));
 }
 
 #[test]

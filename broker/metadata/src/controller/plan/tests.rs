@@ -3,6 +3,7 @@
 mod reachability;
 
 use super::*;
+use crate::DiskCondition;
 use crate::explain;
 use crate::{
     Heartbeat, LivenessOptions, Reason,

@@ -24,6 +24,7 @@ fn partition_metadata(partition_epoch: i32, isr: &[u32]) -> PartitionMetadata {
         replicas: set(&[1, 2, 3]),
         isr: set(isr),
         unfit: set(&[]),
+        standby: set(&[]),
         min_isr: 2,
         durability: Durability::Fsync,
     }
@@ -254,4 +255,33 @@ fn proposal_results_are_classified() {
     let fenced = Rejection::FencedLeaderEpoch { partition, sent: LeaderEpoch(0), current: leader_epoch };
     assert_eq!(Reply::of(&rejected(fenced)), Reply::RecordChanged);
     assert_eq!(Reply::of(&Err(ProposeError::Busy { waiting: 1 })), Reply::NotAttempted);
+}
+
+fn with_standby(partition_epoch: i32, standby: &[u32], state: &mut LeaderState) {
+    let metadata =
+        PartitionMetadata { standby: set(standby), ..partition_metadata(partition_epoch, &[1, 2]) };
+    state.update_metadata(metadata, LeaderOffsets { log: Offset(10), own: Offset(10) }, at(0));
+}
+
+#[test]
+fn standby_replica_is_not_awaited_and_joins_when_its_demotion_ends() {
+    let mut state = leader(&[1, 2, 3]);
+    with_standby(6, &[3], &mut state);
+    report_offset(&mut state, 3, 10, 10, 0);
+    assert!(state.pending.is_none());
+    assert!(!state.waits_for(BrokerId(3)));
+    with_standby(7, &[], &mut state);
+    state.observe(Offset(10), context_at(0));
+    assert!(state.is_in_maximal_isr(BrokerId(3)));
+}
+
+#[test]
+fn member_whose_link_is_down_leaves_at_once_if_a_standby_replica_can_replace_it() {
+    for (standby, leaves) in [(&[3][..], true), (&[], false)] {
+        let mut state = leader(&[1, 2, 3]);
+        with_standby(6, standby, &mut state);
+        let down_for = &|broker| (broker == BrokerId(2)).then_some(Duration::ZERO);
+        state.observe(Offset(11), IsrContext { down_for, ..context_at(1) });
+        assert_eq!(state.pending.is_some(), leaves);
+    }
 }

@@ -17,6 +17,7 @@ fn metadata(leader_epoch: i32, partition_epoch: i32, in_sync: u32, min_isr: u32)
         replicas: set(1..=3),
         isr: set(1..=in_sync),
         unfit: set([]),
+        standby: set([]),
         min_isr,
         durability: Durability::Fsync,
     }

@@ -56,6 +56,7 @@ impl Scenario {
     pub(super) fn with_context<T>(&self, work: impl FnOnce(&PartitionContext<'_>) -> T) -> T {
         work(&PartitionContext {
             eligibility: &|broker| self.eligibility[&broker],
+            brokers: &crate::ClusterState::new().brokers,
             configured_min_isr: self.configured_min_isr,
             index: MetadataIndex(50),
             level: self.level,
@@ -190,6 +191,7 @@ impl Dice {
             unconfirmed_epoch: self.maybe(0.1, &[LeaderEpoch(1)]),
             suspects: self.subset(&last_elr, 0.2),
             unfit: self.subset(&replicas, 0.12),
+            standby: BrokerSet::default(),
             unaligned: self.subset(&outside, 0.12),
             last_known_leader: leader.or(self.maybe(0.9, replicas.as_slice())),
             leader_epoch: LeaderEpoch(3),
