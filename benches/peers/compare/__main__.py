@@ -1,7 +1,7 @@
 """Compares Cairn with Apache Kafka, NATS JetStream and a minimal durable server (the floor), in interleaved rounds.
 
 It builds Cairn, and fetches and starts the peers and the clients. The data goes below CAIRN_BENCH_DIR (target). It prints
-Markdown tables, and progress on standard error. The workloads on volumes need root.
+Markdown tables, and progress on standard error. The workloads on volumes and the slow link need root.
 """
 
 import argparse
@@ -19,17 +19,22 @@ from functools import partial
 from pathlib import Path
 
 import background
+import network
 import on_volumes
 import report
+import slow_machine
 import volume
 from catalogue import WORKLOADS, Workload
 from clusters import (
     FLOOD,
+    LAUNCHER,
+    LOOPBACK,
     ROOT,
     TARGET,
     Cairn,
     Cluster,
     Floor,
+    Hosts,
     Kafka,
     progress,
     run,
@@ -108,8 +113,8 @@ def title(workload: Workload, rounds: int, seconds: float) -> str:
 class Comparison:
     """The clusters of one size, on the local disk or on volumes. Each starts when a workload first needs it."""
 
-    def __init__(self, options: argparse.Namespace, size: int, has_volumes: bool, stack: contextlib.ExitStack) -> None:
-        self.options, self.size, self.has_volumes, self.stack = options, size, has_volumes, stack
+    def __init__(self, options: argparse.Namespace, size: int, has_volumes: bool, stack: contextlib.ExitStack, hosts: Hosts = LOOPBACK) -> None:
+        self.options, self.size, self.has_volumes, self.stack, self.hosts = options, size, has_volumes, stack, hosts
         self.scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="compare-", dir=options.directory)))
         self.builds = {report.CAIRN: shlex.quote(str(options.broker)), **options.also}
         self.systems: dict[str, System] = {}
@@ -121,11 +126,11 @@ class Comparison:
     def new_cluster(self, name: str) -> Cluster:
         directory = Path(tempfile.mkdtemp(dir=self.scratch)) / "cluster"
         if name in self.builds:
-            return Cairn(self.size, directory, shlex.split(self.builds[name]), list(self.builds).index(name))
+            return Cairn(self.size, directory, shlex.split(self.builds[name]), list(self.builds).index(name), self.hosts)
         if name == KAFKA:
             # In production, Kafka's controllers do not share a broker's volume.
             metadata = f"metadata.log.dir={directory}/run/{{broker}}/metadata"
-            return Kafka(self.size, directory, (metadata, "log.retention.check.interval.ms=5000") * self.has_volumes)
+            return Kafka(self.size, directory, (metadata, "log.retention.check.interval.ms=5000") * self.has_volumes, self.hosts)
         return Floor(self.size, directory) if name == FLOOR else Nats(self.size, directory, syncs=name == SYNCED_NATS)
 
     def start(self, name: str) -> System:
@@ -175,25 +180,42 @@ class Comparison:
             return warm_turn(system.cluster, measure, self.options.warm_up)
         return measure()
 
-    def measure(self, name: str) -> str:
-        """Returns the workload's table. Each round starts with another system."""
-        workload = WORKLOADS[name]
-        seconds = self.options.seconds or workload.seconds
-        systems = [self.system(each) for each in (*self.builds, *workload.peers) if each in self.options.systems]
-        if not systems:
-            raise RuntimeError("none of the chosen systems takes part")
-        for system in systems:
+    def shared_turns(self, workload: Workload, names: list[str], seconds: float) -> Callable[[str], Figures]:
+        """Starts and warms up the systems. Returns a function that gives one of them a turn."""
+        for system in [self.system(name) for name in names]:
             if workload.needs_warm_up and self.options.warm_up and isinstance(system.cluster, Kafka):
                 self.require_warm(system.cluster)
             if workload.is_keyed and self.options.warm_up and system.name not in self.warm_for_keyed:
                 background.warm_up(self.bench(system), self.options.warm_up)
                 self.warm_for_keyed.add(system.name)
-        rounds: report.Rounds = {system.name: [] for system in systems}
+        return lambda name: self.turn(workload, self.system(name), seconds)
+
+    def turn_on_new_cluster(self, workload: Workload, name: str, seconds: float) -> Figures:
+        if name == KAFKA:
+            # The launcher cannot download from within a network namespace.
+            run(LAUNCHER, "install")
+        with contextlib.ExitStack() as stack:
+            hosts = stack.enter_context(network.with_remote_broker(self.size, slow_machine.SLOW_BROKER)) if workload.has_link else LOOPBACK
+            comparison = Comparison(self.options, self.size, self.has_volumes, stack, hosts)
+            system = comparison.system(name)
+            if self.options.warm_up and isinstance(system.cluster, Kafka):
+                slow_machine.warm_up(system.cluster, comparison.bench(system), self.options.warm_up)
+            return comparison.turn(workload, system, seconds)
+
+    def measure(self, name: str) -> str:
+        """Returns the workload's table. Each round starts with another system."""
+        workload = WORKLOADS[name]
+        seconds = self.options.seconds or workload.seconds
+        systems = [each for each in (*self.builds, *workload.peers) if each in self.options.systems]
+        if not systems:
+            raise RuntimeError("none of the chosen systems takes part")
+        take_turn = partial(self.turn_on_new_cluster, workload, seconds=seconds) if workload.has_slow_broker else self.shared_turns(workload, systems, seconds)
+        rounds: report.Rounds = {system: [] for system in systems}
         for first in range(self.options.rounds):
             for system in (systems[(first + turn) % len(systems)] for turn in range(len(systems))):
-                figures = self.turn(workload, system, seconds)
-                rounds[system.name].append(figures)
-                progress(f"{name}, {system.name}: " + "; ".join(f"{label} {report.number(value)}" for label, value in figures.items()))
+                figures = take_turn(system)
+                rounds[system].append(figures)
+                progress(f"{name}, {system}: " + "; ".join(f"{label} {report.number(value)}" for label, value in figures.items()))
         return report.table(title(workload, self.options.rounds, seconds), rounds)
 
 
@@ -229,10 +251,11 @@ def main() -> None:
     stop_on_signals()
     build(options)
     failed = []
-    setups = {name: (workload.brokers, workload.has_volumes) for name, workload in WORKLOADS.items()}
+    # A workload with a slow broker needs the ports of the shared clusters, so it begins a new group.
+    setups = {name: (workload.brokers, workload.has_volumes, workload.has_slow_broker) for name, workload in WORKLOADS.items()}
     for setup, names in itertools.groupby(options.workloads, setups.get):
         with contextlib.ExitStack() as stack:
-            measure = Comparison(options, *setup, stack).measure if setup else partial(run_script, options)
+            measure = Comparison(options, setup[0], setup[1], stack).measure if setup else partial(run_script, options)
             for name in names:
                 try:
                     publish(options, name, measure(name))

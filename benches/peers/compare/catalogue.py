@@ -7,7 +7,9 @@ from functools import partial
 import background
 import flood
 import on_volumes
+import slow_machine
 import workloads
+from volume import Limits
 from workloads import (
     ASYNC_CAIRN,
     FLOOR,
@@ -37,6 +39,10 @@ class Workload:
     has_volumes: bool = False
     # Whether each cluster first takes an unmeasured turn of keyed records.
     is_keyed: bool = False
+    # Whether one broker becomes slow. Each turn then has a new cluster, because a cluster remembers which broker was slow.
+    has_slow_broker: bool = False
+    # Whether that broker has a network namespace of its own.
+    has_link: bool = False
 
     @property
     def title(self) -> str:
@@ -59,6 +65,11 @@ def on_volume(brokers: int, load: str, measure: Callable[[Run], Figures], peers:
 
 def keyed(brokers: int, load: str, measure: Callable[[Run], Figures]) -> Workload:
     return replace(on_volume(brokers, f"keyed, {load}", measure, (KAFKA,) if brokers == 1 else (), seconds=60), is_keyed=True)
+
+
+def slow(load: str, fault: slow_machine.Fault, has_volumes: bool = False, has_link: bool = False) -> Workload:
+    measure = partial(slow_machine.measure, fault)
+    return Workload(3, load, measure, (KAFKA,), needs_warm_up=False, seconds=60, has_volumes=has_volumes, has_slow_broker=True, has_link=has_link)
 
 
 def volume_rows(brokers: int) -> dict[str, Workload]:
@@ -117,4 +128,9 @@ WORKLOADS = {
     "keyed-backlog-1": keyed(1, "12 MB/s while a consumer reads a backlog", background.backlog),
     "keyed-catch-up-3": keyed(3, "10 MB/s while a broker catches up", background.catch_up),
     "rejoin-3": on_volume(3, "15 MB/s while a broker catches up from the leaders' disks", background.rejoin, seconds=60),
+    "slow-disk-30ms-3": slow("one disk takes 30 ms for each operation", slow_machine.disk(Limits(delay_seconds=0.03)), has_volumes=True),
+    "slow-disk-200ms-3": slow("one disk takes 200 ms for each operation", slow_machine.disk(Limits(delay_seconds=0.2)), has_volumes=True),
+    "slow-disk-4mb-3": slow("one disk transfers 4 MB/s", slow_machine.disk(Limits(bytes_per_second=4e6)), has_volumes=True),
+    "slow-stutter-3": slow("one broker pauses for 0.4 s of each second", slow_machine.stutter),
+    "slow-link-3": slow("one broker's link carries 10 Mbit/s", slow_machine.link, has_link=True),
 }

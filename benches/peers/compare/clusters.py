@@ -1,4 +1,4 @@
-"""Starts and stops the clusters under test, on loopback."""
+"""Starts and stops the clusters under test, by default on loopback."""
 
 import contextlib
 import json
@@ -10,6 +10,7 @@ import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -75,6 +76,26 @@ def wait_until(condition: Callable[[], object], event: str, seconds: float = 60,
         time.sleep(interval)
 
 
+@dataclass(frozen=True)
+class Hosts:
+    """Where the brokers of a cluster run."""
+
+    # {broker} stands for the broker's number.
+    address: str = "127.0.0.1"
+    # The network namespace of each broker that does not share that of this process.
+    namespaces: dict[int, Path] = field(default_factory=dict)
+
+    def host(self, broker: int) -> str:
+        return self.address.format(broker=broker)
+
+    def prefix(self, broker: int) -> list[str]:
+        """The words that make a command run in the broker's network namespace."""
+        return ["nsenter", f"--net={self.namespaces[broker]}"] if broker in self.namespaces else []
+
+
+LOOPBACK = Hosts()
+
+
 class Cluster(ABC):
     """Brokers numbered from 1."""
 
@@ -82,8 +103,8 @@ class Cluster(ABC):
     # The generator's command for writing to this cluster.
     write_command = "produce"
 
-    def __init__(self, size: int, directory: Path) -> None:
-        self.size, self.directory = size, directory
+    def __init__(self, size: int, directory: Path, hosts: Hosts = LOOPBACK) -> None:
+        self.size, self.directory, self.hosts = size, directory, hosts
         self.pids: dict[int, int] = {}
         self.processes: list[subprocess.Popen[bytes]] = []
         directory.mkdir()
@@ -180,14 +201,15 @@ class KafkaProtocolCluster(Cluster):
 class Kafka(KafkaProtocolCluster):
     """Apache Kafka with its default settings, except that it removes a deleted topic's files at once, and for `overrides`."""
 
-    def __init__(self, size: int, directory: Path, overrides: tuple[str, ...] = ()) -> None:
-        super().__init__(size, directory)
+    def __init__(self, size: int, directory: Path, overrides: tuple[str, ...] = (), hosts: Hosts = LOOPBACK) -> None:
+        super().__init__(size, directory, hosts)
         self.overrides = overrides
         self.launcher = ["env", f"KAFKA_PEER_DIR={directory}", str(LAUNCHER)]
 
     def start(self) -> None:
         settings = [f"--set={each}" for each in ("log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", *self.overrides)]
-        self.addresses = run(*self.launcher, "start", "--brokers", str(self.size), "--port", str(KAFKA_PORT), *settings).strip()
+        hosts = [f"--host={self.hosts.address}", *(f"--namespace={broker}={file}" for broker, file in self.hosts.namespaces.items())]
+        self.addresses = run(*self.launcher, "start", "--brokers", str(self.size), "--port", str(KAFKA_PORT), *hosts, *settings).strip()
         self.read_pids()
 
     def data_directory(self, broker: int) -> Path:
@@ -221,12 +243,12 @@ class Cairn(KafkaProtocolCluster):
     # Whether each broker serves HTTP on its first port.
     has_http = False
 
-    def __init__(self, size: int, directory: Path, broker: list[str], index: int) -> None:
-        super().__init__(size, directory)
+    def __init__(self, size: int, directory: Path, broker: list[str], index: int, hosts: Hosts = LOOPBACK) -> None:
+        super().__init__(size, directory, hosts)
         self.broker = broker
         self.ports = {number: CAIRN_PORT + 30 * index + 10 * (number - 1) for number in range(1, size + 1)}
-        self.addresses = ",".join(f"127.0.0.1:{port + 2}" for port in self.ports.values())
-        self.grpc_address = f"127.0.0.1:{self.ports[1] + 1}"
+        self.addresses = ",".join(f"{hosts.host(number)}:{port + 2}" for number, port in self.ports.items())
+        self.grpc_address = f"{hosts.host(1)}:{self.ports[1] + 1}"
         # The log directories of each topic. Their names are numbers.
         self.logs: dict[str, set[Path]] = {}
 
@@ -246,12 +268,15 @@ class Cairn(KafkaProtocolCluster):
         return any(log.exists() for log in self.logs[topic])
 
     def resume(self, broker: int) -> None:
-        http = f"127.0.0.1:{self.ports[broker]}" if self.has_http else "off"
+        host = self.hosts.host(broker)
+        http = f"{host}:{self.ports[broker]}" if self.has_http else "off"
         command = [*self.broker, f"--broker-id={broker}", f"--data-dir={self.data_directory(broker)}", f"--listen-http={http}"]
         for offset, listener in enumerate(("grpc", "kafka", "internal"), 1):
-            command.append(f"--listen-{listener}=127.0.0.1:{self.ports[broker] + offset}")
+            command.append(f"--listen-{listener}={host}:{self.ports[broker] + offset}")
+        if self.hosts != LOOPBACK:
+            command.append("--insecure")
         # The launcher sets the same for Kafka.
         command.append("--group-initial-rebalance-delay-ms=0")
         if self.size > 1:
-            command.append("--quorum=" + ",".join(f"{number}@127.0.0.1:{port + 3}" for number, port in self.ports.items()))
-        self.spawn(broker, *command)
+            command.append("--quorum=" + ",".join(f"{number}@{self.hosts.host(number)}:{port + 3}" for number, port in self.ports.items()))
+        self.spawn(broker, *self.hosts.prefix(broker), *command)

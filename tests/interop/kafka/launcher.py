@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs Apache Kafka and its tools on loopback, for the tests and benchmarks that compare Cairn with it.
+"""Runs Apache Kafka and its tools, by default on loopback, for the tests and benchmarks that compare Cairn with it.
 
 It needs Java 25 and Maven, and downloads the jars to TOOLS_DIR (target/tools). KAFKA_PEER_DIR names the directory for one
 cluster's data (target/kafka). Broker N keeps its settings, its process id and its output in run/N there.
@@ -72,9 +72,9 @@ def java(heap: str, level: str, *arguments: str) -> list[str]:
     return ["java", *memory, *logging, "-cp", f"{JARS}/*", *arguments]
 
 
-def settings(number: int, ports: dict[int, int]) -> dict[str, object]:
+def settings(number: int, hosts: dict[int, str], ports: dict[int, int]) -> dict[str, object]:
     """Every broker is also a controller, on the port after its client port. ZooKeeper takes the first such port instead."""
-    client, controller = f"PLAINTEXT://127.0.0.1:{ports[number]}", f"CONTROLLER://127.0.0.1:{ports[number] + 1}"
+    client, controller = f"PLAINTEXT://{hosts[number]}:{ports[number]}", f"CONTROLLER://{hosts[number]}:{ports[number] + 1}"
     replicas = min(len(ports), 3)
     values: dict[str, object] = {
         "log.dirs": RUN / str(number) / "data",
@@ -90,7 +90,7 @@ def settings(number: int, ports: dict[int, int]) -> dict[str, object]:
             "process.roles": "broker,controller",
             "listeners": f"{client},{controller}",
             "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": ",".join(f"{voter}@127.0.0.1:{port + 1}" for voter, port in ports.items()),
+            "controller.quorum.voters": ",".join(f"{voter}@{hosts[voter]}:{port + 1}" for voter, port in ports.items()),
         }
     for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
         values |= {f"{topic}.num.partitions": 8, f"{topic}.replication.factor": replicas}
@@ -118,7 +118,7 @@ def running() -> dict[int, int]:
     return dict(sorted(found.items()))
 
 
-def launch(numbers: list[int], heap: str) -> None:
+def launch(numbers: list[int], heap: str, namespaces: dict[str, str] | None = None) -> None:
     """Starts formatted brokers, or only ZooKeeper, and waits until they serve. They outlive this process."""
     main_class = "kafka.Kafka"
     ready = "] started" if HAS_ZOOKEEPER else "Kafka Server started"
@@ -129,6 +129,8 @@ def launch(numbers: list[int], heap: str) -> None:
     for home in (RUN / str(number) for number in numbers):
         with open(home / "out", "w") as output:
             command = java(heap, "info", main_class, str(home / "server.properties"))
+            if namespaces and home.name in namespaces:
+                command = ["nsenter", f"--net={namespaces[home.name]}", *command]
             started[home] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         (home / "pid").write_text(f"{started[home].pid}\n")
     deadline = time.monotonic() + START_SECONDS
@@ -141,12 +143,13 @@ def launch(numbers: list[int], heap: str) -> None:
             time.sleep(0.1)
 
 
-def start(count: int, first_port: int, heap: str, overrides: list[str]) -> str:
+def start(count: int, host: str, first_port: int, heap: str, overrides: list[str], namespaces: dict[str, str]) -> str:
     """Returns the brokers' addresses."""
     if running():
         sys.exit(f"Kafka is already running in {RUN}: stop it, or set KAFKA_PEER_DIR")
     ports = {index + 1: first_port + 10 * index for index in range(count)}
-    files = [configure(number, settings(number, ports), overrides) for number in ports]
+    hosts = {number: host.replace("{broker}", str(number)) for number in ports}
+    files = [configure(number, settings(number, hosts, ports), overrides) for number in ports]
     if HAS_ZOOKEEPER:
         values = {"dataDir": RUN / str(ZOOKEEPER) / "data", "clientPortAddress": "127.0.0.1", "clientPort": first_port + 1}
         # A session can be as short as two ticks, and as long as Kafka's default.
@@ -156,8 +159,8 @@ def start(count: int, first_port: int, heap: str, overrides: list[str]) -> str:
         for file in files:
             arguments = ["format", "--ignore-formatted", "--cluster-id", CLUSTER_ID, "--config", str(file)]
             subprocess.run(java("256m", "error", "kafka.tools.StorageTool", *arguments), check=True, stdout=subprocess.DEVNULL)
-    launch(list(ports), heap)
-    return ",".join(f"127.0.0.1:{port}" for port in ports.values())
+    launch(list(ports), heap, namespaces)
+    return ",".join(f"{hosts[number]}:{port}" for number, port in ports.items())
 
 
 def stop(*signals: signal.Signals) -> None:
@@ -179,6 +182,8 @@ def parse() -> argparse.Namespace:
     commands.add_parser("install", help="download the jars and print their directory")
     starting = commands.add_parser("start", help="start a cluster and print its addresses")
     starting.add_argument("--brokers", type=int, default=1)
+    starting.add_argument("--host", default="127.0.0.1", help="the address of each broker; {broker} stands for its number")
+    starting.add_argument("--namespace", action="append", default=[], metavar="BROKER=FILE", help="a broker's network namespace; resume ignores it")
     starting.add_argument("--port", type=int, default=19092, help="of the first broker; the others follow in steps of 10")
     starting.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a broker setting; {broker} stands for its number")
     resuming = commands.add_parser("resume", help="start one broker again")
@@ -204,7 +209,8 @@ def main() -> None:
         case "install":
             print(JARS)
         case "start":
-            print(start(options.brokers, options.port, options.heap, options.set))
+            namespaces = dict(each.split("=", 1) for each in options.namespace)
+            print(start(options.brokers, options.host, options.port, options.heap, options.set, namespaces))
         case "resume":
             launch([options.broker], options.heap)
         case "stop":
