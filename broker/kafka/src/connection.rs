@@ -283,7 +283,7 @@ impl Connection {
         // Clients send these requests on any open connection, and no error code makes them choose another.
         let is_stuck = request.is_for_any_broker()
             && broker.partitions().is_cut_off()
-            && broker.clock().now().since(self.opened) >= CUT_OFF_GRACE;
+            && (broker.partitions().is_stalled() || broker.clock().now().since(self.opened) >= CUT_OFF_GRACE);
         if is_stuck { Err(CloseReason::CutOff) } else { Ok(()) }
     }
 

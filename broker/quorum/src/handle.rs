@@ -143,6 +143,11 @@ impl Handle {
         raft::time_without_contact(&self.inner.shared).is_none()
     }
 
+    /// Returns the number of the write to the metadata directory that is in progress. It stays the same while that disk hangs.
+    pub fn write_in_progress(&self) -> Option<u64> {
+        self.inner.shared.flushes.writing.step()
+    }
+
     /// Whether this broker has had no contact with the quorum for five election timeouts, which is longer than a failover takes.
     pub fn has_lost_quorum(&self) -> bool {
         let shared = &self.inner.shared;

@@ -45,6 +45,7 @@ pub mod stream {
     pub(crate) mod handles;
     pub(crate) mod proof_schedule;
     pub(crate) mod receiver;
+    pub(crate) mod reconcile_progress;
     pub(crate) mod registry;
     pub(crate) mod sender;
     pub(crate) mod tier_schedule;

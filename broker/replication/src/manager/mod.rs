@@ -19,6 +19,7 @@ pub(crate) mod repair;
 mod schema_cache;
 pub(crate) mod schemas;
 pub(crate) mod sender;
+mod stalls;
 pub(crate) mod stats;
 pub(crate) mod table;
 mod tiering;
@@ -169,6 +170,7 @@ impl Replicas {
     /// Returns commands to propose to the metadata, in order. The next image has their results. While it returns
     /// commands, apply the newest image again: some commands are repeated until an image reflects them.
     pub fn apply_image(&self, image: &ClusterState) -> Vec<Command> {
+        let _running = self.inner.shared.reconciling.activity.begin();
         let applied = self.inner.reconciler.lock().apply(image);
         if let Some(index) = applied.usable_index {
             self.inner.applied.send_if_modified(|known| {
@@ -227,10 +229,21 @@ impl Replicas {
             return done(Err(ProduceError::ShuttingDown));
         }
         match self.inner.table.get(request.partition) {
-            Some(partition) => self.submit(
-                &partition.clone(),
-                Job::Produce(ProduceJob { partition, request, expected, writer, observer, done }),
-            ),
+            Some(partition) => {
+                let job = ProduceJob {
+                    partition: Arc::clone(&partition),
+                    request,
+                    expected,
+                    writer,
+                    observer,
+                    done,
+                };
+                if self.rejects_before_queueing(&partition) {
+                    job.reject(ProduceError::NotLeader);
+                } else {
+                    self.submit(&partition, Job::Produce(job));
+                }
+            }
             None => {
                 self.record_rejection(&request.batch);
                 done(Err(ProduceError::UnknownPartition));
@@ -295,6 +308,10 @@ impl Replicas {
 
     /// Returns what is wrong with the replicas, as sentences for an operator.
     pub fn problems(&self) -> Vec<String> {
+        // A blocked reconciler holds its lock.
+        if let Some(reason) = self.stall_reason() {
+            return vec![reason.into()];
+        }
         let reconciler = self.inner.reconciler.lock();
         let mut problems = reconciler.problems.clone();
         problems.extend(reconciler.kept_logs.values().take(KEPT_LOGS_LISTED_MAX).cloned());

@@ -98,15 +98,18 @@ impl Replicas {
         shared.proofs.is_quorum_in_flight.store(false, Ordering::Relaxed);
     }
 
-    /// Whether this broker's replica reaches neither the quorum nor the replicas that it depends on.
+    /// Whether this broker's replica reaches neither the quorum nor the replicas that it depends on, or the broker has
+    /// [stalled](Replicas::set_stalled).
     pub fn is_cut_off(&self, partition: TopicPartition) -> bool {
-        self.inner.shared.proofs.lacks_quorum()
+        let shared = &self.inner.shared;
+        (shared.proofs.lacks_quorum() || shared.reconciling.is_stalled())
             && self.inner.table.get(partition).is_some_and(|partition| partition.is_cut_off())
     }
 
     /// Whether any replica is cut off, or this broker reaches neither the quorum nor any other broker.
     pub fn is_broker_cut_off(&self) -> bool {
-        self.inner.shared.proofs.is_broker_cut_off.load(Ordering::Relaxed)
+        let shared = &self.inner.shared;
+        shared.proofs.is_broker_cut_off.load(Ordering::Relaxed) || shared.reconciling.is_stalled()
     }
 
     /// Registers the function to call whenever this leader becomes cut off. The markers that are in flight then may still be

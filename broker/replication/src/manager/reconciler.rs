@@ -10,6 +10,7 @@
 //! A paused or disconnected process can outlive the start of its replacement. Partitions therefore act only on images that
 //! contain their own broker's registration. A broker exits when it finds a later registration under its id, or none.
 
+mod deferred;
 mod diverged;
 mod missing;
 mod removal;
@@ -23,7 +24,7 @@ use crate::{
     stream::attention::Reason,
 };
 use cairn_base::ids::{
-    BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 use cairn_metadata::{BrokerRecord, ClusterState, Command, PartitionRecord, Topic};
 use cairn_storage::{AppendError, Log, LogOptions, StoreSet};
@@ -50,6 +51,8 @@ pub(crate) struct Reconciler {
     leaderless: BTreeSet<TopicPartition>,
     /// Replicas whose fitness may be recorded wrongly in the metadata.
     fitness_unreported: BTreeSet<TopicPartition>,
+    /// Partitions that have not applied the last image, because they are blocked on disk I/O.
+    deferred: BTreeSet<TopicPartition>,
     /// Logs that recovery could not prove complete.
     suspect: BTreeSet<LogId>,
     /// A log could not be created, or a forgotten one still occupies its id. This process confirms no more logs.
@@ -88,6 +91,7 @@ impl Reconciler {
             switched: BTreeSet::new(),
             leaderless: BTreeSet::new(),
             fitness_unreported: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             suspect: suspect.iter().copied().collect(),
             creation_failed: false,
             has_unsynced_logs: false,
@@ -130,16 +134,15 @@ impl Reconciler {
             }
         }
         self.reconcile_tiers(image, &last, record);
+        self.retry_deferred(image, record);
         // After the topics: when the flag is cleared, their settings have already taken its place.
         self.activate_confirmed(image, record);
         self.replace_diverged(image, record);
         let mut commands = self.report_commands(image, record);
         commands.extend(deletion);
         self.last = Some(image.clone());
-        Applied {
-            usable_index: (self.unconfirmed.is_empty() && !self.creation_failed).then_some(image.index),
-            commands,
-        }
+        let is_usable = self.unconfirmed.is_empty() && self.deferred.is_empty() && !self.creation_failed;
+        Applied { usable_index: is_usable.then_some(image.index), commands }
     }
 
     /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
@@ -149,6 +152,26 @@ impl Reconciler {
         id: TopicId,
         before: Option<&Arc<Topic>>,
         topic: &Topic,
+        record: &BrokerRecord,
+    ) {
+        let has_same_settings = |before: &&Arc<Topic>| {
+            before.configs == topic.configs
+                && before.defaults == topic.defaults
+                && before.earlier_producers_below == topic.earlier_producers_below
+        };
+        let changed: Vec<_> = match before.filter(has_same_settings) {
+            Some(before) => topic.changed_since(before).collect(),
+            None => topic.numbered().collect(),
+        };
+        self.reconcile_partitions(image, id, topic, changed, record);
+    }
+
+    fn reconcile_partitions(
+        &mut self,
+        image: &ClusterState,
+        id: TopicId,
+        topic: &Topic,
+        changed: Vec<(PartitionIndex, &PartitionRecord)>,
         record: &BrokerRecord,
     ) {
         // The configuration was validated when it was set.
@@ -163,17 +186,12 @@ impl Reconciler {
         let settings = Arc::new(Settings::of(topic, &config, tier, topic.earlier_producers_below));
         // A partition that has lost records may have lost any producer's state with them.
         let after_loss = Arc::new(Settings::of(topic, &config, tier, ProducerId(i64::MAX)));
-        let has_same_settings = |before: &&Arc<Topic>| {
-            before.configs == topic.configs
-                && before.defaults == topic.defaults
-                && before.earlier_producers_below == topic.earlier_producers_below
-        };
-        let changed: Vec<_> = match before.filter(has_same_settings) {
-            Some(before) => topic.changed_since(before).collect(),
-            None => topic.numbered().collect(),
-        };
         for (index, partition) in changed {
             let id = TopicPartition { topic: id, partition: index };
+            self.shared.reconciling.activity.advance();
+            if self.defer_if_blocked(id, partition) {
+                continue;
+            }
             if partition.replicas.contains(self.broker) {
                 let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
                 self.reconcile_partition(image, id, partition, settings, record);
@@ -331,6 +349,7 @@ impl Reconciler {
         let ready: Vec<TopicPartition> =
             self.unconfirmed.iter().copied().filter(|id| confirmed(image.partition(*id))).collect();
         for id in ready {
+            self.shared.reconciling.activity.advance();
             self.unconfirmed.remove(&id);
             if let (Some(replica), Some(partition)) = (self.table.get(id), image.partition(id)) {
                 self.take_role(&replica, partition);

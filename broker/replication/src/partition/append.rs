@@ -147,7 +147,7 @@ impl Partition {
         }
         let state = self.state.lock();
         match &state.role {
-            Role::Leader(leading) if leading.proofs.is_cut_off() => Err(ProduceError::NotLeader),
+            Role::Leader(leading) if self.is_leader_cut_off(leading) => Err(ProduceError::NotLeader),
             Role::Leader(_) if state.tier.is_restoring() => Err(ProduceError::Offline(RESTORING.into())),
             Role::Leader(leading) => {
                 let epoch = leading.state.admit(sent, acks)?;

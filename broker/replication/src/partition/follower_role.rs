@@ -4,7 +4,7 @@
 mod append;
 mod truncation;
 
-use super::{Effects, Partition, ReceiverQueue, Role, SharedState, State, leave_role};
+use super::{Effects, Partition, ReceiverQueue, Role, SharedState, State, blocked::LOCK_TIMEOUT, leave_role};
 use crate::{
     protocol::{
         follower::FollowerState,
@@ -118,25 +118,41 @@ impl Partition {
 
     /// Restarts the stream on a newly opened connection to the leader.
     pub(crate) fn attach_receiver(self: &Arc<Self>, queue: &Arc<ReceiverQueue>, effects: &mut Effects) {
-        let Some(log) = &self.log else { return };
         let follows_leader = |state: &State| matches!(&state.role, Role::Follower(followed) if followed.state.leader == queue.leader);
         if !follows_leader(&self.state.lock()) {
             return;
         }
-        let _appending = self.appending.lock();
-        if let Role::Follower(followed) = &mut self.state.lock().role {
+        self.restart_unless_blocked(effects, |followed| {
             // The partition may still be queued on a connection that has ended.
             followed.queue = self.shared.receiver(followed.state.leader);
             followed.is_queued = false;
-        }
-        self.restart_stream(log, effects);
+        });
     }
 
     /// Restarts the stream after a rejection.
     pub(crate) fn retry(self: &Arc<Self>, effects: &mut Effects) {
+        self.restart_unless_blocked(effects, |_| {});
+    }
+
+    /// Calls `prepare` and restarts the stream. A replica that is blocked on disk I/O schedules a retry instead, because the
+    /// caller serves all partitions.
+    fn restart_unless_blocked(
+        self: &Arc<Self>,
+        effects: &mut Effects,
+        prepare: impl FnOnce(&mut FollowerRole),
+    ) {
         let Some(log) = &self.log else { return };
-        let _appending = self.appending.lock();
-        self.restart_stream(log, effects);
+        let appending = self.appending.try_lock_for(LOCK_TIMEOUT);
+        let is_blocked = appending.is_none() || log.stays_blocked_for(LOCK_TIMEOUT);
+        if let Role::Follower(followed) = &mut self.state.lock().role {
+            prepare(followed);
+            if is_blocked {
+                followed.retry_later(self);
+            }
+        }
+        if !is_blocked {
+            self.restart_stream(log, effects);
+        }
     }
 
     /// Restarts the stream with a new number and position. Pushes for the previous stream are dropped from now on. The

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// An abort that no coordinator has sent.
 pub(super) const ABORT: Marker = Marker { commits: false, coordinator_epoch: -1, number: 0 };
 
-/// Appends markers in one leader epoch. Its user holds `appending`, which keeps that epoch current.
+/// Appends markers in one leader epoch. Its user holds `appending`, so no other epoch begins meanwhile.
 #[derive(Clone, Copy)]
 pub(super) struct MarkerWriter<'a> {
     pub(super) partition: &'a Arc<Partition>,

@@ -1,6 +1,6 @@
 //! One partition on this broker: its log, its role and the requests that wait on it. There are two main locks. `appending`
 //! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
-//! briefly, so that the journal thread can always take it.
+//! briefly, so that the journal thread can always take it. A leader can lose its role without `appending`: see `blocked`.
 //!
 //! `Partition` itself appends, reads and replicates. Transactions (`transactions`, `markers`), links (`link`) and tiered
 //! storage (`tier`) have their own types, whose fields are private to those modules.
@@ -9,6 +9,7 @@
 
 mod alignment;
 mod append;
+pub(crate) mod blocked;
 mod conditional;
 mod deletion;
 mod evidence;
@@ -356,7 +357,7 @@ impl Partition {
         self.state.lock().fetches.remove(waker, token);
     }
 
-    /// Blocks other appends and changes of role, and gives access to the transactions' grants.
+    /// Blocks other appends and new roles, and gives access to the transactions' grants.
     pub(crate) fn lock_appends(&self) -> MutexGuard<'_, Grants> {
         self.appending.lock()
     }

@@ -52,6 +52,15 @@ impl LeaderRole {
     }
 }
 
+/// Fails everything that waits on a replica that has just become cut off.
+fn cut_off(state: &mut State, effects: &mut Effects, reason: &str) {
+    if let Role::Leader(leading) = &mut state.role {
+        leading.on_cut_off.iter().for_each(|notify| notify());
+        leading.fail_deletes(&crate::DeleteRecordsError::NotLeader, effects);
+    }
+    fail_all(state, effects, reason);
+}
+
 impl Partition {
     /// Starts a proof that this broker leads the partition, in `epoch` if one is given.
     pub(crate) fn prove(self: &Arc<Self>, epoch: Option<LeaderEpoch>, waiter: ProofWaiter) {
@@ -63,7 +72,8 @@ impl Partition {
                 waiter.complete(true, outbox, &mut effects);
             }
             (Role::Leader(leading), Some(log))
-                if !leading.proofs.is_cut_off() && epoch.is_none_or(|sent| sent == leading.state.epoch()) =>
+                if !self.is_leader_cut_off(leading)
+                    && epoch.is_none_or(|sent| sent == leading.state.epoch()) =>
             {
                 leading.proofs.push(self.shared.next_number(), log.end(), self.shared.clock.now(), waiter);
                 leading.complete_proofs(outbox, &mut effects);
@@ -116,9 +126,7 @@ impl Partition {
             Role::Leader(leading) => {
                 let probe = self.shared.next_number();
                 if leading.proofs.check(&leading.state, probe, |peer| self.is_connected(peer)) {
-                    leading.on_cut_off.iter().for_each(|notify| notify());
-                    leading.fail_deletes(&crate::DeleteRecordsError::NotLeader, effects);
-                    fail_all(&mut state, effects, "the leader is cut off from its followers and the quorum");
+                    cut_off(&mut state, effects, "the leader is cut off from its followers and the quorum");
                 } else {
                     leading.push_records(self, effects);
                 }
@@ -132,10 +140,20 @@ impl Partition {
         is_cut_off
     }
 
-    /// Whether this replica reaches neither the quorum nor the replicas that it depends on. Takes no lock while the broker
-    /// has quorum contact.
+    /// Fails the requests that wait on this replica, because the broker has stalled.
+    pub(crate) fn on_stalled(&self, effects: &mut Effects) {
+        cut_off(&mut self.state.lock(), effects, "the broker cannot apply metadata");
+    }
+
+    /// Whether the broker has stalled, or this replica reaches neither the quorum nor the replicas that it depends on. Takes no
+    /// lock while the broker has quorum contact.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.shared.proofs.lacks_quorum() && self.is_role_cut_off(&self.state.lock().role)
+        self.shared.reconciling.is_stalled()
+            || (self.shared.proofs.lacks_quorum() && self.is_role_cut_off(&self.state.lock().role))
+    }
+
+    pub(super) fn is_leader_cut_off(&self, leading: &LeaderRole) -> bool {
+        leading.proofs.is_cut_off() || self.shared.reconciling.is_stalled()
     }
 
     fn is_role_cut_off(&self, role: &Role) -> bool {

@@ -24,8 +24,8 @@ use std::{
     sync::Arc,
 };
 
-/// The grants of one partition, by producer id. They are stored in its `appending` lock, so no other append and no change of
-/// role happens during a method.
+/// The grants of one partition, by producer id. They are stored in its `appending` lock, so no other append happens and no new
+/// role begins during a method.
 #[derive(Default)]
 pub(crate) struct Grants {
     granted: BTreeMap<i64, Grant>,

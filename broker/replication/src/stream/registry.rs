@@ -4,7 +4,8 @@
 
 use super::{
     attention::AttentionQueue, handles::PartitionHandle, proof_schedule::ProofSchedule,
-    receiver::ReceiverQueue, sender::SenderQueue, tier_schedule::TierSchedule,
+    receiver::ReceiverQueue, reconcile_progress::ReconcileProgress, sender::SenderQueue,
+    tier_schedule::TierSchedule,
 };
 use crate::{
     ReplicasOptions, RequestGrant,
@@ -54,6 +55,7 @@ pub(crate) struct SharedState<P> {
     pub(crate) traffic: BrokerTraffic,
     pub(crate) attention: AttentionQueue,
     pub(crate) proofs: ProofSchedule,
+    pub(crate) reconciling: ReconcileProgress,
     pub(crate) tiers: TierSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) read_failures: Mutex<ReadFailures>,
@@ -87,6 +89,7 @@ impl<P: PartitionHandle> SharedState<P> {
             traffic: BrokerTraffic::default(),
             attention: AttentionQueue::default(),
             proofs: ProofSchedule::default(),
+            reconciling: ReconcileProgress::default(),
             tiers: TierSchedule::new(),
             rejections: Mutex::default(),
             read_failures: Mutex::default(),

@@ -76,6 +76,11 @@ impl Partitions {
         self.replicas.is_broker_cut_off()
     }
 
+    /// Whether this broker cannot apply metadata, so that its own may name it for partitions that it has lost.
+    pub fn is_stalled(&self) -> bool {
+        self.replicas.stall_reason().is_some()
+    }
+
     /// Follows the images that this broker applies.
     pub fn images(&self) -> AppliedImages {
         self.base.images.clone()

@@ -1,4 +1,4 @@
-//! The state behind `/readyz`: a broker is ready while it serves, has caught up since its start, and its data directory accepts appends.
+//! The state behind `/readyz`: a broker is ready while it serves, has caught up since its start, applies metadata, and its data directory accepts appends.
 //! The gRPC health service reports only whether the broker serves, because clients need nothing more.
 //!
 //! Readiness ignores later lag, because an orchestrator would take leaders out of service under load. It also ignores

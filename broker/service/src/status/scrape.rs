@@ -193,6 +193,7 @@ impl Status {
             ready: self.readiness.not_ready_reason().is_none()
                 && self.readiness.pending_stop_reason().is_none()
                 && status.failure.is_none()
+                && self.replicas.stall_reason().is_none()
                 && self.catch_up_reason(false).is_none(),
             directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none())
                 && self.directories.missing().is_empty(),

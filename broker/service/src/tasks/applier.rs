@@ -1,5 +1,6 @@
 //! Applies metadata images to the replicas. Each new image is applied on a blocking thread and only then published, so
-//! a reader of a published image can rely on this broker acting on it. The applier also reports the replicas' changes
+//! a reader of a published image can rely on this broker acting on it. The exception is a partition that is blocked on disk
+//! I/O: it gives up a lost leadership at once, and applies the rest later. The applier also reports the replicas' changes
 //! to the metadata log, so that the loss of a log is detected later.
 
 use crate::{AppliedImages, DefaultsReporter, LevelRecorder, offsets_topic};
@@ -12,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The delay before retrying commands that the metadata log did not accept.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before applying an image again for the partitions that were blocked on disk I/O.
+const DEFERRED_INTERVAL: Duration = Duration::from_millis(50);
 /// Commands proposed together, sharing one sync. An image is published only after all its commands are proposed.
 const COMMANDS_PER_PROPOSAL: usize = 100;
 
@@ -50,12 +53,14 @@ impl Applier {
         let mut replica_events = self.replicas.report_events();
         loop {
             let mut has_event = false;
-            let must_retry = self.proposal_failed || self.level.is_failing();
+            let has_failed = self.proposal_failed || self.level.is_failing();
+            let must_retry = has_failed || self.replicas.deferred_partitions() > 0;
+            let retry_after = if has_failed { RETRY_INTERVAL } else { DEFERRED_INTERVAL };
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = updates.changed() => if changed.is_err() { return },
                 Ok(()) = replica_events.changed() => has_event = true,
-                () = tokio::time::sleep(RETRY_INTERVAL), if must_retry => {}
+                () = tokio::time::sleep(retry_after), if must_retry => {}
             }
             let image = updates.borrow_and_update().clone();
             let newer = image.index > self.applied.borrow().index;
@@ -68,6 +73,7 @@ impl Applier {
     /// Applies images until the replicas have nothing more to report, then publishes the last one. A log accepts
     /// records only once the metadata records that it exists. Commands that were not accepted are retried later.
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
+        let deferred = self.replicas.deferred_partitions();
         loop {
             image = self.level.reconcile(&self.metadata, &self.replicas, image).await;
             let replicas = self.replicas.clone();
@@ -82,7 +88,13 @@ impl Applier {
             let has_commands = !commands.is_empty();
             self.proposal_failed = !self.propose(&commands).await;
             if self.proposal_failed || !has_commands {
-                self.applied.send_replace(image);
+                // A retry that found the same partitions blocked has changed nothing, so it must not wake every reader.
+                let is_unchanged = deferred > 0
+                    && deferred == self.replicas.deferred_partitions()
+                    && Arc::ptr_eq(&image, &self.applied.borrow());
+                if !is_unchanged {
+                    self.applied.send_replace(image);
+                }
                 return;
             }
             image = self.metadata.image();

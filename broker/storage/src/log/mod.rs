@@ -188,6 +188,12 @@ impl Log {
         self.core.try_lock_state().is_none()
     }
 
+    /// Like [`Log::is_blocked`], for a caller that changes the log and can wait up to `timeout` for each of its two locks.
+    pub fn stays_blocked_for(&self, timeout: std::time::Duration) -> bool {
+        let write_guard = self.core.write_lock.try_lock_for(timeout);
+        write_guard.is_none() || self.core.state.try_lock_for(timeout).is_none()
+    }
+
     /// Returns the log's largest epoch that is not above `epoch`, and that epoch's end offset.
     pub fn end_offset_for(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.core.state.lock();

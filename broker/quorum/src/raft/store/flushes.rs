@@ -1,7 +1,10 @@
 //! Tracks the appends that wait for the metadata journal. An append completes only after the journal has synced it. The
 //! journal thread reports syncs and failures here, and readers report damaged entries.
 
-use cairn_base::ids::{LogId, Offset};
+use cairn_base::{
+    activity::Activity,
+    ids::{LogId, Offset},
+};
 use cairn_metadata::MetadataFailure;
 use cairn_storage::{DamagedRange, Log, StoreFailure, StoreListener};
 use parking_lot::Mutex;
@@ -13,11 +16,13 @@ pub(crate) struct Flushes {
     waiting: Mutex<VecDeque<(Offset, oneshot::Sender<io::Result<()>>)>>,
     failures: watch::Sender<Option<MetadataFailure>>,
     damage: Notify,
+    /// The Raft core's writes and syncs. A wait for free space is not one of them.
+    pub(crate) writing: Activity,
 }
 
 impl Flushes {
     pub(crate) fn new(failures: watch::Sender<Option<MetadataFailure>>) -> Self {
-        Self { waiting: Mutex::default(), failures, damage: Notify::new() }
+        Self { waiting: Mutex::default(), failures, damage: Notify::new(), writing: Activity::default() }
     }
 
     /// Waits until damaged entries are reported, whether new or already known.
@@ -27,6 +32,7 @@ impl Flushes {
 
     /// Waits until the log is durable up to `end`. Fails if the store does.
     pub(in crate::raft) async fn wait_until_durable(&self, log: &Log, end: Offset) -> io::Result<()> {
+        let _writing = self.writing.begin();
         let (waiter, result) = oneshot::channel();
         self.waiting.lock().push_back((end, waiter));
         // The sync may have completed or failed already.

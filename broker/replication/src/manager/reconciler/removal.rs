@@ -66,6 +66,7 @@ impl Reconciler {
 
     /// Deletes a log and stops its replica, if `evidence` allows it.
     pub(super) fn delete(&mut self, id: LogId, evidence: Evidence<'_>) -> Removal {
+        self.shared.reconciling.activity.advance();
         let cause = match self.local_log(id).check_deletion(evidence) {
             Ok(cause) => cause,
             Err(_) if is_planted!(self.shared, DeletionUnchecked) => DeletionCause::Moved,

@@ -146,7 +146,9 @@ impl Reconciler {
                 replica.and_then(|replica| replica.log_history(end.last_epoch, end.end, may_lack_tail));
             Some(end)
         };
-        let ends: Vec<LogEnd> = wanted.into_iter().filter_map(log_end).collect();
+        // An append in flight may still move the end of a deferred partition.
+        let wanted = wanted.into_iter().filter(|id| !self.deferred.contains(id));
+        let ends: Vec<LogEnd> = wanted.filter_map(log_end).collect();
         let report = |ends: &[LogEnd]| Command::ReportLogEnds {
             broker: self.broker,
             epoch: record.epoch,

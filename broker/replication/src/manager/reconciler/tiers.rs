@@ -25,7 +25,8 @@ impl Reconciler {
                 }
             }
         }
-        for replica in image.tiering.changed_since(&last.tiering).filter_map(|id| self.table.get(id)) {
+        let changed = image.tiering.changed_since(&last.tiering).filter(|id| !self.deferred.contains(id));
+        for replica in changed.filter_map(|id| self.table.get(id)) {
             tier::apply_image(&replica, image);
         }
     }
