@@ -115,6 +115,7 @@ pub use tasks::disk_reports::DiskReporter;
 pub use tasks::feature_level::LevelRecorder;
 pub use tasks::isr_changes::IsrProposer;
 pub use tasks::repair::Repair;
+pub use tasks::self_fencing::SelfFencing;
 pub use tasks::topic_defaults::DefaultsReporter;
 pub use tiering::restore;
 pub use topics::{ConfigChangeError, CreatedTopic, NewTopic, TopicError, Topics};

@@ -17,7 +17,7 @@ use cairn_grpc::{
 use cairn_metadata::{ClusterState, LivenessOptions};
 use cairn_quorum::{Controller, Handle, Heartbeats, HeartbeatsSetup, PeerTransport};
 use cairn_replication::Replicas;
-use cairn_service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair};
+use cairn_service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair, SelfFencing};
 use cairn_telemetry::metrics::Metrics;
 use std::{
     future::Future,
@@ -157,6 +157,12 @@ impl ClusterTasks {
         tasks.spawn(heartbeat_task);
         let disk = DiskReporter::new(replicas.clone(), heartbeats.clone());
         tasks.spawn(disk.run(images.clone(), stop.clone()));
+        let fencing = SelfFencing {
+            metadata: metadata.clone(),
+            replicas: replicas.clone(),
+            heartbeats: heartbeats.clone(),
+        };
+        tasks.spawn(fencing.run(images.clone(), stop.clone()));
         let changes = IsrProposer::new(metadata.clone(), replicas.clone());
         tasks.spawn(changes.run(images.clone(), stop.clone()));
         let cluster = images.borrow().cluster;

@@ -48,6 +48,7 @@ pub struct HeartbeatsSetup {
 #[derive(Clone, Debug)]
 pub struct Heartbeats {
     disk: watch::Sender<DiskCondition>,
+    is_paused: watch::Sender<bool>,
     load: watch::Sender<(DiskLoad, Delays)>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
     applied_by_broker: watch::Receiver<BTreeMap<BrokerId, MetadataIndex>>,
@@ -73,10 +74,12 @@ impl Heartbeats {
             level_holders: holders,
             last_error,
         };
-        let run = task.run(stop);
+        let (is_paused, pause_receiver) = watch::channel(false);
+        let run = task.run(pause_receiver, stop);
         (
             Self {
                 disk,
+                is_paused,
                 load,
                 applied_everywhere: applied_receiver,
                 applied_by_broker,
@@ -85,6 +88,11 @@ impl Heartbeats {
             },
             run,
         )
+    }
+
+    /// Stops or resumes the heartbeats. The controller fences a broker that sends none.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.is_paused.send_replace(is_paused);
     }
 
     /// Sets the disk condition that heartbeats report.
@@ -132,7 +140,7 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, stop: CancellationToken) {
+    async fn run(mut self, mut is_paused: watch::Receiver<bool>, stop: CancellationToken) {
         let mut images = self.setup.metadata.watch();
         let has_peers = async { images.wait_for(|image| image.brokers.len() > 1).await.is_ok() };
         if stop.run_until_cancelled(has_peers).await != Some(true) {
@@ -141,8 +149,12 @@ impl Task {
         let interval = self.setup.options.timeouts.session;
         let send = move |watchdog: thread::Watchdog| async move {
             loop {
+                // An error means that all handles were dropped, and nothing can pause the heartbeats any more.
+                let _ = is_paused.wait_for(|is_paused| !is_paused).await;
+                let pause = async { is_paused.wait_for(|is_paused| *is_paused).await.is_ok() };
                 tokio::select! {
                     () = self.send() => return,
+                    true = pause => continue,
                     () = watchdog.stalled() => {}
                 }
                 tracing::warn!(

@@ -7,4 +7,5 @@ pub(super) mod feature_level;
 pub(super) mod isr_changes;
 pub(super) mod load_reports;
 pub(super) mod repair;
+pub(super) mod self_fencing;
 pub(super) mod topic_defaults;
