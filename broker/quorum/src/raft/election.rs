@@ -4,7 +4,8 @@
 //!
 //! A pre-vote blocks the election while a majority still has a leader, so a partitioned broker does not disrupt the
 //! quorum when it returns. Delays are redrawn for every attempt, so two candidates do not collide repeatedly. The
-//! random delay grows with the measured round trip, so that split votes stay rare on a slow link.
+//! random delay grows with the measured round trip, so that split votes stay rare on a slow link. A voter that waits for its disk
+//! neither starts nor supports an election, so that a slow vote is not overtaken by the next term.
 
 use super::{
     codec::{
@@ -67,14 +68,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             continue;
         }
-        let silence = shared.now().since(*node.last_heard.lock());
+        let silence = node.silence(shared.now(), timeout);
         let wait = if node.leader().is_some() { timeouts.with_leader } else { timeouts.without_leader };
         if silence < wait.min(lease(timeout)) {
             tokio::time::sleep(wait.min(lease(timeout)) - silence).await;
             continue;
         }
         if silence < wait && !is_leader_gone(&shared, &node, wait - silence).await {
-            let silence = shared.now().since(*node.last_heard.lock());
+            let silence = node.silence(shared.now(), timeout);
             tokio::time::sleep(wait.saturating_sub(silence).min(timeout / 5)).await;
             continue;
         }
@@ -82,7 +83,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         tokio::time::sleep(random_up_to(timeout / 5)).await;
         let observed_contact = *node.last_heard.lock();
         let is_due =
-            abstains_since.is_none() && shared.now().since(observed_contact) >= timeouts.without_leader;
+            abstains_since.is_none() && node.silence(shared.now(), timeout) >= timeouts.without_leader;
         let pre_voted = if is_due { pre_vote(&shared, &node).await } else { None };
         let Some(round_trip) = pre_voted else {
             tokio::time::sleep(timeout / 10).await;
@@ -152,7 +153,10 @@ async fn start_election(shared: &Shared, node: &Node, observed_contact: Monotoni
         last_heard == observed_contact && !node.is_leader() && !shared.fencing.is_checking()
     };
     let contact = *node.last_heard.lock();
-    if !is_due(contact) || !skip_terms(node).await {
+    // This voter may have synced a vote for another candidate, and not have recorded that contact yet.
+    let last_busy = node.log.write_timer().last_busy(shared.now());
+    let has_just_written = shared.now().since(last_busy) < shared.options.election_timeout / 4;
+    if has_just_written || !is_due(contact) || !skip_terms(node).await {
         return;
     }
     {

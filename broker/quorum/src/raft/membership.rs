@@ -264,8 +264,7 @@ pub(crate) async fn confirm_leadership(shared: &Shared) -> Result<u64, Leadershi
     if node.is_single_voter() {
         return Ok(term);
     }
-    // The confirming heartbeat waits for the one in flight, and each may take an election timeout.
-    let timeout = shared.options.election_timeout * 2;
+    let timeout = node.ack_timeout(shared.options.election_timeout);
     let fresh_round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
     let response = tokio::time::timeout(timeout, node.raft.ensure_linearizable(fresh_round)).await;
     match response.or(Err(LeadershipError::Unconfirmed))? {

@@ -18,6 +18,7 @@ pub(super) mod codec;
 mod commit;
 mod commit_queue;
 mod contact;
+mod divergence;
 mod election;
 mod fencing;
 mod formation;

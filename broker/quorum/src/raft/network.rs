@@ -1,7 +1,8 @@
 //! Sends the Raft core's RPCs to the other voters over the [`PeerTransport`]. Each message names its target node, so
 //! that a broker with a new directory never responds for its old node.
 //!
-//! An RPC may take one election timeout, plus the time that its bytes need on a slow link. openraft cancels no RPC at its own,
+//! An RPC may take one election timeout, plus the time that its bytes need on a slow link. A vote or an append waits for the
+//! voter's disk, so its deadline grows while the voter responds to probes, which do not. openraft cancels no RPC at its own,
 //! shorter deadlines.
 //!
 //! One batch is in flight for each voter, which limits catch-up to 256 KiB per round trip. Heartbeats do not wait for it, so a
@@ -39,6 +40,8 @@ use uuid::Uuid;
 
 /// The delay before retrying an unreachable voter.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// The deadline of a vote or an append grows by at most this many election timeouts.
+const EXTENSION_TIMEOUTS_MAX: u32 = 10;
 /// The minimum timeout for a snapshot part.
 const PART_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// The time that a voter gets to decode and write a snapshot, for each byte and at most.
@@ -60,6 +63,8 @@ pub(crate) struct Network {
     cluster: OwnCluster,
     /// For each broker, the address to try first: the one after the last that failed.
     first_address: Arc<Mutex<BTreeMap<BrokerId, String>>>,
+    /// For each broker, how long its recent votes and appends were delayed. It decays with each faster response.
+    response_delays: Arc<Mutex<BTreeMap<BrokerId, Duration>>>,
     step_down: Arc<Mutex<StepDown>>,
     election_timeout: Duration,
     /// A voter answered a vote request with a log that is more up to date than this node's.
@@ -87,10 +92,21 @@ impl Network {
         cluster: OwnCluster,
         election_timeout: Duration,
     ) -> Self {
-        let first_address = Arc::default();
-        let step_down = Arc::default();
-        let saw_newer_log = Arc::default();
-        Self { transport, addresses, cluster, first_address, step_down, election_timeout, saw_newer_log }
+        Self {
+            transport,
+            addresses,
+            cluster,
+            first_address: Arc::default(),
+            response_delays: Arc::default(),
+            step_down: Arc::default(),
+            election_timeout,
+            saw_newer_log: Arc::default(),
+        }
+    }
+
+    /// The recent delay of the slowest voter that responds. Zero if all respond within half an election timeout.
+    pub(super) fn response_delay(&self) -> Duration {
+        self.response_delays.lock().values().copied().max().unwrap_or_default()
     }
 
     /// Returns whether a vote request has met a more up-to-date log since the last call.
@@ -161,7 +177,13 @@ impl Network {
         let mut response = Err(unreachable("it has no address"));
         let timeout = timeout + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
         for address in self.addresses_of(voter) {
-            response = transport.call(&self.peer_at(voter, &address), message.clone(), timeout).await;
+            let peer = self.peer_at(voter, &address);
+            response = match request {
+                Request::Vote(..) | Request::Append(..) => {
+                    self.call_while_responsive(&**transport, &peer, message.clone(), timeout).await
+                }
+                _ => transport.call(&peer, message.clone(), timeout).await,
+            };
             if response.is_err() {
                 self.mark_address_failed(voter, &address);
             }
@@ -169,6 +191,44 @@ impl Network {
                 break;
             }
         }
+        response
+    }
+
+    /// Sends a request, and extends its deadline as long as the broker responds to probes. The first probe runs before the deadline,
+    /// so a dead broker costs no additional time.
+    async fn call_while_responsive(
+        &self,
+        transport: &dyn PeerTransport,
+        peer: &PeerAddress,
+        message: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, TransportError> {
+        let interval = self.election_timeout / 2;
+        let mut delay = Duration::ZERO;
+        let until_unresponsive = async {
+            tokio::time::sleep(timeout.saturating_sub(interval)).await;
+            loop {
+                let next_probe = tokio::time::sleep(interval);
+                let responds = transport.call(peer, Request::Identify.encode(), interval).await.is_ok();
+                if responds {
+                    delay += interval;
+                }
+                next_probe.await;
+                if !responds {
+                    let detail = "no response to the request or to a probe".into();
+                    return TransportError::NoResponse { address: peer.address.clone(), detail };
+                }
+            }
+        };
+        let timeout_max = timeout + self.election_timeout * EXTENSION_TIMEOUTS_MAX;
+        let response = tokio::select! {
+            biased;
+            response = transport.call(peer, message, timeout_max) => response,
+            error = until_unresponsive => Err(error),
+        };
+        let mut delays = self.response_delays.lock();
+        let recent = delays.entry(peer.broker).or_default();
+        *recent = if response.is_ok() { delay.max(*recent * 15 / 16) } else { Duration::ZERO };
         response
     }
 

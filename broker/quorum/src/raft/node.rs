@@ -41,6 +41,7 @@ pub(crate) struct Node {
     pub(crate) machine: StateMachine,
     /// See [`Node::is_single_voter`].
     single_voter: watch::Sender<bool>,
+    network: Network,
     lease: Duration,
     /// When this node last heard from a leader or granted a vote.
     pub(super) last_heard: Mutex<Monotonic>,
@@ -129,7 +130,7 @@ impl Node {
     ) -> Result<Self, MetadataError> {
         let NodeParts { id, log, machine, is_single_voter } = parts;
         let config = Arc::new(config(is_single_voter, options));
-        let raft = Raft::new(id, config, network, log.clone(), machine.clone())
+        let raft = Raft::new(id, config, network.clone(), log.clone(), machine.clone())
             .await
             .map_err(|error| MetadataError::Quorum(error.to_string()))?;
         let node = Self {
@@ -138,6 +139,7 @@ impl Node {
             log,
             machine,
             single_voter: watch::Sender::new(is_single_voter),
+            network,
             lease: lease(options.election_timeout),
             last_heard: Mutex::new(now),
             last_leader_contact: Mutex::default(),
@@ -300,13 +302,15 @@ impl Node {
     }
 
     /// Whether this node opposes an election: it leads with a responsive majority, or it recently heard from the
-    /// leader, or even more recently from a candidate.
+    /// leader, or even more recently from a candidate. A write counts as such contact, because a leader or a candidate
+    /// waits for it.
     pub(super) fn opposes_election(&self, now: Monotonic, election_timeout: Duration) -> bool {
         match self.is_leader() {
             true => self.receives_commits(now, election_timeout),
             false => {
                 let timeout = lease(election_timeout) / if self.leader().is_some() { 1 } else { 2 };
-                now.since(*self.last_heard.lock()) < timeout
+                let last_busy = self.log.write_timer().last_busy(now);
+                now.since(last_busy.max(*self.last_heard.lock())) < timeout
             }
         }
     }
@@ -365,7 +369,19 @@ impl Node {
         let acked = self
             .last_quorum_ack(now)
             .unwrap_or_else(|| (*self.last_heard.lock()).min(*self.metrics_at.lock()));
-        self.is_leader() && (self.is_single_voter() || now.since(acked) < election_timeout * 2)
+        self.is_leader() && (self.is_single_voter() || now.since(acked) < self.ack_timeout(election_timeout))
+    }
+
+    /// How long a leader waits for a majority to acknowledge a heartbeat. That waits for the one in flight, and each may take an
+    /// election timeout, or longer with a slow voter.
+    pub(super) fn ack_timeout(&self, election_timeout: Duration) -> Duration {
+        (election_timeout + self.network.response_delay()) * 2
+    }
+
+    /// How long the election timer has run.
+    pub(super) fn silence(&self, now: Monotonic, election_timeout: Duration) -> Duration {
+        let after_writes = self.log.write_timer().timer_start(now, election_timeout);
+        now.since(after_writes.max(*self.last_heard.lock()))
     }
 
     /// Whether this node leads and a majority acknowledges it.

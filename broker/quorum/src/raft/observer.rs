@@ -12,6 +12,7 @@ use super::{
         types::next_index,
     },
     contact::time_without_contact,
+    divergence::Divergence,
     fencing,
     node::lease,
     shared::{Shared, random_up_to},
@@ -163,13 +164,17 @@ impl Observer {
             Frame::Entries(entries) => {
                 let mut outcomes = Vec::new();
                 for entry in &entries {
+                    shared
+                        .publisher
+                        .check_entry(entry.log_id)
+                        .map_err(|divergence| reject(shared, divergence))?;
                     if entry.log_id.index != next_index(self.machine.last.as_ref()) {
                         return Err(format!("entry {} is out of sequence", entry.log_id.index));
                     }
                     shared.publisher.apply(&mut self.machine, entry, &mut outcomes)?;
                 }
                 // Publish before completing the proposals: a proposer expects to find its command in the image.
-                shared.publisher.publish(&self.machine.state);
+                shared.publisher.publish(&self.machine);
                 let term = self.machine.last.map_or(0, |last| last.leader_id.term);
                 shared.publisher.complete_proposals(outcomes, term);
             }
@@ -187,12 +192,21 @@ impl Observer {
             return Err("its metadata is from before a recovery of the cluster".into());
         }
         fencing::check_snapshot(shared, &machine)?;
+        shared.publisher.check_snapshot(&machine).map_err(|divergence| reject(shared, divergence))?;
         if machine.last >= self.machine.last {
             self.machine = machine;
             shared.publisher.publish_snapshot(&self.machine);
         }
         Ok(())
     }
+}
+
+/// Returns the reason for ending a stream that contradicts the image. Fails this broker if the image is the outdated one.
+fn reject(shared: &Shared, divergence: Divergence) -> String {
+    if divergence.is_own_outdated() {
+        view::fail(shared, divergence.into());
+    }
+    format!("its entry {} contradicts entry {}", divergence.received, divergence.own)
 }
 
 /// Fetches the committed state of a voter, without applying it.

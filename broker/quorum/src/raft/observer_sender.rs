@@ -5,7 +5,7 @@ use super::{
     codec::{
         messages::BATCH_BYTES,
         observer_frames::{FollowRequest, Frame},
-        types::{LogId, next_index},
+        types::{Entry, next_index},
     },
     node::Node,
     shared::Shared,
@@ -49,10 +49,11 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
     let timeout = shared.options.election_timeout;
     let mut applied = node.machine.applied();
     let mut views = shared.view.subscribe();
-    let mut next = match &request.last {
-        Some(last) if has_committed(&node, last) => Some(last.index + 1),
-        _ => None,
-    };
+    let own_entry = request.last.and_then(|last| committed_entry(&node, last.index));
+    let mut next = own_entry.map(|entry| {
+        // If the entries differ, the quorum has forgotten the observer's. It learns that from this voter's entry.
+        entry.log_id.index + u64::from(Some(entry.log_id) == request.last)
+    });
     loop {
         if !node.receives_commits(shared.now(), timeout) {
             return Err("this broker has no contact with the quorum's leader".into());
@@ -93,10 +94,12 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
     }
 }
 
-/// Whether the observer's last entry is in this voter's log and committed.
-fn has_committed(node: &Node, last: &LogId) -> bool {
-    let known = node.log.read(last.index, last.index + 1, 1).unwrap_or_default();
-    last.index < *node.machine.applied().borrow() && known.first().is_some_and(|entry| entry.log_id == *last)
+/// The entry at `index`, if it is committed and still in this voter's log.
+fn committed_entry(node: &Node, index: u64) -> Option<Entry> {
+    if index >= *node.machine.applied().borrow() {
+        return None;
+    }
+    node.log.read(index, index + 1, 1).ok()?.into_iter().next()
 }
 
 async fn send(frames: &Frames, frame: &Frame) -> bool {

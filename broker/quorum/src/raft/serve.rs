@@ -6,6 +6,7 @@ use super::{
         types::{LogId, NodeId, Snapshot, SnapshotMeta, Types, Vote},
     },
     commit_queue::Queue,
+    divergence::Divergence,
     membership,
     node::Node,
     reachability,
@@ -125,6 +126,10 @@ async fn append(
     node: &Node,
     request: AppendEntriesRequest<Types>,
 ) -> Result<AppendResult<Types>, String> {
+    let entries = request.entries.iter().map(|entry| entry.log_id);
+    let sent: Vec<LogId> =
+        request.prev_log_id.into_iter().chain(entries).chain(request.leader_commit).collect();
+    check_against_committed(shared, node, request.vote, &sent).await?;
     let reply = node.raft.append_entries(request).await.map_err(|error| error.to_string())?;
     if !matches!(reply, Err(AppendRejection::HigherVote(_))) && node.record_leader_contact(shared.now()) {
         view::refresh(shared, node);
@@ -144,26 +149,46 @@ async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<Vot
         Ok(_) => return Err("the snapshot has no log position".into()),
         Err(error) => return Err(format!("not a snapshot that this build reads: {error:?}")),
     };
-    let committed = node.raft.with_raft_state(|state| state.local_committed().copied()).await;
-    check_snapshot_position(position.last(), &vote, committed.map_err(|error| error.to_string())?)?;
+    check_snapshot_term(position.last(), &vote)?;
+    check_against_committed(shared, node, vote, &[position.last()]).await?;
     let meta = SnapshotMeta { last_log_id: Some(position.last()), last_membership: position.members() };
     let snapshot = Snapshot { meta, snapshot: state };
     let reply = node.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
     Ok(VoteResponse { vote: reply.vote, vote_granted: true, last_log_id: None })
 }
 
-/// Rejects a snapshot that ends at `last` if the Raft core would panic on it. A correct leader sends one only after a majority
-/// has lost committed entries (decision 100).
-fn check_snapshot_position(last: LogId, vote: &Vote, committed: Option<LogId>) -> Result<(), String> {
+/// Rejects a snapshot that ends after its sender's term, on which the Raft core would panic.
+fn check_snapshot_term(last: LogId, vote: &Vote) -> Result<(), String> {
     if last.leader_id.term > vote.leader_id.term {
         return Err(format!("the snapshot ends at entry {last}, after its sender's term"));
     }
-    match committed.filter(|committed| last > *committed && last.index <= committed.index) {
-        Some(committed) => {
-            Err(format!("the snapshot ends at entry {last}, which contradicts committed entry {committed}"))
-        }
-        None => Ok(()),
+    Ok(())
+}
+
+/// Fails this broker if the leader's entries `sent` show that it lacks an entry that is committed here. The Raft core compares no
+/// terms up to its committed index, and would continue the forgotten entries with the leader's.
+async fn check_against_committed(
+    shared: &Shared,
+    node: &Node,
+    vote: Vote,
+    sent: &[LogId],
+) -> Result<(), String> {
+    let applied = node.raft.metrics().borrow_watched().last_applied;
+    // This leader's log has passed the check already, so its messages need not wait for the Raft core twice.
+    if applied.is_some_and(|applied| applied.leader_id.term == vote.leader_id.term) {
+        return Ok(());
     }
+    let state =
+        node.raft.with_raft_state(|state| (*state.vote_ref(), state.local_committed().copied())).await;
+    let (own_vote, committed) = state.map_err(|error| error.to_string())?;
+    // A deposed leader may hold entries that were never committed. The Raft core rejects its message.
+    if vote.leader_id.term < own_vote.leader_id.term {
+        return Ok(());
+    }
+    sent.iter().try_for_each(|id| Divergence::check(committed, *id)).map_err(|divergence| {
+        view::fail(shared, divergence.into());
+        divergence.to_string()
+    })
 }
 
 fn propose(
@@ -233,12 +258,10 @@ mod tests {
     use cairn_storage::StoreFailure;
 
     #[test]
-    fn snapshot_must_fit_its_term_and_the_committed_log() {
+    fn snapshot_must_not_end_after_its_senders_term() {
         let vote = Vote::new_committed(5, 1);
-        let is_valid =
-            |term, index| check_snapshot_position(log_id(term, index), &vote, Some(log_id(3, 20))).is_ok();
-        assert!(is_valid(5, 21) && is_valid(3, 20) && is_valid(2, 10));
-        assert!(!is_valid(6, 21) && !is_valid(5, 20) && !is_valid(5, 10));
+        let is_valid = |term| check_snapshot_term(log_id(term, 21), &vote).is_ok();
+        assert!(is_valid(5) && is_valid(3) && !is_valid(6));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::{
             position::LogPosition,
             types::{CommandBatch, Entry, LogId, ProposalId, StoredMembership},
         },
+        divergence::Divergence,
         proposals::{Limits, Proposals},
     },
 };
@@ -115,6 +116,8 @@ impl AppliedState {
 /// The consumers of state changes: image watchers and this broker's proposers.
 pub(crate) struct StatePublisher {
     pub(crate) images: watch::Sender<Arc<ClusterState>>,
+    /// The last entry that the image includes, whether it came from this voter's log or from another voter.
+    last_published: Mutex<Option<LogId>>,
     pub(crate) proposals: Mutex<Proposals>,
     /// Wakes the forwarding task when there are proposals to send.
     pub(crate) forwarder_waker: Notify,
@@ -128,11 +131,27 @@ impl StatePublisher {
     pub(crate) fn new(incarnation: u64, limits: Limits) -> Self {
         Self {
             images: watch::Sender::new(Arc::new(ClusterState::new())),
+            last_published: Mutex::default(),
             proposals: Mutex::new(Proposals::new(incarnation, limits)),
             forwarder_waker: Notify::new(),
             incarnation,
             is_caught_up: AtomicBool::new(false),
         }
+    }
+
+    /// Checks that a committed entry can be in one log with those of the image.
+    pub(crate) fn check_entry(&self, id: LogId) -> Result<(), Divergence> {
+        Divergence::check(*self.last_published.lock(), id)
+    }
+
+    /// Checks that a snapshot can be of one log with the image. A later one must also have at least as many commands.
+    pub(crate) fn check_snapshot(&self, machine: &AppliedState) -> Result<(), Divergence> {
+        let last_published = *self.last_published.lock();
+        let Some((own, received)) = last_published.zip(machine.last) else { return Ok(()) };
+        if received > own && machine.state.index < self.images.borrow().index {
+            return Err(Divergence { own, received });
+        }
+        self.check_entry(received)
     }
 
     /// Applies the next entry to `machine`, and logs what it changes if that is new to this broker.
@@ -142,6 +161,7 @@ impl StatePublisher {
         entry: &Entry,
         outcomes: &mut Vec<Outcome>,
     ) -> Result<(), String> {
+        self.check_entry(entry.log_id).map_err(|divergence| divergence.to_string())?;
         if let EntryPayload::Normal(group) = &entry.payload
             && group.commands.iter().any(|proposed| proposed.id.incarnation == self.incarnation)
         {
@@ -157,7 +177,11 @@ impl StatePublisher {
     }
 
     /// Publishes a committed state, unless another source has already published a newer one.
-    pub(crate) fn publish(&self, state: &ClusterState) {
+    pub(crate) fn publish(&self, machine: &AppliedState) {
+        let state = &machine.state;
+        let mut last_published = self.last_published.lock();
+        *last_published = machine.last.max(*last_published);
+        drop(last_published);
         self.images.send_if_modified(|image| {
             let newer = image.index < state.index;
             if newer {
@@ -182,8 +206,8 @@ impl StatePublisher {
     pub(crate) fn publish_snapshot(&self, machine: &AppliedState) {
         if self.images.borrow().index < machine.state.index {
             self.proposals.lock().record_snapshot(machine.last.map_or(0, |last| last.index));
-            self.publish(&machine.state);
         }
+        self.publish(machine);
     }
 }
 

@@ -7,7 +7,9 @@
 //! * A node replicates and applies only entries that it has synced.
 //! * A leader whose disk hangs sends no heartbeats, so the other voters replace it.
 
-use super::{flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord};
+use super::{
+    flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord, write_timer::WriteTimer,
+};
 use crate::raft::codec::{
     entry,
     messages::BATCH_BYTES,
@@ -64,6 +66,7 @@ struct Inner {
     state: Mutex<LogStoreState>,
     /// Held while the voter file is written, so that a concurrent change cannot overwrite a vote.
     record_lock: Mutex<()>,
+    write_timer: Mutex<WriteTimer>,
 }
 
 struct LogStoreState {
@@ -80,7 +83,9 @@ impl LogStore {
             .map_err(io::Error::other)?;
         let record = parts.record;
         let state = Mutex::new(LogStoreState { record, last: record.purged, keeps_votes_in_memory: false });
-        let this = Self { inner: Arc::new(Inner { parts, maintenance, state, record_lock: Mutex::new(()) }) };
+        let inner =
+            Inner { parts, maintenance, state, record_lock: Mutex::new(()), write_timer: Mutex::default() };
+        let this = Self { inner: Arc::new(inner) };
         let last = this.last_before(u64::MAX)?;
         this.inner.state.lock().last = last;
         Ok(this)
@@ -92,6 +97,19 @@ impl LogStore {
 
     pub(crate) fn last(&self) -> Option<LogId> {
         self.inner.state.lock().last
+    }
+
+    pub(crate) fn write_timer(&self) -> WriteTimer {
+        *self.inner.write_timer.lock()
+    }
+
+    /// Runs a write of the Raft core and records its duration.
+    async fn timed(&self, write: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let Inner { parts, write_timer, .. } = &*self.inner;
+        write_timer.lock().start(parts.clock.now());
+        let written = write.await;
+        write_timer.lock().end(parts.clock.now());
+        written
     }
 
     fn purged(&self) -> Option<LogId> {
@@ -299,7 +317,8 @@ impl RaftLogStorage<Types> for LogStore {
                 return Ok(());
             }
         }
-        self.update_record(|record| record.vote = Some(*vote)).map_err(io::Error::other)
+        self.timed(async { self.update_record(|record| record.vote = Some(*vote)).map_err(io::Error::other) })
+            .await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
@@ -329,7 +348,7 @@ impl RaftLogStorage<Types> for LogStore {
         if parts.driver == CommitDriver::Stepped {
             parts.store.sync().map_err(io::Error::other)?;
         }
-        parts.flushes.wait_until_durable(&parts.log, end).await?;
+        self.timed(parts.flushes.wait_until_durable(&parts.log, end)).await?;
         callback.io_completed(Ok(()));
         Ok(())
     }

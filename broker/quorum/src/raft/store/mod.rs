@@ -11,3 +11,4 @@ pub(super) mod reset;
 mod reset_file;
 pub(super) mod state_machine;
 pub(super) mod voter_file;
+pub(super) mod write_timer;

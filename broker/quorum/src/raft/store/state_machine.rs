@@ -50,7 +50,7 @@ impl StateMachine {
         disk: SharedDisk,
         path: PathBuf,
     ) -> Self {
-        publisher.publish(&machine.state);
+        publisher.publish(&machine);
         let applied = watch::Sender::new(next_index(machine.last.as_ref()));
         let machine = Mutex::new(machine);
         let snapshotted = Mutex::new(snapshotted);
@@ -105,7 +105,7 @@ impl StateMachine {
             self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(io::Error::other)?;
         }
         // Publish before completing the proposals: a proposer expects to find its command in the image.
-        self.inner.publisher.publish(&machine.state);
+        self.inner.publisher.publish(&machine);
         let last = machine.last;
         let next = next_index(machine.last.as_ref());
         drop(machine);
@@ -197,6 +197,8 @@ impl RaftStateMachine<Types> for StateMachine {
         while !self.write(installed.clone()).await? {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
+        // After the write, so that a restart continues from this snapshot.
+        self.inner.publisher.check_snapshot(&installed).map_err(io::Error::other)?;
         let next = next_index(installed.last.as_ref());
         *self.inner.machine.lock() = installed.clone();
         self.inner.publisher.publish_snapshot(&installed);

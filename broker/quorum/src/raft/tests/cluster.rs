@@ -7,6 +7,7 @@ mod full_disk;
 mod observers;
 mod recovered;
 mod rolled_back;
+mod slow_disks;
 mod voters;
 
 use super::{

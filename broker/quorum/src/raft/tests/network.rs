@@ -98,10 +98,18 @@ impl PeerTransport for MemoryTransport {
         let to = peer.address.clone();
         Box::pin(async move {
             if network.is_blocked(&from, &to) {
-                if matches!(Request::decode(message), Ok(Request::Snapshot(..))) {
+                let request = Request::decode(message);
+                if matches!(request, Ok(Request::Snapshot(..))) {
                     network.has_dropped_snapshot.store(true, Ordering::Relaxed);
                 }
-                tokio::time::sleep(timeout).await;
+                // These wait while probes succeed. A connection that works again delivers or fails its earlier requests.
+                let ends_with_outage = matches!(request, Ok(Request::Vote(..) | Request::Append(..)));
+                let outage = async {
+                    while !ends_with_outage || network.is_blocked(&from, &to) {
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
+                };
+                let _ = tokio::time::timeout(timeout, outage).await;
                 return Err(no_response(&to));
             }
             let round_trip = *network.round_trip.lock();
