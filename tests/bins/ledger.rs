@@ -156,6 +156,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("observers", Scenario { observers: true, ..Scenario::default() }),
         ("frozen-controller", Scenario { observers: true, ..lasting(LastingFault::FrozenController) }),
         ("cut-link", lasting(LastingFault::CutLink)),
+        ("slow-machines", Scenario { slow_machine: true, ..plain }),
         ("lone-controller", lasting(LastingFault::ControllerWithoutMajority)),
         ("tiering", tiered(plain)),
         ("tiering-lost-objects", tiered(Scenario { lossy_store: true, ..plain })),
@@ -201,6 +202,13 @@ fn simulate(first: u64, count: u64, name: Option<&str>) -> Result<()> {
         }
         (Ok(report), _) if scenario.transactions => {
             format!("ok; {} transactions committed", report.transactions)
+        }
+        (Ok(report), _) if scenario.slow_machine => {
+            let counts = report.demotions;
+            format!(
+                "ok; {} batches acknowledged; {} slow brokers demoted; {} standby replicas recalled",
+                report.acknowledged, counts.slow, counts.recalled
+            )
         }
         (Ok(report), _) if scenario.conditional => {
             let counts = report.conditional;

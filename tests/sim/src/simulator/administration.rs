@@ -32,6 +32,7 @@ impl World {
         self.env.schedule_between(200, 800, Event::Administration);
         self.step_balancer();
         self.operate_tiering();
+        self.operate_demotions();
         self.delete_first_topic()?;
         let latest = self.env.quorum.latest();
         let wants_topic = if self.env.settings.queues {
@@ -197,8 +198,11 @@ impl World {
         // Queues and transactions make progress during a fault only if all of their topics do.
         let must_survive = self.env.settings.lasting_fault.is_some() && self.env.settings.transactions;
         // A disk goes back only if each of its partitions has two other replicas.
-        let must_survive = must_survive || self.nemesis.rollback.is_some();
-        if self.nemesis.rollback.is_some() && factor_max < 3 {
+        let needs_three_replicas = self.nemesis.rollback.is_some();
+        // A slow machine is noticed only by comparison with other replicas, and for certain only if it must sync.
+        let is_measured = self.env.settings.slow_timeout.is_some() && latest.topics.is_empty();
+        let must_survive = must_survive || needs_three_replicas || is_measured;
+        if (needs_three_replicas || is_measured) && factor_max < 3 {
             return None;
         }
         let random = &mut self.env.random;
@@ -217,7 +221,7 @@ impl World {
         if lossy >= usize::try_from(min_isr.min(replication_factor)).ok()? {
             return None;
         }
-        let durability = if random.random_bool(0.2) { "async" } else { "fsync" };
+        let durability = if !is_measured && random.random_bool(0.2) { "async" } else { "fsync" };
         let mut configs = BTreeMap::from([
             ("durability".to_string(), durability.to_string()),
             ("min.insync.replicas".to_string(), min_isr.to_string()),

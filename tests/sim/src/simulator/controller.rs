@@ -4,7 +4,7 @@
 use super::settings::Settings;
 use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_metadata::{
-    CallBacks, ClusterState, Command, FenceDecision, FenceGate, Heartbeat, InboundLinks, Liveness,
+    CallBacks, ClusterState, Command, Delays, FenceDecision, FenceGate, Heartbeat, InboundLinks, Liveness,
     LivenessOptions,
     plan::{plan_brokers, plan_level, plan_partitions},
 };
@@ -23,7 +23,11 @@ pub(super) struct Controller {
 
 impl Controller {
     pub(super) fn new(term: u64, settings: &Settings, now: Monotonic) -> Self {
-        let options = LivenessOptions { rebuild_after: settings.rebuild_after, ..LivenessOptions::default() };
+        let options = LivenessOptions {
+            slow_timeout: settings.slow_timeout,
+            rebuild_after: settings.rebuild_after,
+            ..LivenessOptions::default()
+        };
         let mut liveness = Liveness::new(options, now);
         if !settings.has_unrelated_timeouts {
             liveness = liveness.with_voters(settings.voters());
@@ -42,10 +46,12 @@ impl Controller {
         connection: u64,
         heartbeat: Heartbeat,
         links: InboundLinks,
+        delays: Delays,
         now: Monotonic,
     ) {
         self.liveness.record_heartbeat(connection, heartbeat, now);
         self.liveness.record_links(&heartbeat, links, now);
+        self.liveness.record_delays(&heartbeat, delays);
     }
 
     /// Decides whether the controller on broker `local` may fence a broker now.
@@ -83,7 +89,11 @@ impl Controller {
                 self.liveness.record_port_closed(broker, epoch);
             }
         }
+        let demotions = self.liveness.plan_demotions(image, now);
         let mut commands = plan_brokers(image, &self.liveness, now);
+        if commands.is_empty() {
+            commands = demotions;
+        }
         if commands.is_empty() && now.since(self.reviewed) >= REVIEW_INTERVAL {
             self.reviewed = now;
             commands = plan_partitions(image, &self.liveness, now);

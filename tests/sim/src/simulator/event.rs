@@ -3,7 +3,7 @@
 use super::{network::ConnectionId, tiering::StoreRequest, transactions::Packet};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition};
-use cairn_metadata::{Command, Heartbeat, InboundLinks};
+use cairn_metadata::{Command, Delays, Heartbeat, InboundLinks};
 use cairn_replication::{
     Acks, DeleteRecordsError, FetchError, ImportRequest, Imported, OffsetLookup, OffsetQuery, ProduceError,
     ProduceRequest, Produced, Read, ReadRequest,
@@ -86,7 +86,7 @@ pub(super) enum Message {
     /// The first message on a replication stream. It identifies the follower and its broker epoch.
     Hello { follower: BrokerId, epoch: BrokerEpoch },
     /// A broker's heartbeat to the controller.
-    Heartbeat(Heartbeat, InboundLinks),
+    Heartbeat(Heartbeat, InboundLinks, Delays),
     /// A follower's message to its leader.
     Report(Report),
     /// A leader's message to a follower.

@@ -70,6 +70,9 @@ impl World {
         for (broker, record) in latest.brokers.iter().filter(|(_, record)| record.fenced) {
             let _ = write!(unmet, "b{broker} is fenced: {record:?}; ");
         }
+        for (broker, record) in latest.brokers.iter().filter(|(_, record)| record.demotion.is_some()) {
+            let _ = write!(unmet, "b{broker} is demoted: {:?}; ", record.demotion);
+        }
         for process in self.machines.values().filter_map(|machine| machine.process.as_ref()) {
             if process.is_damaged() {
                 let _ = write!(unmet, "b{} is damaged; ", process.id);

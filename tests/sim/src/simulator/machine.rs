@@ -42,6 +42,8 @@ pub(super) struct Machine {
     pub(super) boot: u32,
     /// The machine is paused until this time.
     pub(super) paused_until: Duration,
+    /// Journal commits and maintenance wait until this time.
+    pub(super) disk_blocked_until: Duration,
     /// A pending crash in the middle of an event, with its disk image once it has fired.
     pending_crash: Option<Arc<PendingCrash>>,
     /// Whether a disk error or a full disk was ever injected.
@@ -65,6 +67,7 @@ impl Machine {
             incarnation: 0,
             boot: 1,
             paused_until,
+            disk_blocked_until: Duration::ZERO,
             pending_crash,
             is_disk_faulty,
         }

@@ -32,6 +32,8 @@ pub(super) struct Nemesis {
     repeat_target: Option<BrokerId>,
     /// The lasting fault, once it has begun.
     pub(super) outage: Option<super::lasting_faults::Outage>,
+    /// See [`Scenario::slow_machine`](super::Scenario::slow_machine).
+    pub(super) slow_machine: Option<super::slow_machine::SlowMachine>,
     /// The machine that suffers bit rot, if any.
     pub(super) bit_rot: Option<BitRot>,
 }

@@ -73,6 +73,7 @@ impl World {
     pub(super) fn is_scripted(&self) -> bool {
         self.data_loss.is_some()
             || self.env.settings.queue_fault.is_some()
+            || self.awaits_second_fault()
             || self.script.as_ref().is_some_and(|script| script.stage != Stage::Done)
     }
 

@@ -25,7 +25,7 @@ use cairn_base::{
     ids::{BrokerEpoch, BrokerId, Offset, TopicPartition},
 };
 use cairn_disk::{DataDirectory, dir::ExtraDirectory};
-use cairn_metadata::{ClusterState, Command, Registration};
+use cairn_metadata::{ClusterState, Command, Delays, Registration};
 use cairn_replication::Replicas;
 use cairn_tier::Tier;
 use images::Images;
@@ -67,6 +67,9 @@ pub(super) struct Process {
     damage_updates: watch::Receiver<u64>,
     /// The connection that carries this broker's heartbeats to the controller.
     heartbeats: Option<(BrokerId, ConnectionId)>,
+    /// The latest measurement, which each heartbeat carries, and when the next one is due.
+    delays: Delays,
+    delays_due_at: Duration,
     /// The broker that sends heartbeats on each incoming connection.
     heartbeat_senders: BTreeMap<ConnectionId, BrokerId>,
     /// Set while this broker leads the quorum.
@@ -279,10 +282,10 @@ impl Process {
             Message::Hello { follower, epoch } => {
                 self.streams.accept_follower(connection, follower, epoch, &self.replicas);
             }
-            Message::Heartbeat(heartbeat, links) => {
+            Message::Heartbeat(heartbeat, links, delays) => {
                 self.heartbeat_senders.insert(connection, heartbeat.broker);
                 if let Some(controller) = &mut self.controller {
-                    controller.on_heartbeat(connection.get(), heartbeat, links, self.clock.now());
+                    controller.on_heartbeat(connection.get(), heartbeat, links, delays, self.clock.now());
                 }
             }
             Message::Report(report) => self.streams.report(connection, report),

@@ -1,6 +1,6 @@
 //! Runs one simulation, or many on all cores. A failed assertion in the broker counts as a failure of the run.
 
-use super::{Coverage, LinkCounts, QueueCounts, Scenario, world::World};
+use super::{Coverage, DemotionCounts, LinkCounts, QueueCounts, Scenario, world::World};
 use anyhow::anyhow;
 use parking_lot::Mutex;
 use std::{
@@ -28,6 +28,8 @@ pub struct Report {
     pub read: u64,
     /// How often a disk went back in time.
     pub rollbacks: u64,
+    /// What happened to demoted brokers.
+    pub demotions: DemotionCounts,
     /// Committed transactions.
     pub transactions: u64,
     /// What happened in tiered storage.
@@ -49,6 +51,7 @@ impl Report {
             acknowledged: self.acknowledged + other.acknowledged,
             conditional: self.conditional.plus(other.conditional),
             rollbacks: self.rollbacks + other.rollbacks,
+            demotions: self.demotions.plus(other.demotions),
             read: self.read + other.read,
             transactions: self.transactions + other.transactions,
             tiering: self.tiering.plus(other.tiering),
@@ -104,6 +107,7 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         acknowledged: env.oracle.acknowledgements,
         conditional: env.oracle.conditional,
         rollbacks: world.nemesis.rollback.as_ref().map_or(0, |rollback| rollback.count),
+        demotions: world.nemesis.slow_machine.as_ref().map(|slow| slow.counts).unwrap_or_default(),
         read: env.oracle.reads,
         transactions: env.history.borrow().commits(),
         tiering: env.tiering.coverage,

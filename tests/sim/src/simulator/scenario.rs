@@ -89,6 +89,8 @@ pub struct Scenario {
     pub queue_fault: Option<super::QueueFault>,
     /// Whether users also create new queues, on a topic that grows. Requires `queues`.
     pub queue_starts: bool,
+    /// Whether one machine is slow while another fails, and the controller demotes slow brokers. Combines with no other option.
+    pub slow_machine: bool,
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
     /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,
@@ -120,6 +122,7 @@ impl Scenario {
             || self.lasting_fault.is_some()
             || self.queue_fault.is_some()
             || self.full_disks
+            || self.slow_machine
             || self.unclean_election
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Settings {
     pub(super) replicas_max: u32,
     /// The controller's `rebuild-after-ms`.
     pub(super) rebuild_after: Option<Duration>,
+    /// How long a broker may be slow before the controller demotes it. Set only with [`Scenario::slow_machine`].
+    pub(super) slow_timeout: Option<Duration>,
     pub(super) producers: usize,
     pub(super) conditional_writers: usize,
     pub(super) consumers: usize,
@@ -120,6 +122,7 @@ impl Settings {
             // Enough partitions for every directory.
             topics: if scenario.several_directories { 3 } else { random.random_range(1..=3) },
             rebuild_after: None,
+            slow_timeout: None,
             producers: match (scenario.conditional, scenario.stale_resolvers) {
                 (false, _) => random.random_range(2..=4),
                 (true, false) => 2,

@@ -6,7 +6,7 @@ use super::{
     clients::Client,
     elections,
     env::Env,
-    event::{Datagram, Endpoint, Event, Message},
+    event::{Datagram, Endpoint, Event, Message, Work},
     event_queue::EventQueue,
     invariants,
     log_deletions::StoredLogs,
@@ -96,6 +96,9 @@ impl World {
         }
         if scenario.link {
             env.settings.prepare_link(&mut env.random);
+        }
+        if scenario.slow_machine {
+            env.settings.prepare_slow_machine();
         }
         if scenario.copies {
             Copies::enable(&mut env);
@@ -191,6 +194,12 @@ impl World {
                 self.disconnect_client(connection, client)
             }
             Event::Datagram { from, to, datagram } => return Ok(self.deliver_datagram(from, to, datagram)),
+            Event::Work { broker, work: Work::Commit | Work::Maintain, .. }
+                if let Some(machine) = self.machines.get(&broker)
+                    && machine.disk_blocked_until > self.env.now() =>
+            {
+                self.env.queue.schedule_at(machine.disk_blocked_until, event);
+            }
             Event::Work { broker, incarnation, work } => {
                 let deferred = Event::Work { broker, incarnation, work };
                 let affected = self.with_process(broker, deferred, |process, env| {
@@ -227,6 +236,7 @@ impl World {
             Event::Fault if let Some(broker) = self.env.settings.wrong_clock => {
                 self.continue_wrong_clock(broker)
             }
+            Event::Fault if self.env.settings.slow_timeout.is_some() => self.continue_slow_machine()?,
             Event::Fault if self.env.settings.full_disks => self.keep_disks_full()?,
             Event::Fault if self.data_loss.is_some() => self.continue_data_loss()?,
             Event::Fault if let Some(fault) = self.env.settings.queue_fault => {
@@ -320,6 +330,10 @@ impl World {
                 && self.partitions.iter().any(|id| self.is_leader_behind(*id, &latest)));
         let mut changed = Vec::new();
         if latest.index > self.checked {
+            if self.env.settings.slow_timeout.is_some() {
+                let before = self.env.quorum.image(self.checked);
+                self.check_demotions(&before, &latest)?;
+            }
             self.checked = latest.index;
             self.partitions = partitions_of(&latest);
             self.describe_partitions(&latest);

@@ -11,6 +11,7 @@ mod planted_service;
 mod planted_transactions;
 mod queues;
 mod rollback;
+mod slow_machines;
 mod tiering;
 mod wrong_clock;
 

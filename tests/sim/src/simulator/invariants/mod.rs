@@ -4,6 +4,7 @@
 mod candidate_completeness;
 mod committed_by_leaders;
 mod deleted_keys;
+mod demotion;
 mod durable_acknowledgement;
 mod high_watermark_gate;
 mod leader_completeness;
@@ -16,6 +17,7 @@ mod recorded_losses;
 mod recovered_prefix;
 
 pub(super) use deleted_keys::check_now as check_deleted_keys;
+pub(super) use demotion::check as check_demotion;
 
 use super::view::View;
 use anyhow::{Context, Result};

@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// A broker has lost contact with the quorum after this long without a message from its leader.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a broker measures its delays.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Process {
     /// Safety must not depend on a broker noticing that it is cut off, so in one scenario none does.
@@ -64,6 +66,10 @@ impl Process {
 
     /// Sends a heartbeat to the controller, reusing the connection while it lasts.
     pub(super) fn send_heartbeat(&mut self, epoch: BrokerEpoch, env: &mut Env) {
+        if env.settings.slow_timeout.is_some() && env.now() >= self.delays_due_at {
+            self.delays = self.replicas.take_delays();
+            self.delays_due_at = env.now() + MEASUREMENT_INTERVAL;
+        }
         let controller = known_controller(self.id, env);
         if let Some((known, connection)) = self.heartbeats
             && controller != Some(known)
@@ -88,7 +94,7 @@ impl Process {
         };
         if let Some((_, connection)) = self.heartbeats {
             let links = self.replicas.inbound_links().borrow().clone();
-            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat, links));
+            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat, links, self.delays.clone()));
         }
     }
 

@@ -12,7 +12,7 @@ use cairn_disk::{
     DataDirectory, LastShutdown, SharedDisk,
     dir::{ExtraDirectory, open_directories},
 };
-use cairn_metadata::{Endpoints, Registration};
+use cairn_metadata::{Delays, Endpoints, Registration};
 use cairn_quorum::{ClockOptions, ClusterClock};
 use cairn_replication::{AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup};
 use rand::{RngExt, seq::IndexedRandom};
@@ -103,6 +103,8 @@ impl Process {
             datagrams: Vec::new(),
             streams: Streams::default(),
             heartbeats: None,
+            delays: Delays::default(),
+            delays_due_at: env.now(),
             heartbeat_senders: BTreeMap::new(),
             controller: None,
             clock,
