@@ -77,9 +77,9 @@ mod transaction;
 pub use admin::Lineage;
 pub use admin::{
     AbortOutcome, AccessChange, AccessOutcome, AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus,
-    ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, DirectoryStatus, DrainProgress, EventBatch,
-    EventReader, FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset,
-    GroupSummary, LevelHold, LogLevel, LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt,
+    ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, Demotion, DirectoryStatus, DrainProgress,
+    EventBatch, EventReader, FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember,
+    GroupOffset, GroupSummary, LevelHold, LogLevel, LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt,
     OngoingReassignment, OpenTransaction, PartitionDescription, PartitionOffset, PartitionOutcome, Placement,
     PlacementLimits, QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault,
     TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,

@@ -37,6 +37,7 @@ answers!(
     DeleteOffsetsResponse,
     DeleteRecordsResponse,
     DeleteTopicResponse,
+    DemoteBrokerResponse,
     DescribeBalancerResponse,
     DescribeGroupResponse,
     DescribeQueueResponse,

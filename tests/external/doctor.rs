@@ -244,7 +244,11 @@ async fn healthy_load_then_anomalies_and_a_slow_disk() -> Result<()> {
     sleep(Duration::from_secs(40)).await;
     let slowed = SlowSyncs::attach(cluster, 2)?;
     let findings = doctor.names_first("disk-slow", &[2]).await?;
-    ensure!(findings.len() == 1, "a slow disk explains the latency: {findings:?}");
+    let mut others = findings.iter().skip(1);
+    ensure!(
+        others.all(|other| other["id"] == "broker-demoted"),
+        "a slow disk explains the latency: {findings:?}"
+    );
     doctor.resolve("disk-slow", restore_speed(vec![slowed])).await
 }
 
@@ -284,7 +288,7 @@ async fn slow_broker_gives_up_its_leaderships_until_it_recovers() -> Result<()> 
     if !sandbox::enter()? {
         return Ok(());
     }
-    let mut options = ClusterOptions { hosts: true, ..options() }.argument("--slow-broker-timeout-ms", "5s");
+    let mut options = ClusterOptions { hosts: true, ..options() };
     options.expected_warnings.push("broker_slow".into());
     let scenario = Scenario::start(&options).await?;
     let _load = SteadyLoad::start(&scenario.client, TOPIC, PARTITIONS, 200).await?;
@@ -299,7 +303,25 @@ async fn slow_broker_gives_up_its_leaderships_until_it_recovers() -> Result<()> 
     wait_for(true).await?;
     let slowed = SlowSyncs::attach(&scenario.cluster, 2)?;
     println!("broker 2 leads nothing after {:.0?}", wait_for(false).await?);
+    scenario.doctor.finds("broker-demoted", "broker 2").await?;
     drop(slowed);
     println!("broker 2 leads again after {:.0?}", wait_for(true).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/extended doctor"]
+async fn planned_stop_first_ends_the_demotion_of_a_slow_broker() -> Result<()> {
+    if !sandbox::enter()? {
+        return Ok(());
+    }
+    let mut scenario = Scenario::start(&ClusterOptions { hosts: true, ..options() }).await?;
+    let _load = SteadyLoad::start(&scenario.client, TOPIC, PARTITIONS, 200).await?;
+    let _slowed = SlowSyncs::attach(&scenario.cluster, 2)?;
+    scenario.doctor.finds("broker-demoted", "broker 2").await?;
+    block_in_place(|| scenario.cluster.stop(3))?;
+    // The disk is still slow, so only the stop can have ended the demotion.
+    let events = scenario.cairn.run(["--output", "json", "cluster", "events"])?.expect_code(0)?;
+    ensure!(events.text()?.contains("demotion_ended"), "{}", events.text()?);
     Ok(())
 }

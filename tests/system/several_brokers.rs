@@ -6,6 +6,7 @@ mod clocks;
 mod coordinator_loss;
 mod cut_link;
 mod cut_off;
+mod demotion;
 mod failover;
 mod frozen;
 mod health;

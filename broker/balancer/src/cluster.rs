@@ -36,6 +36,8 @@ pub enum BrokerState {
     Down,
     /// Its disk is full or has failed.
     DiskProblem,
+    /// Running, but slow or demoted by an operator.
+    Demoted,
     /// Draining or drained, whether or not it is running.
     Draining,
 }
@@ -144,6 +146,7 @@ impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Broker(id, BrokerState::Draining) => write!(f, "broker {id} is draining"),
+            Self::Broker(id, BrokerState::Demoted) => write!(f, "broker {id} is demoted"),
             Self::Broker(id, BrokerState::DiskProblem) => {
                 write!(f, "the disk of broker {id} is full or has failed")
             }

@@ -3,7 +3,7 @@
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId, PartitionIndex, TopicId, TopicPartition,
 };
-use cairn_metadata::{ClusterState, Command, Endpoints, Outcome, Registration};
+use cairn_metadata::{ClusterState, Command, Demotion, Endpoints, Outcome, Registration};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -62,6 +62,12 @@ pub(super) fn three_brokers() -> ClusterState {
     };
     apply(&mut state, &topic);
     state
+}
+
+/// Demotes the broker, at the latest feature level.
+pub(super) fn demote(state: &mut ClusterState, broker: u32, demotion: Demotion) {
+    state.feature_level = cairn_base::levels::FeatureLevel::LATEST;
+    apply(state, &Command::SetDemotion { broker: BrokerId(broker), from: None, to: Some(demotion) });
 }
 
 pub(super) fn fence(state: &mut ClusterState, broker: u32) {

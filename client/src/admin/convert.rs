@@ -1,8 +1,8 @@
 //! Converts protobuf messages to the library's admin types. Negative sentinel values become `None`.
 
 use super::{
-    BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, DegradedPartition, DirectoryStatus, LossEvent,
-    PartitionDescription, QuorumDescription, QuorumLoss, TopicSummary, Voter,
+    BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, DegradedPartition, Demotion, DirectoryStatus,
+    LossEvent, PartitionDescription, QuorumDescription, QuorumLoss, TopicSummary, Voter,
 };
 use cairn_proto::v1;
 
@@ -110,6 +110,11 @@ pub(super) fn quorum(quorum: v1::Quorum) -> QuorumDescription {
 }
 
 fn broker(broker: v1::BrokerStatus) -> BrokerStatus {
+    let demotion = match broker.demotion() {
+        v1::Demotion::None => None,
+        v1::Demotion::Slow => Some(Demotion::Slow),
+        v1::Demotion::Operator => Some(Demotion::Operator),
+    };
     BrokerStatus {
         broker_id: broker.broker_id,
         broker_epoch: broker.broker_epoch,
@@ -118,6 +123,7 @@ fn broker(broker: v1::BrokerStatus) -> BrokerStatus {
         fenced: broker.fenced,
         shutting_down: broker.shutting_down,
         draining: broker.draining,
+        demotion,
         version: broker.version,
         uptime_ms: broker.uptime_ms,
         rack: broker.rack,

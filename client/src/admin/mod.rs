@@ -57,9 +57,9 @@ pub use telemetry::{ClusterEvent, EventBatch, EventReader, LogLevel, LogLevels};
 pub use topic_defaults::{TopicDefault, TopicDefaultSource, TopicDefaults};
 pub use transactions::{AbortOutcome, OpenTransaction, TransactionDescription};
 pub use types::{
-    BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, DirectoryStatus,
-    LossEvent, NewTopic, OffsetAt, PartitionDescription, PartitionOffset, QuorumDescription, QuorumLoss,
-    TopicAlteration, TopicDescription, TopicSummary, Voter,
+    BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, Demotion,
+    DirectoryStatus, LossEvent, NewTopic, OffsetAt, PartitionDescription, PartitionOffset, QuorumDescription,
+    QuorumLoss, TopicAlteration, TopicDescription, TopicSummary, Voter,
 };
 
 use crate::{

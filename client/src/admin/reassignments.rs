@@ -7,7 +7,7 @@ use crate::{
     retry::{code_name, code_of, is_retryable},
 };
 use cairn_proto::v1::{
-    self, AlterReassignmentsRequest, DrainBrokerRequest, ElectLeadersRequest, ErrorCode,
+    self, AlterReassignmentsRequest, DemoteBrokerRequest, DrainBrokerRequest, ElectLeadersRequest, ErrorCode,
     ListReassignmentsRequest, RemoveBrokerRequest,
 };
 
@@ -204,6 +204,18 @@ impl Admin {
             stuck: reply.stuck,
             refused: reply.refused.into_iter().map(outcome).collect(),
         })
+    }
+
+    /// Demotes a broker: it gives up its leaderships and leaves the ISRs that do not need it, but keeps replicating. If
+    /// `demote` is false, ends its demotion, also one that the controller began.
+    ///
+    /// # Errors
+    /// See [`AdminError`]. A demotion needs feature level 6.
+    pub async fn demote_broker(&self, broker_id: u32, demote: bool) -> Result<(), AdminError> {
+        let request = DemoteBrokerRequest { broker_id, cancel: !demote };
+        let reply =
+            self.request(true, |mut client| async move { client.demote_broker(request).await }).await?;
+        check_code("", reply.error, reply.message)
     }
 
     /// Removes a permanently stopped broker from the cluster. The broker must hold no replicas and must not be a voter.

@@ -342,6 +342,15 @@ pub struct Voter {
     pub internal_address: String,
 }
 
+/// Why a broker leads last, and stays out of the ISRs that do not need it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Demotion {
+    /// The controller found it slower than its peers, and ends the demotion after a probation.
+    Slow,
+    /// An operator demoted it. See [`Admin::demote_broker`](super::Admin::demote_broker).
+    Operator,
+}
+
 /// The status of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerStatus {
@@ -359,6 +368,8 @@ pub struct BrokerStatus {
     pub shutting_down: bool,
     /// Whether the broker is draining: its replicas are being reassigned and it receives no new ones.
     pub draining: bool,
+    /// Why the broker is demoted, if it is.
+    pub demotion: Option<Demotion>,
     /// The broker's software version.
     pub version: String,
     /// Milliseconds since the broker started.

@@ -76,6 +76,7 @@ finding_ids! {
     RestorePending "restore-pending" Critical,
     DiskSlow "disk-slow" Warning,
     LinkSlow "link-slow" Warning,
+    BrokerDemoted "broker-demoted" Warning,
     ClockSkew "clock-skew" Warning,
     PartitionsOffline "partitions-offline" Critical,
     RegistryUnavailable "registry-unavailable" Critical,

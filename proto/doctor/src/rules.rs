@@ -40,6 +40,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     brokers::down,
     brokers::crash_loops,
+    brokers::demoted,
     brokers::other_problems,
     disks::conditions,
     disks::missing,
@@ -168,6 +169,8 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
         }
         // A broker that runs and cannot reach the controller is fenced. Link findings name only running brokers.
         (Id::LinkDown, Id::BrokerDown) => symptom.brokers.iter().all(|id| cause.brokers.contains(id)),
+        // A demotion can last for days, and does not slow the other brokers.
+        (Id::BrokerDemoted, _) => symptom.id == Id::LatencyRise && symptom.brokers == cause.brokers,
         (
             Id::RebalanceStorm | Id::RetentionRisk,
             Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,

@@ -363,6 +363,7 @@ fn cluster_rules() -> Vec<Rule> {
             &[
                 "Admin/AlterReassignments",
                 "Admin/DrainBroker",
+                "Admin/DemoteBroker",
                 "Admin/RemoveBroker",
                 "Admin/ElectLeaders",
                 "Admin/AddVoter",

@@ -130,7 +130,7 @@ proptest! {
     #[test]
     fn no_move_starts_while_a_broker_is_unhealthy(
         steps in 0..5_usize,
-        state in prop::sample::select(vec![BrokerState::Down, BrokerState::DiskProblem, BrokerState::Draining]),
+        state in prop::sample::select(vec![BrokerState::Down, BrokerState::DiskProblem, BrokerState::Demoted, BrokerState::Draining]),
     ) {
         let mut simulation = Simulation::new(grown(5, 100, GIB), Mode::Rebalance(1));
         (0..steps).for_each(|_| drop(simulation.step(4)));

@@ -34,6 +34,7 @@ grpc_service! {
         fn alter_reassignments(v1::AlterReassignmentsRequest) -> v1::AlterReassignmentsResponse;
         fn list_reassignments(v1::ListReassignmentsRequest) -> v1::ListReassignmentsResponse;
         fn drain_broker(v1::DrainBrokerRequest) -> v1::DrainBrokerResponse;
+        fn demote_broker(v1::DemoteBrokerRequest) -> v1::DemoteBrokerResponse;
         fn remove_broker(v1::RemoveBrokerRequest) -> v1::RemoveBrokerResponse;
         fn elect_leaders(v1::ElectLeadersRequest) -> v1::ElectLeadersResponse;
         fn describe_quorum(v1::DescribeQuorumRequest) -> v1::DescribeQuorumResponse;
@@ -176,6 +177,17 @@ impl Services {
     ) -> Result<Response<v1::DrainBrokerResponse>, Status> {
         let context = self.call_context(&request);
         Ok(Response::new(self.drain(&context, request.get_ref()).await))
+    }
+
+    async fn demote_broker(
+        &self,
+        request: Request<v1::DemoteBrokerRequest>,
+    ) -> Result<Response<v1::DemoteBrokerResponse>, Status> {
+        let context = self.call_context(&request);
+        let v1::DemoteBrokerRequest { broker_id, cancel } = *request.get_ref();
+        let changed = self.broker.admin().demote(&context, BrokerId(broker_id), !cancel).await;
+        let (error, message) = changed.map_or_else(|error| error.code_and_message(), |()| success());
+        Ok(Response::new(v1::DemoteBrokerResponse { error, message }))
     }
 
     async fn remove_broker(

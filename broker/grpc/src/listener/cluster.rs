@@ -12,7 +12,7 @@ use cairn_base::{
     ids::{BrokerId, MetadataIndex, PartitionIndex},
     levels::FeatureLevel,
 };
-use cairn_metadata::{BrokerRecord, ClusterState, Reason, Topic};
+use cairn_metadata::{BrokerRecord, ClusterState, Demotion, Reason, Topic};
 use cairn_proto::{
     CHECK_QUORUM_HEADER,
     v1::{self, cluster_server::Cluster},
@@ -215,6 +215,8 @@ fn full_status(
             shutting_down: record.shutting_down,
             rack: record.rack.clone().unwrap_or_default(),
             draining: record.retiring,
+            demotion: demotion(record).into(),
+            standby_replicas: partitions.standby.get(id).copied().unwrap_or_default(),
             ..v1::BrokerStatus::default()
         };
         (broker.leads, broker.replicas) = partitions.hosted.get(id).copied().unwrap_or_default();
@@ -247,6 +249,14 @@ fn full_status(
         is_waiting: false,
         pending_restore: None,
         feature_level: image.feature_level.get(),
+    }
+}
+
+fn demotion(record: &BrokerRecord) -> v1::Demotion {
+    match record.demotion {
+        None => v1::Demotion::None,
+        Some(Demotion::Slow) => v1::Demotion::Slow,
+        Some(Demotion::Operator) => v1::Demotion::Operator,
     }
 }
 

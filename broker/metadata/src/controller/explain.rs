@@ -242,7 +242,7 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
             is_paused: any_paused(&record.replicas),
         });
     }
-    for broker in record.replicas.iter().filter(|broker| !record.standby.contains(*broker)) {
+    for broker in record.replicas.iter() {
         reasons.extend(explain_replica(state, id, record, broker));
     }
     if !record.target.is_empty() {
@@ -372,6 +372,8 @@ fn explain_replica(
             Some(Reason::Disk { broker, disk: registered.disk })
         }
         Some(registered) if registered.is_live() && record.isr.contains(broker) => None,
+        // Reported last, because it is the least severe reason.
+        Some(registered) if registered.is_live() && record.standby.contains(broker) => None,
         // Without a leader, no replica can catch up.
         Some(registered) if registered.is_live() && record.leader.is_none() => None,
         // A replica being added is not a problem: the original replicas still exist.

@@ -6,6 +6,7 @@ pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;
 mod deletion_counts;
+mod demotion;
 pub(super) mod elections;
 mod group_configs;
 mod group_deletion;

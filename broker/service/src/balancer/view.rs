@@ -38,6 +38,7 @@ fn broker_state(record: &BrokerRecord) -> BrokerState {
         _ if record.retiring => BrokerState::Draining,
         _ if !record.is_live() => BrokerState::Down,
         DiskCondition::Full | DiskCondition::Failed => BrokerState::DiskProblem,
+        DiskCondition::Healthy if record.demotion.is_some() => BrokerState::Demoted,
         DiskCondition::Healthy => BrokerState::Up,
     }
 }

@@ -25,8 +25,10 @@ fn progress(image: &ClusterState, broker: BrokerId) -> Progress {
     let mut progress = Progress::default();
     for (id, topic) in &image.topics {
         for (partition, record) in topic.numbered() {
-            // A reassignment keeps the old replicas until the added ones are in sync.
-            let counts = record.replicas.contains(broker) && !record.adding.contains(broker);
+            // A reassignment keeps the old replicas until the added ones are in sync. A standby replica may not join.
+            let counts = record.replicas.contains(broker)
+                && !record.adding.contains(broker)
+                && !record.standby.contains(broker);
             let id = TopicPartition { topic: *id, partition };
             if record.isr.contains(broker) {
                 progress.in_sync += 1;
@@ -102,7 +104,14 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, demote, fence, three_brokers};
+
+    #[test]
+    fn standby_replica_is_not_awaited() {
+        let mut state = three_brokers();
+        demote(&mut state, 3, cairn_metadata::Demotion::Operator);
+        assert_eq!(progress(&state, BrokerId(3)), Progress::default());
+    }
 
     #[test]
     fn only_replicas_of_partitions_with_a_leader_are_awaited() {

@@ -10,6 +10,7 @@ mod offset_expiry;
 pub(super) mod queue_metrics;
 pub(super) mod quorum;
 pub(super) mod readiness;
+mod recall;
 mod safe_to_stop;
 pub(super) mod scrape;
 pub(super) mod share_offsets;

@@ -7,7 +7,7 @@
 //! Unlike a Raft read index, that command works with a quorum leader of any release. A partition without a spare replica
 //! needs the caller's consent, because the caller may be about to discard the disk.
 
-use super::partition_list;
+use super::{partition_list, recall::demotion_reasons};
 use crate::{Status, with_timeout};
 use cairn_base::ids::{BrokerId, LogId, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Command, DiskCondition, PartitionRecord};
@@ -132,6 +132,7 @@ impl StopCheck<'_> {
             reasons.push(format!(
                 "too few in-sync replicas would remain for {names}: wait for the other replicas"
             ));
+            reasons.extend(demotion_reasons(self.image, self.own_id));
         }
         if !without_spare.is_empty() && !self.allow_downtime {
             let names = partition_list(self.image, &without_spare);

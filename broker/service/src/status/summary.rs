@@ -22,6 +22,8 @@ pub struct PartitionSummary {
     pub worst: Vec<(String, PartitionIndex, Reason)>,
     /// For each broker, the number of partitions that it leads and the number of its replicas.
     pub hosted: BTreeMap<BrokerId, (u64, u64)>,
+    /// For each demoted broker, the number of its replicas on standby.
+    pub standby: BTreeMap<BrokerId, u64>,
 }
 
 impl PartitionSummary {
@@ -38,6 +40,9 @@ impl PartitionSummary {
                     let (leaders, replicas) = summary.hosted.entry(broker).or_default();
                     *replicas += 1;
                     *leaders += u64::from(record.leader == Some(broker));
+                }
+                for broker in record.standby.iter() {
+                    *summary.standby.entry(broker).or_default() += 1;
                 }
                 let reasons = explain(image, TopicPartition { topic: *id, partition });
                 let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Reassigning { .. }));

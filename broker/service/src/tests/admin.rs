@@ -179,6 +179,7 @@ async fn calls_on_the_cluster_need_their_permissions() {
         call(&alter, async |user| admin.elect_unclean(user, &election).await).may_fail(),
         call(&alter, async |user| admin.change_voters(user, OTHER_BROKER, true).await).may_fail(),
         call(&alter, async |user| admin.drain(user, OTHER_BROKER, true).await).may_fail(),
+        call(&alter, async |user| admin.demote(user, OTHER_BROKER, false).await).may_fail(),
         call(&alter, async |user| admin.remove_broker(user, OTHER_BROKER).await).may_fail(),
         call(&alter, async |user| admin.decommission_broker(user, OTHER_BROKER).await).may_fail(),
         call(&describe, async |user| backup(user, BackupRequest::List)).may_fail(),

@@ -5,6 +5,7 @@ mod config;
 pub(crate) mod declare_lost;
 mod decommission;
 mod degraded;
+mod demote;
 mod drain;
 pub(crate) mod events;
 mod feature_level;
@@ -25,7 +26,7 @@ use crate::{
         table::{self, Align, Table},
     },
 };
-use cairn_client::{BrokerStatus, ClusterStatus, DegradedPartition, QuorumLoss};
+use cairn_client::{BrokerStatus, ClusterStatus, DegradedPartition, Demotion, QuorumLoss};
 use clap::Subcommand;
 use degraded::degraded_text;
 use serde_json::{Value, json};
@@ -59,6 +60,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Move all replicas off a broker so that it can be removed
     Drain(drain::DrainArgs),
+    /// Make a broker give up its leaderships and leave the ISRs that do not need it; it keeps replicating
+    Demote(demote::DemoteArgs),
     /// Remove a permanently stopped broker; it must be drained and must not be a voter
     RemoveBroker {
         /// ID of the broker to remove
@@ -101,6 +104,7 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         }
         ClusterCommand::Restore(args) => restore::run(args, session).await,
         ClusterCommand::Drain(args) => drain::run(args, session).await,
+        ClusterCommand::Demote(args) => demote::run(args, session).await,
         ClusterCommand::RemoveBroker { number } => remove::run(*number, session).await,
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,
         ClusterCommand::RemoveVoter { number } => voters::change(*number, false, session).await,
@@ -184,6 +188,10 @@ fn broker_json(broker: &BrokerStatus, status: &ClusterStatus) -> Value {
         "grpc_address": broker.grpc_address,
         "kafka_address": broker.kafka_address,
         "state": state(broker, status),
+        "demotion": broker.demotion.map(|demotion| match demotion {
+            Demotion::Slow => "slow",
+            Demotion::Operator => "operator",
+        }),
         "version": broker.version,
         "uptime_ms": broker.uptime_ms,
         "rack": broker.rack,
@@ -204,6 +212,7 @@ fn state(broker: &BrokerStatus, status: &ClusterStatus) -> &'static str {
         BrokerStatus { shutting_down: true, .. } => "leaving",
         BrokerStatus { draining: true, replicas: 0, .. } => "drained",
         BrokerStatus { draining: true, .. } => "draining",
+        BrokerStatus { demotion: Some(_), .. } => "demoted",
         _ => "up",
     }
 }
@@ -351,6 +360,7 @@ mod tests {
             fenced: false,
             shutting_down: true,
             draining: false,
+            demotion: None,
             version: "0.1.0".into(),
             uptime_ms: 61_000,
             rack: "a".into(),

@@ -133,6 +133,13 @@ impl v1::admin_server::Admin for Services {
         Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
+    async fn demote_broker(
+        &self,
+        _: Request<v1::DemoteBrokerRequest>,
+    ) -> Result<Response<v1::DemoteBrokerResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake broker"))
+    }
+
     async fn elect_leaders(
         &self,
         _: Request<v1::ElectLeadersRequest>,

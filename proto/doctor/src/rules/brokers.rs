@@ -1,4 +1,4 @@
-//! Rules for broker processes: down, crashing repeatedly, or reporting a problem that no other rule covers.
+//! Rules for broker processes: down, demoted, crashing repeatedly, or reporting a problem that no other rule covers.
 
 use super::{
     connections::{RESUME_ADVICE, is_paused},
@@ -8,7 +8,7 @@ use crate::{
     finding::{Finding, FindingId, Severity},
     snapshot::Snapshot,
 };
-use cairn_proto::v1::{BrokerReport, BrokerStatus};
+use cairn_proto::v1::{BrokerReport, BrokerStatus, Demotion};
 use cairn_values::format;
 
 /// This many crashes within the ten minutes that a report covers are a loop.
@@ -86,6 +86,47 @@ fn evidence(snapshot: &Snapshot, broker: &BrokerStatus) -> Vec<String> {
     let peers =
         failed.map(|(from, probe)| format!("from broker {from} to {}: {}", probe.address, probe.error));
     fenced.into_iter().chain(leaving).chain(own).chain(peers).collect()
+}
+
+pub(super) fn demoted(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |broker: &BrokerStatus| {
+        let id = broker.broker_id;
+        let (cause, advice, command) = match broker.demotion() {
+            Demotion::None => return None,
+            Demotion::Slow => (
+                "because it was slower than its peers",
+                "Check its disks, its network link and its CPU. It returns by itself after a probation at normal speed.",
+                "cairn cluster events --since 1h".to_owned(),
+            ),
+            Demotion::Operator => (
+                "by an operator",
+                "End the demotion once the broker is healthy, and before you stop another broker.",
+                format!("cairn cluster demote {id} --cancel"),
+            ),
+        };
+        let standby = broker.standby_replicas;
+        let impact = match standby {
+            0 => "it has left no ISR, so writes with acks=all still wait for it".to_owned(),
+            _ => format!(
+                "redundancy is reduced: it is not an in-sync replica of {}",
+                format::counted(standby, "partition")
+            ),
+        };
+        let replicas = format::counted(broker.replicas, "replica");
+        Some(
+            Finding::new(FindingId::BrokerDemoted, format!("broker {id} is demoted {cause}"))
+                .brokers([id])
+                .evidence([format!("it holds {replicas}: {standby} on standby, {} as leader", broker.leads)])
+                .impact(impact)
+                .remedy(advice, command),
+        )
+    };
+    snapshot
+        .registered()
+        .iter()
+        .filter(|broker| outage(snapshot, broker).is_none())
+        .filter_map(finding)
+        .collect()
 }
 
 pub(super) fn crash_loops(snapshot: &Snapshot) -> Vec<Finding> {

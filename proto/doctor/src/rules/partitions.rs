@@ -15,7 +15,7 @@ pub fn disrupts_replication(cause: &Finding) -> bool {
     use FindingId as Id;
     match cause.id {
         Id::CrashLoop | Id::BrokerDown | Id::DiskFailed | Id::DiskFull | Id::DiskCorrupt => true,
-        Id::DirectoryMissing | Id::LinkDown | Id::DiskSlow | Id::LinkSlow => true,
+        Id::DirectoryMissing | Id::LinkDown | Id::DiskSlow | Id::LinkSlow | Id::BrokerDemoted => true,
         // The warning is about a client address.
         Id::AddressUnreachable | Id::CertificateRejected => cause.severity == Severity::Critical,
         _ => false,

@@ -535,3 +535,23 @@ fn runbook_has_an_entry_for_every_id() {
         assert!(runbook.contains(&format!("\n### {}\n", id.name())), "{}", id.name());
     }
 }
+
+#[test]
+fn demotion_explains_only_its_own_standby_replicas() {
+    let demote = |cluster: &mut Snapshot| {
+        let broker = &mut cluster.view.as_mut().unwrap().brokers[2];
+        broker.set_demotion(v1::Demotion::Slow);
+        broker.standby_replicas = 2;
+        cluster.lack(Some(1), &[3], 2);
+    };
+    let findings = check(&["broker-demoted 3"], demote);
+    assert!(findings[0].impact.ends_with("of 2 partitions"), "{findings:?}");
+    check(&["broker-demoted 3", "partitions-degraded 2"], |cluster| {
+        demote(cluster);
+        cluster.lack(Some(1), &[2], 1);
+    });
+    check(&["broker-down 3"], |cluster| {
+        demote(cluster);
+        cluster.kill(3);
+    });
+}

@@ -158,6 +158,7 @@ fn cluster_steps(cluster_id: &str) -> Vec<Step> {
         ),
         // These requests have the same first field.
         step("Admin/DrainBroker", broker, "drain_broker broker:9"),
+        step("Admin/DemoteBroker", broker, "demote_broker broker:9"),
         step("Admin/RemoveBroker", broker, "remove_broker broker:9"),
         step("Admin/AddVoter", broker, "add_voter broker:9"),
         step("Admin/RemoveVoter", broker, "remove_voter broker:9"),

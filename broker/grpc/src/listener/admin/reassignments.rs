@@ -104,7 +104,7 @@ fn drain_response(progress: DrainProgress) -> v1::DrainBrokerResponse {
         .into(),
         message: match reason {
             Reason::NoDrainTarget { .. } if is_rejected => format!(
-                "{REJECTED}: no other broker can take its replica. Add or start a broker, free disk space, or lower the topic's replication factor."
+                "{REJECTED}: no other broker can take its replica. Add or start a broker, free disk space, or lower the topic's replication factor. To keep a slow broker from delaying writes instead, run: cairn cluster demote BROKER"
             ),
             _ if is_rejected => format!("{REJECTED}: {reason}. {}", reason.advice()),
             _ => format!("{reason}. {}", reason.advice()),

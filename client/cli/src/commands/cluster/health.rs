@@ -12,7 +12,7 @@ use crate::support::{
     values::DurationArg,
 };
 use cairn_checker::stopwatch::Stopwatch;
-use cairn_client::{BrokerStatus, ClusterStatus};
+use cairn_client::{BrokerStatus, ClusterStatus, Demotion};
 use clap::Args;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -167,10 +167,17 @@ fn broker_problem(broker: &BrokerStatus) -> Option<String> {
         Some(format!(
             "broker {id} is not running, or cannot reach the controller. Start it, or check its log."
         ))
+    } else if broker.shutting_down {
+        Some(format!("broker {id} is shutting down. Start it again once it has stopped."))
     } else {
-        broker
-            .shutting_down
-            .then(|| format!("broker {id} is shutting down. Start it again once it has stopped."))
+        broker.demotion.map(|demotion| match demotion {
+            Demotion::Slow => format!(
+                "broker {id} is demoted because it was slower than its peers. It returns after a probation. Look for the cause with: cairn doctor"
+            ),
+            Demotion::Operator => format!(
+                "broker {id} was demoted by an operator. End that with: cairn cluster demote {id} --cancel"
+            ),
+        })
     }
 }
 
@@ -221,6 +228,9 @@ mod tests {
         let mut fenced = healthy();
         fenced.brokers[0].fenced = true;
         assert_eq!(kinds(&fenced), ["broker"]);
+        let mut demoted = healthy();
+        demoted.brokers[0].demotion = Some(Demotion::Slow);
+        assert_eq!(kinds(&demoted), ["broker"]);
     }
 
     #[test]
