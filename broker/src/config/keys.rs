@@ -178,7 +178,7 @@ settings! {
     session_timeout_ms: u64 = "session-timeout-ms", Kind::Number(100, 600_000), "2000", "A broker that sends no heartbeat for this long is fenced and loses its leaderships";
     reconnect_grace_ms: u64 = "reconnect-grace-ms", Kind::Number(0, 600_000), "250", "A broker that loses its connection to the controller is fenced unless it reconnects within this time";
     preferred_leader_delay_ms: u64 = "preferred-leader-delay-ms", Kind::Number(0, 3_600_000), "5000", "A broker regains its preferred leaderships once it has been connected to the controller for this long";
-    slow_broker_timeout_ms: u64 = "slow-broker-timeout-ms", Kind::Number(0, 86_400_000), "30000", "A broker whose disk is much slower than its peers' for this long gives up its leaderships until it recovers; 0: never";
+    slow_broker_timeout_ms: u64 = "slow-broker-timeout-ms", Kind::Number(0, 86_400_000), "3000", "A broker that is much slower than its peers for this long is demoted: it gives up its leaderships, and leaves the ISRs that do not need it; 0: never";
     rebuild_after_ms: u64 = "rebuild-after-ms", Kind::Number(0, i64::MAX as u64), "1800000", "The replicas of a broker that is down for this long are rebuilt on brokers that have room; 0: never";
     replica_lag_time_ms: u64 = "replica-lag-time-ms", Kind::Number(100, 3_600_000), "10000", "A replica that has not caught up for this long leaves the ISR";
     replica_window_bytes: u64 = "replica-window-bytes", Kind::Number(8 * MIB, GIB), "33554432", "Maximum bytes of records in flight to each other broker";
