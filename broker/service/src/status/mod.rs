@@ -156,6 +156,10 @@ impl Status {
     }
 
     async fn check_readiness(&self, names_topics: bool) -> Option<String> {
+        // First, because the other checks may wait for the same disk.
+        if let Some(reason) = self.replicas.stall_reason() {
+            return Some(reason.into());
+        }
         let this = self.clone();
         let check = move || this.replicas.failure().or_else(|| this.catch_up_reason(names_topics));
         let checked = tokio::task::spawn_blocking(check).await;

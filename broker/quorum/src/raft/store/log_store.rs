@@ -180,6 +180,7 @@ impl LogStore {
     /// Appends one entry; it is durable after a sync.
     pub(crate) fn append_one(&self, entry: &Entry) -> Result<Offset, AppendError> {
         let Inner { parts, maintenance, state, .. } = &*self.inner;
+        let _writing = parts.flushes.writing.begin();
         let Ok(term) = i32::try_from(entry.log_id.leader_id.term) else {
             return Err(AppendError::Closed("the term exceeds the largest leader epoch"));
         };
@@ -222,6 +223,7 @@ impl LogStore {
 
     fn update_record(&self, change: impl FnOnce(&mut VoterRecord)) -> DiskResult<()> {
         let parts = &self.inner.parts;
+        let _writing = parts.flushes.writing.begin();
         let _guard = self.inner.record_lock.lock();
         let mut record = self.record();
         change(&mut record);
