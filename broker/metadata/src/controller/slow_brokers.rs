@@ -152,7 +152,9 @@ fn compare(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<(u6
         return Some((disk?, peer_disks.unwrap_or(IDLE_PEERS_US)));
     }
     let as_follower = lower_median(links().filter(|(follower, _)| *follower == broker).map(|(_, us)| us));
-    let as_leader = own.and_then(|report| report.followers_us.iter().map(|(_, us)| *us).min());
+    // A single late follower may be the slow one itself.
+    let followers = own.map(|report| &report.followers_us).filter(|followers| followers.len() > 1);
+    let as_leader = followers.and_then(|followers| followers.iter().map(|(_, us)| *us).min());
     disk.max(as_follower).max(as_leader).zip(peer_disks.max(peer_links))
 }
 

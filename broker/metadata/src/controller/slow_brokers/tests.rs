@@ -56,7 +56,8 @@ fn shared_slowness_and_ambiguous_delays_demote_no_broker() {
     let below_the_floor = [[1, 20, 1], [1, 20, 1], [1, 20, 1]];
     let one_busy_leader = [[2, 400, 400], [0, 2, 0], [0, 0, 2]];
     let one_slow_pair = [[2, 400, 4], [400, 2, 4], [4, 4, 2]];
-    for matrix in [overload, two_slow, below_the_floor, one_busy_leader, one_slow_pair] {
+    let one_follower = [[2, 400, 0], [0, 2, 4], [0, 4, 2]];
+    for matrix in [overload, two_slow, below_the_floor, one_busy_leader, one_slow_pair, one_follower] {
         assert_eq!(changes(|_| matrix), [], "{matrix:?}");
     }
 }
