@@ -61,8 +61,10 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
         let end = *applied.borrow_and_update();
         while next.is_none_or(|next| next < end) {
             let entries = match next {
-                Some(next) => node.log.read(next, end, BATCH_BYTES).map_err(|error| error.to_string())?,
-                None => Vec::new(),
+                Some(next) if is_log_committed(&node, end) => {
+                    node.log.read(next, end, BATCH_BYTES).map_err(|error| error.to_string())?
+                }
+                _ => Vec::new(),
             };
             let is_contiguous = entries.first().is_some_and(|first| Some(first.log_id.index) == next);
             next = match (is_contiguous, entries.last()) {
@@ -94,9 +96,16 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
     }
 }
 
+/// Whether the log's entries before `applied_end` are the applied ones. Between the installation of a snapshot and the purge, the log
+/// ends before the snapshot, and may still hold entries that were never committed.
+fn is_log_committed(node: &Node, applied_end: u64) -> bool {
+    next_index(node.log.last().as_ref()) >= applied_end
+}
+
 /// The entry at `index`, if it is committed and still in this voter's log.
 fn committed_entry(node: &Node, index: u64) -> Option<Entry> {
-    if index >= *node.machine.applied().borrow() {
+    let end = *node.machine.applied().borrow();
+    if index >= end || !is_log_committed(node, end) {
         return None;
     }
     node.log.read(index, index + 1, 1).ok()?.into_iter().next()
