@@ -104,9 +104,9 @@ impl Network {
         }
     }
 
-    /// The recent delay of the slowest voter that responds. Zero if all respond within half an election timeout.
-    pub(super) fn response_delay(&self) -> Duration {
-        self.response_delays.lock().values().copied().max().unwrap_or_default()
+    /// The recent delay of a broker's responses. Zero if it responds within half an election timeout, or not at all.
+    pub(super) fn response_delay(&self, broker: BrokerId) -> Duration {
+        self.response_delays.lock().get(&broker).copied().unwrap_or_default()
     }
 
     /// Returns whether a vote request has met a more up-to-date log since the last call.
