@@ -10,12 +10,13 @@ const COPIES_MIN: usize = 2;
 
 /// Recomputes `standby`, and removes its members from the ISR. The leader must already be elected.
 pub(super) fn update(record: &mut PartitionRecord, context: &PartitionContext<'_>) {
-    // A reassignment completes only when its new replicas are in sync.
+    // A reassignment completes, and a replica stops being unaligned, only when it joins the ISR.
     let demoted = record.replicas.filter(|broker| {
         context.is_demoted(broker)
             && can_serve(record, context, broker)
             && record.leader != Some(broker)
             && !record.adding.contains(broker)
+            && !record.unaligned.contains(broker)
     });
     if demoted.is_empty() || !can_spare(record, &demoted, context) {
         record.standby = BrokerSet::default();

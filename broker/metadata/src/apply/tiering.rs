@@ -150,6 +150,7 @@ impl ClusterState {
             // The other replicas have the replaced records too, and rejoin once they have dropped them.
             record.isr = record.leader.map(BrokerSet::one).unwrap_or_default();
             record.elr = record.elr.filter(|broker| broker == replica);
+            record.standby = BrokerSet::default();
         }
     }
 

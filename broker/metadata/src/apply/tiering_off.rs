@@ -74,6 +74,7 @@ fn unalign_followers(record: &mut PartitionRecord) {
     record.unaligned = record.replicas.filter(|broker| !is_kept(broker));
     record.isr = record.isr.filter(is_kept);
     record.elr = record.elr.filter(is_kept);
+    record.standby = BrokerSet::default();
     if !has_min_isr(record) {
         // They still have the newest records, so an election must consider them if the leader loses its log.
         record.last_elr = record.last_elr.union(&complete.filter(|broker| !is_kept(broker)));
@@ -145,6 +146,20 @@ mod tests {
         assert!(cluster.state.awaits_alignment(topic_id(1)));
         cluster.unfence(3);
         change_isr(&mut cluster, &[1, 2, 3]);
+        assert!(!cluster.state.awaits_alignment(topic_id(1)));
+    }
+
+    #[test]
+    fn demoted_replica_joins_the_isr_once_to_become_aligned() {
+        let mut cluster = uploaded();
+        let to = Some(crate::Demotion::Operator);
+        cluster.apply(Command::SetDemotion { broker: BrokerId(2), from: None, to }).unwrap();
+        cluster.apply(alter(OFF)).unwrap();
+        assert!(cluster.record(1, 0).standby.is_empty(), "broker 3 waits for its turn after broker 2");
+        change_isr(&mut cluster, &[1, 3]);
+        assert!(cluster.record(1, 0).standby.is_empty(), "the cleanup waits for broker 2");
+        change_isr(&mut cluster, &[1, 2, 3]);
+        assert_eq!(cluster.record(1, 0).standby, set(&[2]));
         assert!(!cluster.state.awaits_alignment(topic_id(1)));
     }
 

@@ -304,6 +304,7 @@ fn remove_leader(record: &mut PartitionRecord, survivor: &Survivor, lost: &Broke
     };
     record.leader = None;
     record.isr = BrokerSet::default();
+    record.standby = BrokerSet::default();
     record.suspects = BrokerSet::default();
     record.leaderless =
         Some(Box::new(Leaderless { candidates: candidates.clone(), ..Leaderless::default() }));
