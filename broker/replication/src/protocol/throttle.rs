@@ -117,6 +117,7 @@ impl Throttle {
 }
 
 /// Returns, by leader and follower, the partitions whose follower is outside the ISR and whose `end` is in the topic setting `list`.
+/// A standby replica is exempt, because its lag would count as its broker's delay and prolong the demotion.
 fn throttled_copies(
     image: &ClusterState,
     end: End,
@@ -128,7 +129,9 @@ fn throttled_copies(
         let is_listed = throttles::selector(list);
         for (partition, record) in topic.numbered() {
             let Some(leader) = record.leader else { continue };
-            for follower in record.replicas.iter().filter(|replica| !record.isr.contains(*replica)) {
+            let is_exempt =
+                |replica: BrokerId| record.isr.contains(replica) || record.standby.contains(replica);
+            for follower in record.replicas.iter().filter(|replica| !is_exempt(*replica)) {
                 if is_listed(partition, end.broker(leader, follower)) {
                     copies
                         .entry((leader, follower))

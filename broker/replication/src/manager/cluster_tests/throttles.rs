@@ -44,3 +44,18 @@ fn copies_share_the_rate_of_a_broker_until_it_is_removed() {
         assert_eq!(partitions.map(|partition| cluster.record(partition).isr.len()), [2, 2]);
     }
 }
+
+#[test]
+fn standby_replica_is_not_throttled() {
+    let mut cluster = Cluster::start(3);
+    cluster.state.feature_level = FeatureLevel::LATEST;
+    let partition = cluster.create(5, 3, &[(FOLLOWER_REPLICAS, "*")]);
+    let demoted = cluster.followers(partition)[0];
+    let to = Some(cairn_metadata::Demotion::Slow);
+    cluster.propose(Command::SetDemotion { broker: BrokerId(demoted), from: None, to }).expect("valid");
+    set_rate(&mut cluster, demoted, FOLLOWER_RATE, Some(0));
+    assert!(cluster.record(partition).standby.contains(BrokerId(demoted)));
+    cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.run_until_idle();
+    assert_eq!(cluster.ends(demoted, partition).into_iter().max(), Some(1));
+}
