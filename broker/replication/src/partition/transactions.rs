@@ -176,6 +176,8 @@ impl Grants {
         marks: &[Mark],
     ) -> Result<(), ProduceError> {
         let is_linked = EpochLink::of(markers.partition).active_name().is_some();
+        // A leader that has been withdrawn since its admission has no link, although the topic may have one.
+        markers.partition.leader_log(Some(markers.leader_epoch))?;
         for mark in marks {
             let Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch } = *mark;
             let known = markers.log.transactional_producer(producer_id);
