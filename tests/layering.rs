@@ -152,7 +152,7 @@ const CRATES: &[Layers] = &[
             &["journal"],
             &["segment"],
             &["load"],
-            &["decode", "error", "options", "status"],
+            &["decode", "delay", "error", "options", "status"],
         ],
     },
 ];

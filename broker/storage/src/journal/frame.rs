@@ -119,3 +119,7 @@ pub(crate) enum FrameBody {
     /// A sync marker. It changes no log and proves that all earlier frames were synced.
     Synced,
 }
+
+pub(super) fn is_append(frame: &Frame) -> bool {
+    matches!(frame.body, FrameBody::Append { .. } | FrameBody::InPlace { .. })
+}

@@ -2,7 +2,7 @@
 
 use super::{
     JournalEnd,
-    frame::{Frame, FrameBody},
+    frame::{Frame, FrameBody, is_append},
     frame_codec::{FramePosition, encode, encoded_bytes},
     header::GenerationEnd,
     in_place::{InPlace, Placement, location_of},
@@ -112,10 +112,6 @@ pub(super) fn merge(ends: &mut Vec<(LogId, JournalEnd)>) {
         }
         same
     });
-}
-
-pub(super) fn is_append(frame: &Frame) -> bool {
-    matches!(frame.body, FrameBody::Append { .. } | FrameBody::InPlace { .. })
 }
 
 /// Returns a frame's effect on its log's end, or `None` for a sync marker.

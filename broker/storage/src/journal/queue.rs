@@ -1,7 +1,10 @@
 //! The queue of frames for the committer, and the threads that wait on it. It has one lock, and nothing slow runs under
 //! it.
 
-use super::{Room, frame::Frame, group::is_append};
+use super::{
+    Room,
+    frame::{Frame, is_append},
+};
 use crate::{DelayProbe, segment::files::OpenSegment};
 use cairn_base::clock::{Clock, Monotonic};
 use parking_lot::{Condvar, Mutex, MutexGuard};
