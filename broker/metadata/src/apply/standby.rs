@@ -126,7 +126,8 @@ mod tests {
         cluster.apply(demote(1)).expect("accepted");
         cluster.create_on(2, &[], &[1, 2, 3]);
         assert_eq!(roles(&cluster, 2), (2, vec![2, 3], vec![1]));
-        let registration = cluster.registration(1);
+        let mut registration = cluster.registration(1);
+        registration.level_max = Some(FeatureLevel::LATEST);
         cluster.start(registration);
         assert_eq!(roles(&cluster, 1), (2, vec![2, 3], vec![1]));
         assert!(matches!(cluster.apply(demote(1)), Err(Rejection::Invalid(_))), "it is already demoted");
