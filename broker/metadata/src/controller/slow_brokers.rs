@@ -2,13 +2,17 @@
 //!
 //! Each broker reports the delay of its own disk, and of each follower as it sees it. A broker is slow if its disk is, if most
 //! leaders wait for it, or if all of its followers are late only for it. Each is compared with the delays in which that broker has
-//! no part, so a load that is too high for all brokers demotes none.
+//! no part, so a load that is too high for all brokers demotes none. A broker that stalls until it is fenced cannot be measured,
+//! so one that is fenced and returns several times in a row counts as slow too.
 //!
 //! Three rules prevent flapping. Slow time must add up to the timeout. A demoted broker must then be well within the limits for a
 //! probation that doubles with each relapse. And fewer than half of the brokers are demoted at a time.
 
-use crate::{ClusterState, Command, Demotion};
-use cairn_base::{clock::Monotonic, ids::BrokerId};
+use crate::{BrokerRecord, ClusterState, Command, Demotion};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, BrokerId},
+};
 use cairn_pacing::Backoff;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -23,6 +27,9 @@ const PROBATION_TIMEOUTS_MIN: u32 = 10;
 const PROBATION_TIMEOUTS_MAX: u32 = 320;
 /// Earlier demotions no longer count after a broker has not been demoted for this long.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(3600);
+/// A running broker is demoted at this return from fencing, if it stayed live for less than `RETURN_TIMEOUTS` timeouts each time.
+const RETURNS_MAX: u32 = 3;
+const RETURN_TIMEOUTS: u32 = 3;
 /// One check counts for at most this long. After a longer gap the controller was paused, and its reports are old.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
@@ -46,6 +53,12 @@ struct History {
     demotions: u32,
     demoted_at: Monotonic,
     is_demoted: bool,
+    /// The incarnation that was last seen live, whether it still is, and since when.
+    epoch: Option<BrokerEpoch>,
+    is_live: bool,
+    live_since: Monotonic,
+    /// Its consecutive returns from fencing.
+    returns: u32,
 }
 
 /// The recent speed of each broker, as far as this controller has observed it.
@@ -83,10 +96,12 @@ impl SlowBrokers {
             let history = self.histories.entry(broker).or_default();
             history.record_state(is_demoted, now);
             history.record_speed(is_slow, step, timeout);
+            history.record_liveness(record, timeout, now);
+            let is_due = is_slow.is_some_and(|is_slow| {
+                (is_slow && history.slow_for >= timeout) || history.returns >= RETURNS_MAX
+            });
             let to = match record.demotion {
-                None if may_demote && is_slow == Some(true) && history.slow_for >= timeout => {
-                    Some(Demotion::Slow)
-                }
+                None if may_demote && is_due => Some(Demotion::Slow),
                 Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => None,
                 _ => continue,
             };
@@ -122,6 +137,22 @@ impl History {
             Some(false) => self.slow_for.saturating_sub(step / 2),
             None => self.slow_for,
         };
+    }
+
+    fn record_liveness(&mut self, record: &BrokerRecord, timeout: Duration, now: Monotonic) {
+        let was_live = std::mem::replace(&mut self.is_live, record.is_live());
+        if !self.is_live {
+            return;
+        }
+        if self.epoch.replace(record.epoch) != Some(record.epoch) {
+            self.returns = 0;
+            self.live_since = now;
+        } else if !was_live {
+            self.returns += 1;
+            self.live_since = now;
+        } else if now.since(self.live_since) >= timeout * RETURN_TIMEOUTS {
+            self.returns = 0;
+        }
     }
 
     fn probation(&self, timeout: Duration) -> Duration {

@@ -81,3 +81,21 @@ fn fewer_than_half_of_the_brokers_are_demoted() {
     let found = changes(|second| if second < 10 { SLOW_DISK } else { third_is_slow });
     assert_eq!(found, [(3, 2, true), (39, 2, false), (40, 3, true)]);
 }
+
+#[test]
+fn broker_that_is_fenced_again_and_again_is_demoted_without_measurements() {
+    for (period, expected) in [(4, Some(12)), (20, None)] {
+        let mut cluster = Cluster::with_brokers(3);
+        let mut brokers = SlowBrokers::default();
+        let demoted_at = (0..100).find(|second| {
+            if second % period == period - 1 {
+                cluster.fence(2)
+            } else {
+                cluster.unfence(2)
+            }
+            let now = Monotonic(Duration::from_secs(*second));
+            brokers.plan(&cluster.state, Duration::from_secs(3), now).is_some()
+        });
+        assert_eq!(demoted_at, expected);
+    }
+}
