@@ -28,8 +28,9 @@ use std::{sync::Arc, time::Duration};
 /// After the pre-vote, a candidate waits for a random time of up to this many round trips.
 const JITTER_ROUND_TRIPS: u32 = 3;
 /// A candidate that met a newer log stays out of elections for this many election timeouts, or until there is a leader. Otherwise
-/// it can keep its term ahead of the only voter that is able to win.
-const ABSTAIN_TIMEOUTS: u32 = 4;
+/// it can keep its term ahead of the only voter that is able to win. The time doubles with each repeat, because that voter may be slow.
+const ABSTAIN_TIMEOUTS_MIN: u32 = 4;
+const ABSTAIN_TIMEOUTS_MAX: u32 = 32;
 /// How far a restarted candidate's term is ahead of its last entry's.
 const TERM_GAP: u64 = 1000;
 
@@ -39,16 +40,21 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut view = shared.view.subscribe();
     let mut timeouts = ElectionTimeouts::new(timeout, 0);
     let mut last_led_term = None;
-    let mut abstains_since = None;
+    let first_abstention = || Backoff::new(timeout * ABSTAIN_TIMEOUTS_MIN, timeout * ABSTAIN_TIMEOUTS_MAX);
+    let mut abstention = first_abstention();
+    let mut abstains_until = None;
     loop {
         let node = shared.node();
         if timeouts.attempts > 0 && node.leader().is_some() {
             timeouts = ElectionTimeouts::new(timeout, 0);
         }
-        let saw_newer_log = shared.network.take_saw_newer_log().then(|| shared.now());
-        abstains_since = saw_newer_log.or(abstains_since).filter(|since| {
-            node.leader().is_none() && shared.now().since(*since) < timeout * ABSTAIN_TIMEOUTS
-        });
+        if shared.network.take_saw_newer_log() {
+            abstains_until = Some(Monotonic(shared.now().0 + abstention.next_delay()));
+        }
+        if node.leader().is_some() {
+            abstention = first_abstention();
+        }
+        abstains_until.take_if(|until| node.leader().is_some() || shared.now() >= *until);
         if node.is_leader() || !node.is_voter() {
             if let Some(term) = node.leader_term() {
                 // If this leader is deposed, its election timer starts at that point.
@@ -83,7 +89,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         tokio::time::sleep(random_up_to(timeout / 5)).await;
         let observed_contact = *node.last_heard.lock();
         let is_due =
-            abstains_since.is_none() && node.silence(shared.now(), timeout) >= timeouts.without_leader;
+            abstains_until.is_none() && node.silence(shared.now(), timeout) >= timeouts.without_leader;
         let pre_voted = if is_due { pre_vote(&shared, &node).await } else { None };
         let Some(round_trip) = pre_voted else {
             tokio::time::sleep(timeout / 10).await;

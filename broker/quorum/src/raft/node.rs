@@ -373,13 +373,14 @@ impl Node {
     }
 
     /// How long a leader waits for a majority to acknowledge a heartbeat. That waits for the one in flight, and each may take an
-    /// election timeout, or longer with a slow voter.
+    /// election timeout, or longer with a slow voter. A leader's own slow writes delay its heartbeats too.
     pub(super) fn ack_timeout(&self, election_timeout: Duration) -> Duration {
         // A removed voter gets no more requests, so its delay never decays.
         let members = self.members();
         let delays = members.membership().nodes().map(|(_, voter)| self.network.response_delay(voter.broker));
         let slowest: Duration = delays.max().unwrap_or_default();
-        (election_timeout + slowest) * 2
+        let own = self.log.write_timer().extension(election_timeout);
+        (election_timeout + slowest.max(own)) * 2
     }
 
     /// How long the election timer has run.

@@ -14,6 +14,8 @@ pub(crate) struct WriteTimer {
     started: Monotonic,
     ended: Monotonic,
     is_writing: bool,
+    /// The duration of the last write that has ended.
+    duration: Duration,
 }
 
 impl WriteTimer {
@@ -24,6 +26,7 @@ impl WriteTimer {
 
     pub(super) fn end(&mut self, now: Monotonic) {
         self.ended = now;
+        self.duration = now.since(self.started);
         self.is_writing = false;
     }
 
@@ -35,10 +38,14 @@ impl WriteTimer {
     /// When this voter's election timer may start. After a slow write, it leaves the time that an election takes on such a disk.
     /// That also lets a voter with a faster disk go first.
     pub(crate) fn timer_start(&self, now: Monotonic, election_timeout: Duration) -> Monotonic {
-        let election = self.ended.since(self.started) * ELECTION_WRITES;
+        Monotonic(self.last_busy(now).0 + self.extension(election_timeout))
+    }
+
+    /// The time that a slow disk adds to an election or a commit. A write that hangs does not lengthen it.
+    pub(crate) fn extension(&self, election_timeout: Duration) -> Duration {
         // The shortest timer is a quarter of the timeout, and covers an election on a healthy disk.
-        let extension = election.saturating_sub(election_timeout / 4);
-        Monotonic(self.last_busy(now).0 + extension.min(election_timeout * EXTENSION_TIMEOUTS_MAX))
+        let extension = (self.duration * ELECTION_WRITES).saturating_sub(election_timeout / 4);
+        extension.min(election_timeout * EXTENSION_TIMEOUTS_MAX)
     }
 }
 

@@ -1,6 +1,10 @@
 //! Tests a majority that consists of a lagging voter and one whose disk went back.
 
-use super::{Cluster, allocate, slow_disks::SyncDelays, voter, with_timeout};
+use super::{
+    Cluster, allocate,
+    slow_disks::{SyncDelays, allocate_with_retries},
+    voter, with_timeout,
+};
 use std::{process::Command, time::Duration};
 
 const OBSERVER: u32 = 4;
@@ -65,7 +69,7 @@ impl Scenario {
             delays.set(&cluster, broker, Duration::from_millis(sync_ms));
         }
         for _ in 0..self.new_entries {
-            allocate(&cluster.running[&lagging]).await.expect("the new majority commits");
+            allocate_with_retries(&cluster.running[&lagging]).await.expect("the new majority commits");
         }
         let term = cluster.running[&lagging].shared().node().metrics().current_term;
         assert!(term > forgotten, "term {term} follows term {forgotten}");

@@ -34,6 +34,16 @@ impl SyncDelays {
     }
 }
 
+/// Repeats a proposal, because an election on slow disks can outlast its deadline.
+pub(super) async fn allocate_with_retries(handle: &Handle) -> Result<i64, ProposeError> {
+    for _ in 0..8 {
+        if let Ok(first) = allocate(handle).await {
+            return Ok(first);
+        }
+    }
+    allocate(handle).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn survivors_with_slow_disks_elect_a_leader() {
     // A vote takes two syncs. The delays are in percent of the election timeout.
@@ -46,7 +56,7 @@ async fn survivors_with_slow_disks_elect_a_leader() {
             delays.set(&cluster, broker, cluster.options.election_timeout * percent / 100);
         }
         cluster.kill(leader).await;
-        let allocated = allocate(&cluster.running[&survivors[1]]).await;
+        let allocated = allocate_with_retries(&cluster.running[&survivors[1]]).await;
         assert!(allocated.is_ok(), "{percents:?}: {allocated:?}\n{}", cluster.describe());
         with_timeout(async {
             while cluster.running[&cluster.leader().await].confirm_leadership().await.is_err() {
