@@ -128,6 +128,7 @@ mod tests {
         assert_eq!(roles(&cluster, 2), (2, vec![2, 3], vec![1]));
         let mut registration = cluster.registration(1);
         registration.level_max = Some(FeatureLevel::LATEST);
+        registration.rack = Some("a".into());
         cluster.start(registration);
         assert_eq!(roles(&cluster, 1), (2, vec![2, 3], vec![1]));
         assert!(matches!(cluster.apply(demote(1)), Err(Rejection::Invalid(_))), "it is already demoted");
