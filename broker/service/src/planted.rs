@@ -34,6 +34,8 @@ pub enum ServiceBug {
     OffsetsWithoutProof,
     /// `Groups` does not report the offsets that an open transaction may change.
     UnstableOffsetsOmitted,
+    /// A broker does not fence itself while its reconciler is blocked.
+    BlockedReconcilerIgnored,
 }
 
 /// The planted bug that a broker has enabled, if any.

@@ -11,6 +11,12 @@ impl Replicas {
         self.inner.shared.reconciling.deferred.load(Ordering::Relaxed)
     }
 
+    /// Makes [`Replicas::apply_image`] find every partition blocked on disk I/O. For simulations, whose only thread cannot wait in a
+    /// disk call while it holds a partition's lock.
+    pub fn simulate_blocked_partitions(&self, are_blocked: bool) {
+        self.inner.shared.reconciling.simulates_blocked_partitions.store(are_blocked, Ordering::Relaxed);
+    }
+
     /// Returns the number of the step that [`Replicas::apply_image`] is in, or `None` if it is not running. The number changes
     /// with each partition, so it stays the same only while the call is blocked.
     pub fn reconciler_step(&self) -> Option<u64> {

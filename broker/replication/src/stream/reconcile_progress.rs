@@ -10,6 +10,8 @@ pub(crate) struct ReconcileProgress {
     pub(crate) activity: Activity,
     /// The number of partitions that have not applied the last image, because they are blocked on disk I/O.
     pub(crate) deferred: AtomicUsize,
+    /// See [`Replicas::simulate_blocked_partitions`](crate::Replicas::simulate_blocked_partitions).
+    pub(crate) simulates_blocked_partitions: AtomicBool,
     is_stalled: AtomicBool,
 }
 

@@ -18,15 +18,75 @@ const DEFERRED_INTERVAL: Duration = Duration::from_millis(50);
 /// Commands proposed together, sharing one sync. An image is published only after all its commands are proposed.
 const COMMANDS_PER_PROPOSAL: usize = 100;
 
+/// The result of one round, in which a broker records an image's feature level, applies the image to its replicas, and proposes
+/// the commands that they return.
+#[derive(Clone, Copy, Debug)]
+pub struct ApplyRound {
+    /// Whether the data directory has the image's feature level.
+    pub is_level_recorded: bool,
+    /// Whether there were commands to propose.
+    pub has_commands: bool,
+    /// Whether the metadata log has accepted all of them.
+    pub are_commands_accepted: bool,
+}
+
+/// Decides when an image is applied and when it is published. Does no I/O, so the [`Applier`] and the simulator both drive it.
+#[derive(Debug)]
+pub struct ApplyState {
+    published: watch::Sender<Arc<ClusterState>>,
+    /// The number of partitions that have not applied the published image, because they are blocked on disk I/O.
+    deferred: usize,
+    /// The last round could not record the level or commit its commands.
+    has_failed: bool,
+}
+
+impl ApplyState {
+    /// Readers see `first` until a round publishes an image.
+    pub fn new(first: Arc<ClusterState>) -> Self {
+        Self { published: watch::Sender::new(first), deferred: 0, has_failed: false }
+    }
+
+    /// Returns a reader of the published images.
+    pub fn subscribe(&self) -> AppliedImages {
+        self.published.subscribe()
+    }
+
+    /// Whether `image` needs a round. `has_event` means that [`Replicas::report_events`] has changed.
+    pub fn is_due(&self, image: &ClusterState, has_event: bool) -> bool {
+        has_event || self.retry_delay().is_some() || image.index > self.published.borrow().index
+    }
+
+    /// The delay before the next round, if one is needed even without a new image.
+    fn retry_delay(&self) -> Option<Duration> {
+        if self.has_failed { Some(RETRY_INTERVAL) } else { (self.deferred > 0).then_some(DEFERRED_INTERVAL) }
+    }
+
+    /// Ends a round after which `deferred` partitions are blocked. Publishes `image` and returns `true`, unless the round has
+    /// committed commands. The caller must then apply the image that has their results, because a log accepts records only once the
+    /// metadata records that it exists.
+    pub fn finish_round(&mut self, image: Arc<ClusterState>, round: ApplyRound, deferred: usize) -> bool {
+        if round.has_commands && round.are_commands_accepted {
+            return false;
+        }
+        self.has_failed = round.has_commands || !round.is_level_recorded;
+        // A retry that found the same partitions blocked has changed nothing, so it must not wake every reader.
+        let is_unchanged =
+            deferred > 0 && deferred == self.deferred && Arc::ptr_eq(&image, &self.published.borrow());
+        self.deferred = deferred;
+        if !is_unchanged {
+            self.published.send_replace(image);
+        }
+        true
+    }
+}
+
 /// Applies metadata images until the metadata log closes.
 pub struct Applier {
     metadata: Handle,
     replicas: Replicas,
     level: LevelRecorder,
     defaults: DefaultsReporter,
-    applied: watch::Sender<Arc<ClusterState>>,
-    /// Some commands were not accepted and must be proposed again after a delay.
-    proposal_failed: bool,
+    state: ApplyState,
 }
 
 impl Applier {
@@ -38,8 +98,9 @@ impl Applier {
         defaults: DefaultsReporter,
         first: Arc<ClusterState>,
     ) -> (Self, AppliedImages) {
-        let (applied, images) = watch::channel(Arc::clone(&first));
-        let mut applier = Self { metadata, replicas, level, defaults, applied, proposal_failed: false };
+        let state = ApplyState::new(Arc::clone(&first));
+        let images = state.subscribe();
+        let mut applier = Self { metadata, replicas, level, defaults, state };
         applier.apply(first).await;
         (applier, images)
     }
@@ -53,27 +114,22 @@ impl Applier {
         let mut replica_events = self.replicas.report_events();
         loop {
             let mut has_event = false;
-            let has_failed = self.proposal_failed || self.level.is_failing();
-            let must_retry = has_failed || self.replicas.deferred_partitions() > 0;
-            let retry_after = if has_failed { RETRY_INTERVAL } else { DEFERRED_INTERVAL };
+            let retry_delay = self.state.retry_delay();
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = updates.changed() => if changed.is_err() { return },
                 Ok(()) = replica_events.changed() => has_event = true,
-                () = tokio::time::sleep(retry_after), if must_retry => {}
+                () = tokio::time::sleep(retry_delay.unwrap_or_default()), if retry_delay.is_some() => {}
             }
             let image = updates.borrow_and_update().clone();
-            let newer = image.index > self.applied.borrow().index;
-            if newer || has_event || must_retry {
+            if self.state.is_due(&image, has_event) {
                 self.apply(image).await;
             }
         }
     }
 
-    /// Applies images until the replicas have nothing more to report, then publishes the last one. A log accepts
-    /// records only once the metadata records that it exists. Commands that were not accepted are retried later.
+    /// Runs rounds until one publishes its image.
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
-        let deferred = self.replicas.deferred_partitions();
         loop {
             image = self.level.reconcile(&self.metadata, &self.replicas, image).await;
             let replicas = self.replicas.clone();
@@ -85,16 +141,12 @@ impl Applier {
             };
             commands.extend(offsets_topic::config_correction(&image));
             commands.extend(self.defaults.reconcile(&image));
-            let has_commands = !commands.is_empty();
-            self.proposal_failed = !self.propose(&commands).await;
-            if self.proposal_failed || !has_commands {
-                // A retry that found the same partitions blocked has changed nothing, so it must not wake every reader.
-                let is_unchanged = deferred > 0
-                    && deferred == self.replicas.deferred_partitions()
-                    && Arc::ptr_eq(&image, &self.applied.borrow());
-                if !is_unchanged {
-                    self.applied.send_replace(image);
-                }
+            let round = ApplyRound {
+                is_level_recorded: !self.level.is_failing(),
+                has_commands: !commands.is_empty(),
+                are_commands_accepted: self.propose(&commands).await,
+            };
+            if self.state.finish_round(image, round, self.replicas.deferred_partitions()) {
                 return;
             }
             image = self.metadata.image();

@@ -16,7 +16,11 @@ impl Reconciler {
     /// `partition` has replaced.
     pub(super) fn defer_if_blocked(&mut self, id: TopicPartition, partition: &PartitionRecord) -> bool {
         let timeout = if self.deferred.remove(&id) { RETRY_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
-        let blocked = self.table.by_log(partition.log).filter(|replica| replica.stays_blocked_for(timeout));
+        let is_simulated = self.shared.reconciling.simulates_blocked_partitions.load(Ordering::Relaxed);
+        let blocked = self
+            .table
+            .by_log(partition.log)
+            .filter(|replica| is_simulated || replica.stays_blocked_for(timeout));
         let Some(replica) = blocked else { return false };
         replica.withdraw(partition);
         self.deferred.insert(id);

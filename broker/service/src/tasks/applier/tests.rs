@@ -1,4 +1,4 @@
-//! Tests a topic's switch to fsync, which completes when every partition has confirmed it.
+//! Tests when images are published, and a topic's switch to fsync, which completes when every partition has confirmed it.
 
 use super::*;
 use cairn_base::{
@@ -126,4 +126,38 @@ async fn fsync_confirmations_of_a_topic_are_batched() {
     assert_eq!(unconfirmed(&metadata.image()), 0);
     assert!(written < 10, "confirmations were not batched: {written} images");
     tokio::task::spawn_blocking(move || metadata.close()).await.expect("it ends").expect("closed");
+}
+
+const QUIET_ROUND: ApplyRound =
+    ApplyRound { is_level_recorded: true, has_commands: false, are_commands_accepted: true };
+
+#[test]
+fn image_is_published_once_a_round_commits_no_commands() {
+    let mut state = ApplyState::new(Arc::default());
+    let images = state.subscribe();
+    let committed = ApplyRound { has_commands: true, ..QUIET_ROUND };
+    assert!(!state.finish_round(Arc::default(), committed, 0));
+    assert!(!images.has_changed().expect("open"));
+
+    assert!(state.finish_round(Arc::default(), ApplyRound { are_commands_accepted: false, ..committed }, 0));
+    assert!(images.has_changed().expect("open"));
+    assert_eq!(state.retry_delay(), Some(RETRY_INTERVAL));
+    assert!(state.finish_round(Arc::default(), ApplyRound { is_level_recorded: false, ..QUIET_ROUND }, 0));
+    assert_eq!(state.retry_delay(), Some(RETRY_INTERVAL));
+    assert!(state.finish_round(Arc::default(), QUIET_ROUND, 0));
+    assert_eq!(state.retry_delay(), None);
+}
+
+#[test]
+fn retry_of_deferred_partitions_wakes_readers_only_after_progress() {
+    let image = Arc::<ClusterState>::default();
+    let mut state = ApplyState::new(Arc::clone(&image));
+    let mut images = state.subscribe();
+    for (deferred, wakes_readers) in [(2, true), (2, false), (1, true), (0, true)] {
+        images.mark_unchanged();
+        assert!(state.finish_round(Arc::clone(&image), QUIET_ROUND, deferred));
+        assert_eq!(images.has_changed().expect("open"), wakes_readers, "{deferred} deferred");
+        assert_eq!(state.retry_delay(), (deferred > 0).then_some(DEFERRED_INTERVAL));
+        assert_eq!(state.is_due(&image, false), deferred > 0);
+    }
 }
