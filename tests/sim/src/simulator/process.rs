@@ -1,9 +1,10 @@
 //! A running broker. It runs the real service layer and partitions on the machine's disk, and models the rest of a node:
-//! registration, metadata updates and heartbeats.
+//! registration, the arrival of metadata and heartbeats.
 
 mod images;
 mod membership;
 mod requests;
+mod self_fencing;
 mod startup;
 
 use super::{
@@ -27,6 +28,7 @@ use cairn_base::{
 use cairn_disk::{DataDirectory, dir::ExtraDirectory};
 use cairn_metadata::{ClusterState, Command, Delays, Registration};
 use cairn_replication::Replicas;
+use cairn_service::StallDetector;
 use cairn_tier::Tier;
 use images::Images;
 use requests::Outbox;
@@ -55,6 +57,11 @@ pub(super) struct Process {
     /// The newest image. The broker may apply it later.
     pub(super) image: Arc<ClusterState>,
     pub(super) images: Images,
+    stall_detector: StallDetector,
+    /// When the detector's next sample is due.
+    stall_sample_at: Duration,
+    /// When the broker last acknowledged a batch, with any `acks`.
+    acknowledged_at: Duration,
     /// When the quorum's leader last sent its commit index.
     quorum_contact_at: Duration,
     outbox: Outbox,
@@ -193,6 +200,7 @@ impl Process {
             None => {}
             Some(epoch) => {
                 self.reapply_image(env);
+                self.detect_stall(env);
                 self.request_unfence(epoch, env);
                 self.replicas.tick();
                 self.tick_proofs(env);
@@ -219,6 +227,7 @@ impl Process {
             }
             match purpose {
                 Purpose::Register => self.on_registered(&response, env),
+                Purpose::Image => self.on_image_response(response.is_ok(), env),
                 Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
                 Purpose::Proof(proof) => {
                     self.replicas.on_quorum_proof(&proof, response.ok().map(|_| &*self.image))

@@ -14,6 +14,8 @@ pub(super) enum Purpose {
     /// A new incarnation registers.
     Register,
     /// Applying an image produced the command. The next image produces it again if needed.
+    Image,
+    /// Nothing awaits the result.
     Notify,
     /// The broker requests unfencing.
     Unfence,

@@ -47,6 +47,9 @@ pub(super) struct Settings {
     pub(super) sync_ms_max: u64,
     /// The longest time that any broker takes to apply an image. It is 0 once all faults are repaired.
     pub(super) apply_ms_max: u64,
+    /// Whether a broker waits for the responses to an image's commands before it publishes the image. Set only with
+    /// [`Scenario::slow_machine`].
+    pub(super) awaits_image_commands: bool,
     /// The longest time before a client starts.
     pub(super) start_ms_max: u64,
     /// The duration of the fault phase.
@@ -151,6 +154,7 @@ impl Settings {
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             apply_ms_max: 400,
+            awaits_image_commands: false,
             // The other scenarios need records by a fixed time.
             start_ms_max: if scenario.is_scripted() { 100 } else { 5_000 },
             fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),

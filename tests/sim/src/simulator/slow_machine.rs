@@ -1,5 +1,5 @@
 //! Makes one machine of a healthy cluster slow, and later injects a second fault on another. While the slow machine is the only
-//! fault, the controller must demote its broker and no other.
+//! fault, the controller must demote its broker and no other. A broker whose only fault is a blocked reconciler fences itself instead.
 
 use super::{
     event::{Endpoint, Event},
@@ -27,7 +27,7 @@ const STEP: Duration = Duration::from_millis(20);
 /// Each step extends a hang to this far ahead.
 const HANG: Duration = Duration::from_millis(100);
 
-/// What happened to demoted brokers.
+/// What happened to slow and demoted brokers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DemotionCounts {
     /// Demotions by the controller.
@@ -36,6 +36,10 @@ pub struct DemotionCounts {
     pub operator: u64,
     /// Standby replicas that rejoined an ISR during the second fault, while their broker was still demoted.
     pub recalled: u64,
+    /// Runs in which the slow broker deferred a partition.
+    pub deferred: u64,
+    /// Runs in which the slow broker fenced itself.
+    pub self_fenced: u64,
 }
 
 impl DemotionCounts {
@@ -44,6 +48,8 @@ impl DemotionCounts {
             slow: self.slow + other.slow,
             operator: self.operator + other.operator,
             recalled: self.recalled + other.recalled,
+            deferred: self.deferred + other.deferred,
+            self_fenced: self.self_fenced + other.self_fenced,
         }
     }
 }
@@ -55,19 +61,22 @@ enum Symptom {
     SlowDisk(Duration),
     /// The whole machine stands still for this part of each second.
     Stutter(Duration),
-    /// The disk completes nothing.
+    /// The disk completes nothing, and its partitions are blocked.
     HungDisk,
     /// The disk completes nothing, and the broker applies no metadata.
     HungDiskAndMetadata,
+    /// The broker applies no metadata, but still commits, as if another data directory hung.
+    BlockedReconciler,
 }
 
 impl Symptom {
     fn sample(random: &mut ChaCha8Rng) -> Self {
-        match random.random_range(0..6_u8) {
+        match random.random_range(0..9_u8) {
             0 | 1 => Self::SlowDisk(Duration::from_millis(random.random_range(200..600))),
             2 | 3 => Self::Stutter(Duration::from_millis(random.random_range(400..700))),
-            4 => Self::HungDisk,
-            _ => Self::HungDiskAndMetadata,
+            4 | 5 => Self::HungDisk,
+            6 => Self::HungDiskAndMetadata,
+            _ => Self::BlockedReconciler,
         }
     }
 
@@ -84,13 +93,20 @@ impl Symptom {
             }
             Self::HungDisk => {
                 machine.disk_blocked_until = now + HANG;
+                if let Some(process) = &mut machine.process {
+                    process.images.partitions_blocked_until = now + HANG;
+                }
                 STEP
             }
             Self::HungDiskAndMetadata => {
-                if let Some(process) = &mut machine.process {
-                    process.images.stalled_until = now + HANG;
-                }
+                Self::BlockedReconciler.block(machine, now);
                 Self::HungDisk.block(machine, now)
+            }
+            Self::BlockedReconciler => {
+                if let Some(process) = &mut machine.process {
+                    process.images.block_reconciler(now + HANG);
+                }
+                STEP
             }
         }
     }
@@ -129,6 +145,7 @@ impl Settings {
         self.consumers = 1;
         self.batches = 130;
         self.sync_ms_max = 3;
+        self.awaits_image_commands = true;
         self.level_held_until = Duration::ZERO;
         // A demotion outlasts the fault by its probation.
         self.recovery_timeout += SLOW_TIMEOUT * 10;
@@ -156,8 +173,12 @@ impl World {
             return Ok(());
         };
         let broker = slow.broker;
+        let machine = self.machines.get_mut(&broker).context("no such machine")?;
+        if let Some(process) = &machine.process {
+            slow.counts.deferred |= u64::from(process.replicas.deferred_partitions() > 0);
+            slow.counts.self_fenced |= u64::from(process.replicas.stall_reason().is_some());
+        }
         if now >= slow.next_block_at {
-            let machine = self.machines.get_mut(&broker).context("no such machine")?;
             slow.next_block_at = now + slow.symptom.block(machine, now);
         }
         let latest = self.env.quorum.latest();
@@ -200,8 +221,11 @@ impl World {
         // The requests to a stuttering leader wait in its sockets, where no broker measures them.
         let is_measured = |broker| !matches!(symptom, Symptom::Stutter(_)) || record.leader != Some(broker);
         let broker = *record.replicas.filter(is_measured).as_slice().choose(random)?;
-        // In some runs, the second fault races with the demotion.
-        let stage = if random.random_bool(0.3) {
+        let stage = if matches!(symptom, Symptom::BlockedReconciler) {
+            // No delay shows this fault. The second one begins shortly before or after the broker fences itself.
+            Stage::AwaitingSecondFault(now + Duration::from_millis(random.random_range(9_000..16_000)))
+        } else if random.random_bool(0.3) {
+            // The second fault races with the demotion.
             Stage::AwaitingSecondFault(now + Duration::from_millis(random.random_range(0..5_000)))
         } else {
             Stage::AwaitingDemotion(now + DEMOTION_DELAY_MAX)

@@ -158,6 +158,8 @@ impl World {
             affected.map_or(Ok(()), |broker| self.poll_clocks(broker))?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
             self.check(affected)?;
+            let process = affected.and_then(|broker| self.machines.get(&broker)?.process.as_ref());
+            process.map_or(Ok(()), |process| process.check_self_fencing())?;
             self.check_log_deletions(affected)?;
             self.check_final_corruption(affected)?;
             self.check_uploads(affected)?;

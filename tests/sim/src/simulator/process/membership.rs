@@ -64,13 +64,13 @@ impl Process {
         }
     }
 
-    /// Sends a heartbeat to the controller, reusing the connection while it lasts.
+    /// Sends a heartbeat to the controller, reusing the connection while it lasts. A stalled broker closes it instead.
     pub(super) fn send_heartbeat(&mut self, epoch: BrokerEpoch, env: &mut Env) {
         if env.settings.slow_timeout.is_some() && env.now() >= self.delays_due_at {
             self.delays = self.replicas.take_delays();
             self.delays_due_at = env.now() + MEASUREMENT_INTERVAL;
         }
-        let controller = known_controller(self.id, env);
+        let controller = known_controller(self.id, env).filter(|_| !self.stall_detector.is_stalled());
         if let Some((known, connection)) = self.heartbeats
             && controller != Some(known)
         {

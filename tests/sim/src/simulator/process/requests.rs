@@ -58,9 +58,12 @@ impl Process {
         });
     }
 
-    pub(super) fn send_responses(&self, env: &mut Env) {
+    pub(super) fn send_responses(&mut self, env: &mut Env) {
         let responses = std::mem::take(&mut *self.outbox.borrow_mut());
         for PendingResponse { connection, number, response, ack } in responses {
+            if matches!(response, Response::Produced(Ok(_))) {
+                self.acknowledged_at = env.now();
+            }
             if let Some((partition, batch, produced)) = ack {
                 env.oracle.acknowledge(partition, batch, produced);
             }

@@ -15,11 +15,13 @@ use cairn_disk::{
 use cairn_metadata::{Delays, Endpoints, Registration};
 use cairn_quorum::{ClockOptions, ClusterClock};
 use cairn_replication::{AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup};
+use cairn_service::StallDetector;
 use rand::{RngExt, seq::IndexedRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 use uuid::Uuid;
 
@@ -74,7 +76,7 @@ impl Process {
             machine,
             clock.clone(),
             &replicas,
-            images.applied.subscribe(),
+            images.applied.clone(),
             &runtime.host,
             tier.clone(),
             env,
@@ -95,6 +97,9 @@ impl Process {
             epoch: None,
             image,
             images,
+            stall_detector: StallDetector::new(env.settings.service_plant),
+            stall_sample_at: env.now(),
+            acknowledged_at: Duration::ZERO,
             listener,
             runtime,
             quorum_contact_at: env.now(),
