@@ -127,6 +127,36 @@ impl OsFile {
         Some(Self::new(reopened.into(), &self.path, true, Caching::Direct, true))
     }
 
+    /// Whether `mincore` is reliable. It reports every page as resident if the process neither owns the file nor may write it.
+    fn is_residency_known(&self) -> bool {
+        let is_owned = |status: rustix::fs::Stat| status.st_uid == rustix::process::geteuid().as_raw();
+        self.writable || rustix::fs::fstat(&self.file).is_ok_and(is_owned)
+    }
+
+    /// Reads the pages of the range that are not in memory, or all of them if that is not known.
+    fn read_missing(&self, position: u64, length: usize, is_residency_known: bool) -> DiskResult<()> {
+        let (map, mut rest) = self.map_covering(position, length)?;
+        let first_missing = |range: Range<usize>| {
+            if is_residency_known { map.first_missing(range, &self.path) } else { Ok(Some(range.start)) }
+        };
+        let mut buffer = Vec::new();
+        // Waits with pread, because on Linux 6.1 MADV_POPULATE_READ retries an unreadable page indefinitely. Pages that
+        // arrive in the meantime are not copied.
+        while !rest.is_empty()
+            && let Some(missing) = first_missing(rest.clone())?
+        {
+            if buffer.is_empty() {
+                self.start_read(missing as u64, rest.end - missing);
+            }
+            rest.start = rest.end.min(missing + WAIT_BYTES);
+            buffer.resize(rest.start - missing, 0);
+            if self.read_at(missing as u64, &mut buffer)? < buffer.len() {
+                return Err(self.invalid_access("read", format!("the file ends before byte {}", rest.start)));
+            }
+        }
+        Ok(())
+    }
+
     /// Writes all parts, consuming them as the kernel accepts them.
     fn write_all(&self, position: u64, mut rest: &mut [IoSlice<'_>]) -> DiskResult<()> {
         let mut position = position;
@@ -295,23 +325,7 @@ impl DiskFile for OsFile {
         if length == 0 {
             return Ok(());
         }
-        let (map, mut rest) = self.map_covering(position, length)?;
-        let mut buffer = Vec::new();
-        // Waits with pread, because on Linux 6.1 MADV_POPULATE_READ retries an unreadable page indefinitely. Pages that
-        // arrive in the meantime are not copied.
-        while !rest.is_empty()
-            && let Some(missing) = map.first_missing(rest.clone(), &self.path)?
-        {
-            if buffer.is_empty() {
-                self.start_read(missing as u64, rest.end - missing);
-            }
-            rest.start = rest.end.min(missing + WAIT_BYTES);
-            buffer.resize(rest.start - missing, 0);
-            if self.read_at(missing as u64, &mut buffer)? < buffer.len() {
-                return Err(self.invalid_access("read", format!("the file ends before byte {}", rest.start)));
-            }
-        }
-        Ok(())
+        self.read_missing(position, length, self.is_residency_known())
     }
 }
 
@@ -329,4 +343,24 @@ fn direct_block_bytes(file: &File) -> usize {
     let alignment = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
         .map_or(0, |status| status.stx_dio_offset_align.max(status.stx_dio_mem_align));
     usize::try_from(alignment).unwrap_or(0).max(BLOCK_BYTES_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefault_reads_every_page_if_residency_is_unknown() {
+        const BYTES: usize = 3 * WAIT_BYTES;
+        let file = tempfile::tempfile().expect("a file");
+        let reader = file.try_clone().expect("a descriptor");
+        let reader = OsFile::new(reader, Path::new("segment"), false, Caching::Buffered, false);
+        assert!(reader.is_residency_known(), "this process owns the file");
+        file.set_len(BYTES as u64).expect("extended");
+        reader.read_missing(0, BYTES, false).expect("readable");
+
+        // The last page stays resident, so only a read finds the missing byte.
+        file.set_len(BYTES as u64 - 1).expect("truncated");
+        reader.read_missing(0, BYTES, false).expect_err("the file is too short");
+    }
 }
