@@ -15,6 +15,8 @@ pub fn record_level(file: &LevelFile, replicas: &Replicas, image: &ClusterState)
     if level <= replicas.level() {
         return Ok(());
     }
+    // No image is applied meanwhile, so a hang here must fence the broker too.
+    let _running = replicas.inner.shared.reconciling.activity.begin();
     if is_planted!(image, cairn_metadata::MetadataPlant::DirectoryMarkedLate) {
         replicas.raise_level(level);
     }

@@ -17,6 +17,7 @@ use crate::raft::codec::{
 };
 use bytes::Bytes;
 use cairn_base::{
+    activity::Activity,
     clock::SharedClock,
     ids::{LeaderEpoch, Offset},
 };
@@ -110,6 +111,11 @@ impl LogStore {
         let written = write.await;
         write_timer.lock().end(parts.clock.now());
         written
+    }
+
+    /// See [`Flushes::writing`].
+    pub(super) fn writing(&self) -> &Activity {
+        &self.inner.parts.flushes.writing
     }
 
     fn purged(&self) -> Option<LogId> {

@@ -6,19 +6,23 @@ use super::{
     log_store::LogStore,
 };
 use crate::{
-    raft::codec::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, next_index},
+    raft::codec::types::{
+        Entry, Fingerprint, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, next_index,
+    },
     snapshot,
 };
 use cairn_disk::{DiskErrorKind, SharedDisk};
-use cairn_metadata::ClusterState;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
     OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
 use parking_lot::Mutex;
-use std::{io, path::PathBuf, sync::Arc};
+use std::{collections::VecDeque, io, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
+
+/// How many fingerprints are kept. A broker that lags by more entries is compared once it has caught up.
+const FINGERPRINTS_MAX: usize = 4096;
 
 /// The state machine. Cheap to clone.
 #[derive(Clone)]
@@ -28,6 +32,8 @@ pub(crate) struct StateMachine {
 
 struct Inner {
     machine: Mutex<AppliedState>,
+    /// The fingerprints of the latest states, oldest first.
+    fingerprints: Mutex<VecDeque<Fingerprint>>,
     /// The newest snapshot on disk.
     snapshotted: Mutex<Option<AppliedState>>,
     /// Held while a snapshot is written, so that an older one never overwrites a newer one.
@@ -52,12 +58,13 @@ impl StateMachine {
     ) -> Self {
         publisher.publish(&machine);
         let applied = watch::Sender::new(next_index(machine.last.as_ref()));
+        let fingerprints = Mutex::new(machine.fingerprint().into_iter().collect());
         let machine = Mutex::new(machine);
         let snapshotted = Mutex::new(snapshotted);
         let write_lock = Mutex::new(());
-        Self {
-            inner: Arc::new(Inner { machine, snapshotted, write_lock, applied, publisher, log, disk, path }),
-        }
+        let inner =
+            Inner { machine, fingerprints, snapshotted, write_lock, applied, publisher, log, disk, path };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Watches the index after the last applied entry.
@@ -68,6 +75,24 @@ impl StateMachine {
     /// Returns a copy of the current state.
     pub(crate) fn applied_copy(&self) -> AppliedState {
         self.inner.machine.lock().clone()
+    }
+
+    /// The fingerprint of the current state.
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        self.inner.machine.lock().fingerprint()
+    }
+
+    /// The fingerprint of the state after entry `last`, if that is a recent one.
+    pub(crate) fn fingerprint_at(&self, last: LogId) -> Option<Fingerprint> {
+        self.inner.fingerprints.lock().iter().rfind(|fingerprint| fingerprint.last == last).copied()
+    }
+
+    fn record_fingerprint(&self, machine: &AppliedState) {
+        let mut fingerprints = self.inner.fingerprints.lock();
+        if fingerprints.len() == FINGERPRINTS_MAX {
+            fingerprints.pop_front();
+        }
+        fingerprints.extend(machine.fingerprint());
     }
 
     /// Returns once everything up to `last` is applied.
@@ -103,6 +128,7 @@ impl StateMachine {
         let mut machine = self.inner.machine.lock();
         for entry in entries {
             self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(io::Error::other)?;
+            self.record_fingerprint(&machine);
         }
         // Publish before completing the proposals: a proposer expects to find its command in the image.
         self.inner.publisher.publish(&machine);
@@ -141,6 +167,13 @@ impl StateMachine {
         }
     }
 
+    /// Like [`Self::write`], for the leader's snapshot. No entry is applied meanwhile, so a hang must fence the broker. A snapshot
+    /// of this voter's own state is written in the background, and may take long without harm.
+    async fn write_received(&self, machine: AppliedState) -> io::Result<bool> {
+        let _writing = self.inner.log.writing().begin();
+        self.write(machine).await
+    }
+
     fn stored_snapshot(&self) -> Option<Snapshot> {
         self.inner.snapshotted.lock().as_ref().map(snapshot_of)
     }
@@ -149,12 +182,12 @@ impl StateMachine {
 fn snapshot_of(machine: &AppliedState) -> Snapshot {
     Snapshot {
         meta: SnapshotMeta { last_log_id: machine.last, last_membership: machine.members.clone() },
-        snapshot: machine.state.clone(),
+        snapshot: SnapshotData { state: machine.state.clone(), checksum: machine.checksum },
     }
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
-    type SnapshotData = ClusterState;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let machine = self.applied_copy();
@@ -167,7 +200,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = ClusterState;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -191,16 +224,18 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: ClusterState) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        let SnapshotData { state, checksum } = snapshot;
         let installed =
-            AppliedState { state: snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
-        while !self.write(installed.clone()).await? {
+            AppliedState { state, checksum, last: meta.last_log_id, members: meta.last_membership.clone() };
+        while !self.write_received(installed.clone()).await? {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
         // After the write, so that a restart continues from this snapshot.
         self.inner.publisher.check_snapshot(&installed).map_err(io::Error::other)?;
         let next = next_index(installed.last.as_ref());
         *self.inner.machine.lock() = installed.clone();
+        self.record_fingerprint(&installed);
         self.inner.publisher.publish_snapshot(&installed);
         self.inner.applied.send_replace(next);
         Ok(())
