@@ -65,6 +65,11 @@ impl Store {
         self.engine.logs.read().keys().copied().collect()
     }
 
+    /// Whether the log was deleted from this store, and its files may still exist. The deletion may not be durable yet.
+    pub fn is_being_deleted(&self, id: LogId) -> bool {
+        self.engine.is_being_deleted(id)
+    }
+
     /// Returns the log, if it exists.
     pub fn log(&self, id: LogId) -> Option<Log> {
         let core = self.engine.logs.read().get(&id).cloned()?;

@@ -18,6 +18,9 @@ use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
+/// A store whose running journal write or sync has lasted this long gets a new log only if no other store can take it.
+const HUNG_AFTER: Duration = Duration::from_secs(1);
+
 /// The stores of all data directories. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct StoreSet {
@@ -91,14 +94,17 @@ impl StoreSet {
         id - id % self.all().count() as u64 + position as u64
     }
 
-    /// Creates a log in the working store with the most free space for each log, or returns the log if it exists.
+    /// Creates a log in the working store with the most free space for each log, or returns the log if it exists. Avoids a store
+    /// whose disk hangs, because the caller then waits for a sync.
     ///
     /// # Errors
     /// As [`Store::create_log`].
     pub fn create_log(&self, id: LogId, start: Offset, options: &LogOptions) -> Result<Log, AppendError> {
         // Until a deletion is complete, a crash may bring the old log back. The new one must then be in the same store.
-        let holder = self.all().find(|store| store.log(id).is_some() || store.engine().is_being_deleted(id));
-        let roomiest = || self.working().min_by_key(|store| Reverse(free_bytes_per_log(store)));
+        let holder = self.all().find(|store| store.log(id).is_some() || store.is_being_deleted(id));
+        let roomiest = || {
+            self.working().min_by_key(|store| Reverse((!is_hung(store)).then(|| free_bytes_per_log(store))))
+        };
         let store =
             if self.extra.is_empty() || self.awaits_directory { holder } else { holder.or_else(roomiest) };
         store.unwrap_or(&self.first).create_log(id, start, options.clone())
@@ -139,7 +145,23 @@ impl StoreSet {
     /// # Errors
     /// All directories are fenced.
     pub fn sync_working(&self) -> Result<(), StoreFailure> {
-        self.on_each(Store::sync).or_else(|_| self.failure().map_or(Ok(()), Err))
+        self.sync_working_if(|_| true)
+    }
+
+    /// Like [`Self::sync_working`], but waits only for the stores that match, so that a hung disk elsewhere does not block.
+    ///
+    /// # Errors
+    /// All directories are fenced.
+    pub fn sync_working_if(&self, matches: impl Fn(&Store) -> bool) -> Result<(), StoreFailure> {
+        self.sync_if(matches).or_else(|_| self.failure().map_or(Ok(()), Err))
+    }
+
+    /// Waits until everything queued in the matching stores is synced.
+    ///
+    /// # Errors
+    /// Any directory is fenced, whether or not it matches.
+    pub fn sync_if(&self, matches: impl Fn(&Store) -> bool) -> Result<(), StoreFailure> {
+        self.on_each(|store| if matches(store) { store.sync() } else { store.failure().map_or(Ok(()), Err) })
     }
 
     /// Runs several appends, and wakes each journal's thread once after them instead of for the first. If `appends` blocks, a
@@ -209,6 +231,10 @@ impl StoreSet {
     fn by_directory(&self) -> impl Iterator<Item = Result<&Store, &String>> {
         std::iter::once(Ok(&self.first)).chain(self.extra.iter().map(Result::as_ref))
     }
+}
+
+fn is_hung(store: &Store) -> bool {
+    store.sync_stats().in_flight.is_some_and(|age| age >= HUNG_AFTER)
 }
 
 /// A new log takes no space yet, so free space alone would put all partitions of a topic on one disk.

@@ -116,7 +116,10 @@ impl Reconciler {
         }
         // Sync before confirming: once the metadata forgets the topic, nothing deletes a log that a crash brings back.
         // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
-        self.stores.on_each(Store::sync).ok().filter(|()| !has_failed)?;
+        let is_affected = |store: &Store| {
+            local.iter().flat_map(|topic| &topic.logs).any(|log| store.is_being_deleted(*log))
+        };
+        self.stores.sync_if(is_affected).ok().filter(|()| !has_failed)?;
         let topics = local.iter().map(|topic| topic.id).collect();
         Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
     }

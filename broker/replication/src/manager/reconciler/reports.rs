@@ -8,6 +8,7 @@ use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
 };
+use cairn_storage::Store;
 
 /// Durability switches to confirm before checking for a newer image.
 const CONFIRMATIONS_MAX: usize = 64;
@@ -60,14 +61,20 @@ impl Reconciler {
         })
     }
 
-    /// Syncs the store, then returns the commands that confirm created logs and durability switches.
+    /// Syncs the affected stores, then returns the commands that confirm created logs and durability switches.
     fn confirmations(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = Vec::new();
         // Sync before this broker is admitted: once it leads, a missing log counts as corruption again.
         if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.has_unsynced_logs {
             return commands;
         }
-        if self.creation_failed || self.stores.sync_working().is_err() {
+        let is_affected = |store: &Store| {
+            let mut switched = self.switched.iter().filter_map(|id| image.partition(*id));
+            self.has_unsynced_logs
+                || store.log_ids().last().is_some_and(|log| *log >= record.logs_created_below)
+                || switched.any(|partition| store.log(partition.log).is_some())
+        };
+        if self.creation_failed || self.stores.sync_working_if(is_affected).is_err() {
             return commands;
         }
         self.has_unsynced_logs = false;
