@@ -2,7 +2,8 @@
 //! requests stay in order. An idle worker starts a request immediately. A busy one takes the queued ones in the rounds that
 //! its [`AppendQueue`] chooses.
 //!
-//! Appends stay off the async threads, because even a write to the page cache can block on the disk.
+//! Appends stay off the async threads, because even a write to the page cache can block on the disk. A worker takes its jobs
+//! from shared state one at a time, so that another thread can withdraw the rest while it is blocked.
 
 use crate::protocol::{
     append_queue::{AppendQueue, ROOM_POLL_INTERVAL, Room},
@@ -10,6 +11,7 @@ use crate::protocol::{
 };
 use parking_lot::{Condvar, Mutex};
 use std::{
+    collections::VecDeque,
     io,
     sync::Arc,
     thread::{self, JoinHandle},
@@ -18,9 +20,49 @@ use std::{
 /// Maximum jobs in one round.
 const ROUND_JOBS_MAX: usize = 64;
 
-struct Worker<J> {
+/// Work for a [`WorkerPool`].
+pub(crate) trait WorkerJob: Scheduled + Send + 'static {
+    /// A handle with which another thread can respond to the job while it runs.
+    type Running: Send;
+
+    /// Called just before the job runs.
+    fn start(&mut self) -> Option<Self::Running>;
+}
+
+/// The lock order is `taken`, then `queue`. Neither is held while a job runs.
+struct Worker<J: WorkerJob> {
+    taken: Mutex<Taken<J>>,
     queue: Mutex<Queue<J>>,
     ready: Condvar,
+}
+
+/// The jobs that have left a worker's [`Queue`].
+struct Taken<J: WorkerJob> {
+    waiting: AppendQueue<J>,
+    /// The jobs of the current round that have not started.
+    round: VecDeque<J>,
+    running: Option<J::Running>,
+}
+
+/// Yields the jobs of one round.
+pub(crate) struct Round<'a, J: WorkerJob> {
+    worker: &'a Worker<J>,
+    /// Whether the round began with only one job.
+    pub(crate) is_single: bool,
+}
+
+impl<J: WorkerJob> Iterator for Round<'_, J> {
+    type Item = J;
+
+    fn next(&mut self) -> Option<J> {
+        let mut taken = self.worker.taken.lock();
+        let mut job = taken.round.pop_front();
+        let finished = std::mem::replace(&mut taken.running, job.as_mut().and_then(J::start));
+        // The handle may hold the last reference to a deleted partition, so it is dropped without the lock.
+        drop(taken);
+        drop(finished);
+        job
+    }
 }
 
 /// The jobs on their way to a thread. The thread schedules them without this lock, which async workers take.
@@ -38,7 +80,7 @@ impl<J> Queue<J> {
 }
 
 /// A pool of workers that run one kind of job.
-pub(crate) struct WorkerPool<J> {
+pub(crate) struct WorkerPool<J: WorkerJob> {
     workers: Vec<Arc<Worker<J>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     jobs_max: usize,
@@ -50,26 +92,27 @@ pub(crate) enum SubmitError<J> {
     Closed(J),
 }
 
-impl<J: Scheduled + Send + 'static> WorkerPool<J> {
-    /// Starts the threads; each runs `work` on rounds of its jobs. `work` must leave the vector empty.
+impl<J: WorkerJob> WorkerPool<J> {
+    /// Starts the threads; each runs `work` on rounds of its jobs. `work` must take every job of a round.
     pub(crate) fn start(
         count: usize,
         jobs_max: usize,
         room_for: fn(&J) -> Room,
-        work: impl Fn(&mut Vec<J>) + Send + Sync + 'static,
+        work: impl Fn(Round<'_, J>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let work = Arc::new(work);
         let mut pool = Self { workers: Vec::new(), threads: Mutex::default(), jobs_max };
         for number in 0..count {
             let queue = Mutex::new(Queue { jobs: Vec::new(), taken: 0, closed: false });
-            let worker = Arc::new(Worker { queue, ready: Condvar::new() });
+            let waiting = AppendQueue::new(ROUND_JOBS_MAX);
+            let taken = Mutex::new(Taken { waiting, round: VecDeque::new(), running: None });
+            let worker = Arc::new(Worker { taken, queue, ready: Condvar::new() });
             let thread_worker = Arc::clone(&worker);
             let work = Arc::clone(&work);
             let run = move || {
-                let mut taken = AppendQueue::new(ROUND_JOBS_MAX);
-                let mut round = Vec::new();
-                while thread_worker.next_round(&mut taken, &mut round, room_for) {
-                    work(&mut round);
+                let mut buffer = Vec::new();
+                while let Some(round) = thread_worker.next_round(&mut buffer, room_for) {
+                    work(round);
                 }
             };
             let thread = thread::Builder::new().name(format!("lane-{number}")).spawn(run)?;
@@ -99,6 +142,32 @@ impl<J: Scheduled + Send + 'static> WorkerPool<J> {
         Ok(())
     }
 
+    /// Removes the matching jobs that have not started, and the handles of the matching ones that are running. Does not wait for
+    /// a running job.
+    pub(crate) fn withdraw(
+        &self,
+        matches: impl Fn(&J) -> bool,
+        matches_running: impl Fn(&J::Running) -> bool,
+    ) -> (Vec<J>, Vec<J::Running>) {
+        let mut jobs = Vec::new();
+        let mut running = Vec::new();
+        for worker in &self.workers {
+            let mut taken = worker.taken.lock();
+            let mut queue = worker.queue.lock();
+            queue.taken += queue.jobs.len();
+            queue.jobs.drain(..).for_each(|job| taken.waiting.push(job));
+            drop(queue);
+
+            running.extend(taken.running.take_if(|handle| matches_running(handle)));
+            let (mut removed, kept): (Vec<J>, Vec<J>) = taken.round.drain(..).partition(&matches);
+            taken.round.extend(kept);
+            removed.extend(taken.waiting.remove_if(&matches));
+            worker.queue.lock().taken -= removed.len();
+            jobs.append(&mut removed);
+        }
+        (jobs, running)
+    }
+
     /// Queue capacity of one worker.
     pub(crate) fn jobs_max(&self) -> usize {
         self.jobs_max
@@ -122,7 +191,7 @@ impl<J: Scheduled + Send + 'static> WorkerPool<J> {
     }
 }
 
-impl<J> Drop for WorkerPool<J> {
+impl<J: WorkerJob> Drop for WorkerPool<J> {
     fn drop(&mut self) {
         for worker in &self.workers {
             worker.queue.lock().closed = true;
@@ -131,25 +200,32 @@ impl<J> Drop for WorkerPool<J> {
     }
 }
 
-impl<J: Scheduled> Worker<J> {
-    /// Waits until jobs may run, and moves them to `round`. Returns `false` once the queue is closed and empty.
-    fn next_round(&self, taken: &mut AppendQueue<J>, round: &mut Vec<J>, room_for: fn(&J) -> Room) -> bool {
+impl<J: WorkerJob> Worker<J> {
+    /// Waits until jobs may run. Returns `None` once the queue is closed and empty. `buffer` is empty before and after the call.
+    fn next_round(&self, buffer: &mut Vec<J>, room_for: fn(&J) -> Room) -> Option<Round<'_, J>> {
         loop {
+            let mut taken = self.taken.lock();
             let mut queue = self.queue.lock();
-            queue.taken = taken.len();
-            self.ready.wait_while(&mut queue, |queue| queue.waiting() == 0 && !queue.closed);
-            queue.jobs.drain(..).for_each(|job| taken.push(job));
-            queue.taken = taken.len();
+            queue.jobs.drain(..).for_each(|job| taken.waiting.push(job));
+            queue.taken = taken.waiting.len();
             let closed = queue.closed;
+            if taken.waiting.is_empty() {
+                if closed {
+                    return None;
+                }
+                drop(taken);
+                self.ready.wait_while(&mut queue, |queue| queue.waiting() == 0 && !queue.closed);
+                continue;
+            }
             drop(queue);
-            if taken.is_empty() {
-                return false;
-            }
             // A shutdown does not wait for followers.
-            taken.next_round(round, |job| if closed { Room::UNLIMITED } else { room_for(job) });
-            if !round.is_empty() {
-                return true;
+            taken.waiting.next_round(buffer, |job| if closed { Room::UNLIMITED } else { room_for(job) });
+            if !buffer.is_empty() {
+                let is_single = buffer.len() == 1;
+                taken.round.extend(buffer.drain(..));
+                return Some(Round { worker: self, is_single });
             }
+            drop(taken);
             thread::sleep(ROOM_POLL_INTERVAL);
         }
     }
@@ -161,11 +237,45 @@ mod tests {
     use crate::protocol::fair_queue::tests::{Item, KIB, item};
     use std::{sync::mpsc, time::Duration};
 
+    impl WorkerJob for Item {
+        type Running = Self;
+
+        fn start(&mut self) -> Option<Self> {
+            Some(*self)
+        }
+    }
+
+    #[test]
+    fn jobs_are_withdrawn_from_a_blocked_worker() {
+        let (sender, started) = mpsc::channel();
+        let gate = Arc::new(Mutex::new(()));
+        let closed_gate = gate.lock();
+        let worker_gate = Arc::clone(&gate);
+        let work = move |jobs: Round<'_, Item>| {
+            for job in jobs {
+                sender.send(job).expect("open");
+                drop(worker_gate.lock());
+            }
+        };
+        let workers = WorkerPool::start(1, 1000, |_| Room::UNLIMITED, work).expect("a thread");
+        let jobs: Vec<Item> = (0..200).map(|number| item(1, number % 2, number as usize)).collect();
+        assert!(jobs.iter().all(|job| workers.submit(0, *job, true).is_ok()));
+        assert_eq!(started.recv_timeout(Duration::from_secs(30)), Ok(jobs[0]));
+
+        let is_even = |job: &Item| job.partition == 0;
+        let (even, odd): (Vec<Item>, Vec<Item>) = jobs.into_iter().partition(is_even);
+        assert_eq!(workers.withdraw(is_even, is_even), (even[1..].to_vec(), vec![even[0]]));
+        assert_eq!(workers.waiting(), odd.len() + 1);
+        drop(closed_gate);
+        workers.close();
+        assert_eq!(started.try_iter().collect::<Vec<_>>(), odd);
+    }
+
     #[test]
     fn lane_keeps_job_order_and_drains_before_closing() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&seen);
-        let work = move |jobs: &mut Vec<Item>| sink.lock().append(jobs);
+        let work = move |jobs: Round<'_, Item>| sink.lock().extend(jobs);
         let workers = WorkerPool::start(3, 1000, |_| Room::Free { group_bytes: KIB }, work).expect("threads");
         for number in 0..300 {
             let job = item(1, number % 5, number as usize);
@@ -183,7 +293,8 @@ mod tests {
     #[test]
     fn full_lane_rejects_jobs() {
         let workers =
-            WorkerPool::start(1, 2, |_| Room::FollowerBehind, Vec::<Item>::clear).expect("a thread");
+            WorkerPool::start(1, 2, |_| Room::FollowerBehind, |jobs: Round<'_, Item>| jobs.for_each(drop))
+                .expect("a thread");
         assert_eq!((0..9).filter(|_| workers.submit(0, item(1, 0, 0), true).is_ok()).count(), 2);
         assert!(workers.submit(0, item(1, 0, 0), false).is_ok());
         assert_eq!(workers.waiting(), 3);
@@ -193,7 +304,7 @@ mod tests {
     #[test]
     fn sparse_topic_passes_waiting_jobs_and_closing_releases_them() {
         let (sender, finished) = mpsc::channel();
-        let work = move |jobs: &mut Vec<Item>| jobs.drain(..).for_each(|job| sender.send(job).expect("open"));
+        let work = move |jobs: Round<'_, Item>| jobs.for_each(|job| sender.send(job).expect("open"));
         let room_for = |job: &Item| if job.topic == 1 { Room::FollowerBehind } else { Room::JournalFull };
         let workers = WorkerPool::start(1, 1000, room_for, work).expect("a thread");
         let light = item(2, 0, KIB);

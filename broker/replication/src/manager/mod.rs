@@ -1,6 +1,7 @@
 //! [`Replicas`], the handle to all partitions of this broker.
 
 pub(crate) mod append_workers;
+mod backlog;
 mod deletions;
 pub(crate) mod directories;
 pub(crate) mod feature_level;
@@ -30,7 +31,7 @@ use crate::{
     ReplicasStatus, ReplicationError, TransactionalWriter,
     partition::{Partition, SharedState},
 };
-use append_workers::{SubmitError, WorkerPool};
+use append_workers::{Round, SubmitError, WorkerPool};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, MetadataIndex, Offset, TopicPartition},
@@ -124,9 +125,9 @@ impl Replicas {
                 let runner = Arc::clone(&runner);
                 let count = count.max(1).next_multiple_of(stores.all().count());
                 let stores = stores.clone();
-                let run_round = move |jobs: &mut Vec<Job>| {
-                    let is_single = jobs.len() == 1;
-                    let mut run = || jobs.drain(..).for_each(|job| runner.run(job));
+                let run_round = move |jobs: Round<'_, Job>| {
+                    let is_single = jobs.is_single;
+                    let run = || jobs.for_each(|job| runner.run(job));
                     if is_single { run() } else { stores.in_one_round(run) }
                 };
                 let started = WorkerPool::start(count, options.worker_requests_max, Job::room, run_round);
@@ -172,6 +173,7 @@ impl Replicas {
     pub fn apply_image(&self, image: &ClusterState) -> Vec<Command> {
         let _running = self.inner.shared.reconciling.activity.begin();
         let applied = self.inner.reconciler.lock().apply(image);
+        self.fail_backlog();
         if let Some(index) = applied.usable_index {
             self.inner.applied.send_if_modified(|known| {
                 let newer = index > *known;

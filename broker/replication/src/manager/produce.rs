@@ -104,7 +104,7 @@ impl Scheduled for Job {
 }
 
 impl Job {
-    fn replica(&self) -> &Partition {
+    pub(super) fn replica(&self) -> &Partition {
         match self {
             Self::Produce(ProduceJob { partition, .. })
             | Self::Import(ImportJob { partition, .. })

@@ -30,6 +30,7 @@ impl Replicas {
             let mut effects = Effects::default();
             self.inner.table.all().iter().for_each(|partition| partition.on_stalled(&mut effects));
             effects.run();
+            self.fail_backlog();
         }
     }
 
@@ -41,9 +42,9 @@ impl Replicas {
     }
 
     /// Whether a batch must be rejected without being queued. The partition's append worker may be blocked, and the client would
-    /// then learn of the new leader only after its request has timed out. Takes no lock while nothing is blocked.
+    /// then learn of the new leader only after its request has timed out.
     pub(super) fn rejects_before_queueing(&self, partition: &Partition) -> bool {
-        self.inner.shared.reconciling.is_stalled()
-            || (self.deferred_partitions() > 0 && partition.is_follower_or_idle())
+        let may_wait = self.inner.workers.is_some() || self.deferred_partitions() > 0;
+        self.inner.shared.reconciling.is_stalled() || (may_wait && partition.is_follower_or_idle())
     }
 }

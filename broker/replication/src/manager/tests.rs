@@ -3,6 +3,7 @@
 
 mod compacted;
 mod fixture;
+mod hung_disk;
 mod read_failures;
 mod retention;
 mod schemas;

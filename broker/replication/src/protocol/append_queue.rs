@@ -69,6 +69,11 @@ impl<T: Scheduled> AppendQueue<T> {
         self.items.push(item);
     }
 
+    /// Removes the matching items. Each partition's items keep their order.
+    pub(crate) fn remove_if(&mut self, matches: impl Fn(&T) -> bool) -> Vec<T> {
+        self.items.remove_if(matches)
+    }
+
     /// Fills the empty `round` with the items to append now. If it stays empty although items are waiting, the caller
     /// sleeps for [`ROOM_POLL_INTERVAL`] and calls again.
     pub fn next_round(&mut self, round: &mut Vec<T>, room_for: impl Fn(&T) -> Room) {
@@ -155,6 +160,18 @@ mod tests {
             assert_eq!(round(&mut queue, FREE), expected);
             assert!(!queue.items.has_backlog());
         }
+    }
+
+    #[test]
+    fn removal_covers_sorted_and_unsorted_items_and_keeps_their_order() {
+        let items = |topic| [1, 2, 3].map(|size| item(topic, 0, size * 100 * KIB));
+        let mut queue = queue_of(items(1).into_iter().chain(items(2)));
+        assert_eq!(round(&mut queue, Room::JournalFull), []);
+        queue.push(item(1, 0, KIB));
+        let removed = queue.remove_if(|item| item.topic == 1);
+        assert_eq!(removed, [&items(1)[..], &[item(1, 0, KIB)]].concat());
+        assert_eq!(queue.remove_if(|_| true), items(2));
+        assert!(queue.is_empty());
     }
 
     #[test]

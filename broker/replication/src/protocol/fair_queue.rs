@@ -150,6 +150,17 @@ impl<T: Scheduled> FairQueue<T> {
         Some(item)
     }
 
+    /// Removes the matching items. If there are any, the others become unsorted.
+    pub(crate) fn remove_if(&mut self, matches: impl Fn(&T) -> bool) -> Vec<T> {
+        let sorted = self.topics.values().flat_map(|topic| topic.partitions.values().flatten());
+        if !sorted.chain(&self.arrivals).any(&matches) {
+            return Vec::new();
+        }
+        let (removed, kept): (Vec<T>, Vec<T>) = std::iter::from_fn(|| self.pop()).partition(matches);
+        kept.into_iter().for_each(|item| self.push(item));
+        removed
+    }
+
     fn pop_sorted(&mut self) -> Option<T> {
         let id = self.first_id()?;
         let topic_count = self.topics.len();
