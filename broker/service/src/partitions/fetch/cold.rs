@@ -4,6 +4,10 @@
 use super::FetchSession;
 use crate::{Partitions, security::ClientName};
 use cairn_replication::{FetchError, Read, ReadRequest, Residency};
+use std::time::Duration;
+
+/// How often a read that waits for the disk checks whether this broker still serves its partition.
+const ROLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl FetchSession {
     /// Starts a read that is probably short, and queues any other for [`Self::start_queued_read`].
@@ -51,7 +55,29 @@ impl Partitions {
     }
 
     /// Reads on a blocking thread. Read permits are scarce, so do not call this for a log that is blocked on disk I/O.
+    /// Stops waiting once the client must read from another broker, because the disk may hang.
     pub(crate) async fn read_blocking(&self, request: ReadRequest) -> Result<Read, FetchError> {
+        let mut read = std::pin::pin!(self.read_with_permit(request));
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut read => return outcome,
+                () = self.base.sleep(ROLE_CHECK_INTERVAL) => self.check_still_served(request)?,
+            }
+        }
+    }
+
+    /// Fails if this broker has stalled, or no longer has the role that the read needs. Does not wait for a disk.
+    pub(super) fn check_still_served(&self, request: ReadRequest) -> Result<(), FetchError> {
+        let offsets_only = ReadRequest { bytes_max: 0, last_epoch: None, ..request };
+        match self.replicas.read(&offsets_only, Residency::Required) {
+            Err(error @ (FetchError::NotLeader | FetchError::FencedLeaderEpoch { .. })) => Err(error),
+            _ if self.is_stalled() => Err(FetchError::NotLeader),
+            _ => Ok(()),
+        }
+    }
+
+    async fn read_with_permit(&self, request: ReadRequest) -> Result<Read, FetchError> {
         let admission = &self.base.admission;
         let permit = match self.replicas.is_tail(request.partition, request.offset) {
             true => admission.acquire_short_read().await,

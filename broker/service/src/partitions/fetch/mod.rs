@@ -249,10 +249,15 @@ impl FetchSession {
         let client = self.client.clone();
         self.cold.push(self.partitions.base.host.run_task(async move {
             // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
-            while partitions.replicas.is_blocked(request.partition) {
+            let outcome = loop {
+                if !partitions.replicas.is_blocked(request.partition) {
+                    break partitions.read_blocking_for(client, request).await;
+                }
+                if let Err(error) = partitions.check_still_served(request) {
+                    break Err(error);
+                }
                 partitions.base.sleep(BLOCKED_RETRY).await;
-            }
-            let outcome = partitions.read_blocking_for(client, request).await;
+            };
             let outcome = partitions.prove_read(&request, outcome).await;
             ColdRead { token, reserved_bytes, outcome }
         }));
