@@ -225,7 +225,6 @@ impl Controller {
             dead.iter().filter(|broker| !self.dead.contains(*broker)).for_each(log_dead_broker);
             self.dead = dead;
             commands = plan_partitions(image, liveness, now);
-            liveness.record_planned(image, &commands, now);
         }
         if let Some(raise) = plan_level(image, &voters, liveness, now) {
             // First, so that the last broker of an upgrade is unfenced at the new level.

@@ -1,7 +1,7 @@
 //! Replica placement. Spreads leadership evenly, puts a partition's replicas in different racks where possible, and
 //! spreads a failed broker's leaderships evenly over the others.
 
-use crate::{BrokerSet, ClusterState, Rejection, model::eligibility::Eligibility};
+use crate::{BrokerSet, ClusterState, DiskCondition, Rejection, model::eligibility::Eligibility};
 use cairn_base::ids::{BrokerId, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -11,6 +11,8 @@ pub(crate) struct ReplicaPlacer {
     ring: Vec<Candidate>,
     /// Other brokers, used only if there are too few running ones. They catch up when they return.
     standby: Vec<Candidate>,
+    /// The members of `standby` that are demoted but can copy a replica. They get one only if `ring` has too few brokers.
+    demoted: Vec<Candidate>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,18 +29,20 @@ impl ReplicaPlacer {
         let (running, standby): (Vec<_>, Vec<_>) = not_draining
             .map(|(broker, record)| Candidate { broker: *broker, rack: record.rack.clone() })
             .partition(|candidate| state.eligibility(candidate.broker) >= Eligibility::LastResort);
-        Self { ring: interleave_racks(running), standby }
+        Self { ring: interleave_racks(running), standby, demoted: Vec::new() }
     }
 
     /// Returns the candidates for replicas that must be copied. A broker with a full disk keeps its replicas but gets
-    /// no new ones.
+    /// no new ones, and a demoted broker is the last choice.
     pub(crate) fn for_reassignment(state: &ClusterState) -> Self {
-        let Self { ring, mut standby } = Self::of(state);
+        let Self { ring, mut standby, .. } = Self::of(state);
         let is_fully_eligible =
             |candidate: &Candidate| state.eligibility(candidate.broker) == Eligibility::Eligible;
-        let (ring, full): (Vec<_>, Vec<_>) = ring.into_iter().partition(is_fully_eligible);
-        standby.extend(full);
-        Self { ring, standby }
+        let (ring, last_resorts): (Vec<_>, Vec<_>) = ring.into_iter().partition(is_fully_eligible);
+        let demoted = last_resorts.iter().filter(|candidate| state.accepts_copies(candidate.broker));
+        let demoted = demoted.cloned().collect();
+        standby.extend(last_resorts);
+        Self { ring, standby, demoted }
     }
 
     /// Returns a placer that replaces the replicas on `removed`, and adds replicas only where `has_room` holds.
@@ -46,7 +50,8 @@ impl ReplicaPlacer {
         let (ring, mut standby): (Vec<_>, Vec<_>) =
             self.ring.iter().cloned().partition(|candidate| has_room(candidate.broker));
         standby.extend(self.standby.iter().filter(|candidate| !removed.contains(candidate.broker)).cloned());
-        Self { ring, standby }
+        let demoted = self.demoted.iter().filter(|candidate| has_room(candidate.broker)).cloned().collect();
+        Self { ring, standby, demoted }
     }
 
     /// Returns the number of candidate brokers.
@@ -76,7 +81,9 @@ impl ReplicaPlacer {
         let mut kept: Vec<_> = current.iter().filter_map(find).collect();
         kept.sort_by_key(|candidate| self.standby.contains(candidate));
         kept.truncate(replication_factor);
-        let filled = fill(kept.clone(), replication_factor, &self.order(sequence)?);
+        let demoted: Vec<_> = self.demoted.iter().collect();
+        let order = self.order(sequence).or_else(|| (!demoted.is_empty()).then(Vec::new))?;
+        let filled = fill(fill(kept.clone(), replication_factor, &order), replication_factor, &demoted);
         let mut new = filled.iter().skip(kept.len()).copied();
         let stays_or_new = |broker| match find(broker) {
             Some(candidate) => kept.contains(&candidate).then_some(candidate),
@@ -156,6 +163,13 @@ impl ClusterState {
 }
 
 impl ClusterState {
+    /// Whether the controller may copy new replicas to this broker.
+    pub(crate) fn accepts_copies(&self, broker: BrokerId) -> bool {
+        self.broker(broker).is_some_and(|record| {
+            record.is_live() && record.disk == DiskCondition::Healthy && !record.retiring
+        })
+    }
+
     /// Whether the partition can be moved off a draining broker.
     pub(crate) fn has_drain_target(&self, record: &crate::PartitionRecord) -> bool {
         let replicas = record.target_replicas();
@@ -222,6 +236,7 @@ mod tests {
         ReplicaPlacer {
             ring: interleave_racks(running.iter().map(candidate).collect()),
             standby: standby.iter().map(candidate).collect(),
+            demoted: Vec::new(),
         }
     }
 

@@ -3,7 +3,6 @@
 //! heard from.
 
 use super::{
-    preferred_backoff::PreferredElections,
     reachability::{InboundLinks, Reachability},
     slow_brokers::{Delays, SlowBrokers},
     timeouts::Timeouts,
@@ -119,8 +118,6 @@ pub struct Liveness {
     /// The voters at the start of the term; `None` if all brokers vote.
     voters: Option<Vec<BrokerId>>,
     sessions: BTreeMap<BrokerId, Session>,
-    /// Recent preferred leader elections.
-    pub(crate) preferred_elections: PreferredElections,
     slow_brokers: SlowBrokers,
     pub(crate) reachability: Reachability,
 }
@@ -134,7 +131,6 @@ impl Liveness {
             protected_until: now,
             voters: None,
             sessions: BTreeMap::new(),
-            preferred_elections: PreferredElections::default(),
             slow_brokers: SlowBrokers::default(),
             reachability: Reachability::default(),
         }
@@ -144,11 +140,6 @@ impl Liveness {
     #[must_use]
     pub fn with_voters(self, voters: Vec<BrokerId>) -> Self {
         Self { voters: Some(voters), ..self }
-    }
-
-    /// Records the preferred leader elections among the commands that are about to be proposed.
-    pub fn record_planned(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
-        self.preferred_elections.record(state, commands, now);
     }
 
     /// Records the delays that arrived with a heartbeat, after [`Liveness::record_heartbeat`].

@@ -5,7 +5,6 @@ mod feature_level;
 pub(crate) mod fence_gate;
 pub(crate) mod liveness;
 pub mod plan;
-pub(crate) mod preferred_backoff;
 pub(crate) mod reachability;
 mod rebuild;
 pub mod recovery;

@@ -95,7 +95,7 @@ pub fn plan_partitions(state: &ClusterState, liveness: &Liveness, now: Monotonic
 }
 
 fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Command> {
-    let can_elect_preferred = |partition: TopicPartition, record: &PartitionRecord| {
+    let can_elect_preferred = |record: &PartitionRecord| {
         let Some(preferred) = record.replicas.iter().next() else { return false };
         let broker = state.broker(preferred).filter(|_| record.isr.contains(preferred));
         record.leader.is_some_and(|leader| leader != preferred)
@@ -106,18 +106,11 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
                 let connected_for = liveness.connected_for(preferred, broker.epoch, now);
                 state.eligibility(preferred) == Eligibility::Eligible
                     && connected_for >= liveness.preferred_leader_delay()
-                    && !liveness.preferred_elections.is_backing_off(
-                        partition,
-                        record.leader_epoch,
-                        preferred,
-                        connected_for,
-                        now,
-                    )
             })
     };
     let limit = (state.partition_count / PREFERRED_ELECTION_STEPS).max(LEADER_MOVES_MIN);
     let moves = partitions(state).filter_map(|(partition, record, _)| {
-        let to = if can_elect_preferred(partition, record) {
+        let to = if can_elect_preferred(record) {
             None
         } else {
             Some(better_leader(state, liveness, record, now)?)
@@ -160,7 +153,7 @@ fn plan_reassignments(state: &ClusterState, liveness: &Liveness, now: Monotonic)
     // A blocked reassignment costs nothing and does not count towards the limit. It may wait indefinitely for a leader,
     // for a new replica's broker that is down or full, or for a replica that stays.
     let is_copying = |record: &PartitionRecord| {
-        let can_copy = |broker: BrokerId| state.eligibility(broker) == Eligibility::Eligible;
+        let can_copy = |broker: BrokerId| state.accepts_copies(broker);
         record.leader.is_some() && !record.adding.is_subset(&record.isr) && record.adding.iter().all(can_copy)
     };
     let copying = partitions(state).filter(|(_, record, _)| is_copying(record)).count();

@@ -14,11 +14,16 @@ use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, TopicPartition},
 };
+use cairn_pacing::Backoff;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A link that was down must work for this long before a preferred leader election relies on it.
-const PROBATION: Duration = Duration::from_secs(10);
+/// A link that was down must work for this long before a preferred leader election relies on it. Each relapse doubles the
+/// probation, so that a broker whose incoming connections fail intermittently does not keep regaining leadership.
+const PROBATION_MIN: Duration = Duration::from_secs(10);
+const PROBATION_MAX: Duration = Duration::from_secs(640);
+/// Earlier outages no longer count after a link has worked for this long.
+const RELAPSE_WINDOW: Duration = Duration::from_secs(3600);
 
 /// The live peers that have no working replication stream to a broker. Builds below level 3 report none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +43,22 @@ pub(crate) struct Reachability(BTreeMap<BrokerId, Reported>);
 struct Reported {
     epoch: BrokerEpoch,
     links: InboundLinks,
-    /// When each peer's link was last reported as down.
-    down_at: BTreeMap<BrokerId, Monotonic>,
+    /// The latest outage of each peer's link.
+    outages: BTreeMap<BrokerId, Outage>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    /// When the link was last reported as down.
+    down_at: Monotonic,
+    /// How often it has recently gone down again after it had passed its probation.
+    relapses: u32,
+}
+
+impl Outage {
+    fn has_passed_probation(&self, now: Monotonic) -> bool {
+        now.since(self.down_at) >= Backoff::new(PROBATION_MIN, PROBATION_MAX).delay(self.relapses)
+    }
 }
 
 impl Reachability {
@@ -52,10 +71,16 @@ impl Reachability {
         now: Monotonic,
     ) -> bool {
         let previous = self.0.remove(&broker).filter(|known| known.epoch == epoch);
-        let (before, mut down_at) = previous.map(|known| (known.links, known.down_at)).unwrap_or_default();
-        down_at.extend(links.down.iter().map(|peer| (peer, now)));
+        let (before, mut outages) = previous.map(|known| (known.links, known.outages)).unwrap_or_default();
+        for peer in links.down.iter() {
+            let recent = outages.get(&peer).filter(|outage| now.since(outage.down_at) < RELAPSE_WINDOW);
+            let relapses = recent.map_or(0, |outage| {
+                outage.relapses + u32::from(!before.down.contains(peer) && outage.has_passed_probation(now))
+            });
+            outages.insert(peer, Outage { down_at: now, relapses });
+        }
         let has_changed = before != links;
-        self.0.insert(broker, Reported { epoch, links, down_at });
+        self.0.insert(broker, Reported { epoch, links, outages });
         has_changed
     }
 
@@ -63,7 +88,7 @@ impl Reachability {
     pub(crate) fn prune(&mut self, state: &ClusterState) {
         self.0.retain(|broker, known| !state.has_ended(*broker, known.epoch));
         for known in self.0.values_mut() {
-            known.down_at.retain(|peer, _| state.is_live(*peer));
+            known.outages.retain(|peer, _| state.is_live(*peer));
         }
     }
 
@@ -78,7 +103,7 @@ impl Reachability {
         let Some(known) = self.0.get(&broker) else { return true };
         record.isr.iter().all(|peer| {
             !known.links.unproven.contains(peer)
-                && known.down_at.get(&peer).is_none_or(|at| now.since(*at) >= PROBATION)
+                && known.outages.get(&peer).is_none_or(|outage| outage.has_passed_probation(now))
         })
     }
 

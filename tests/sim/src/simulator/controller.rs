@@ -97,7 +97,6 @@ impl Controller {
         if commands.is_empty() && now.since(self.reviewed) >= REVIEW_INTERVAL {
             self.reviewed = now;
             commands = plan_partitions(image, &self.liveness, now);
-            self.liveness.record_planned(image, &commands, now);
         }
         plan_level(image, voters, &self.liveness, now).into_iter().chain(commands).collect()
     }

@@ -63,6 +63,14 @@ impl Fixture {
         }
     }
 
+    fn demote(&mut self, broker: u32) {
+        self.cluster.state.feature_level = FeatureLevel::LATEST;
+        let to = Some(crate::Demotion::Operator);
+        self.cluster
+            .apply(Command::SetDemotion { broker: BrokerId(broker), from: None, to })
+            .expect("accepted");
+    }
+
     fn leader(&self) -> Option<u32> {
         self.cluster.record(1, 0).leader.map(BrokerId::get)
     }
@@ -114,5 +122,27 @@ fn nothing_is_rebuilt_while_half_of_the_brokers_are_down() {
     fixture.run(1000, &[(1, NORMAL), (2, NORMAL), (4, NORMAL)]);
     assert!(fixture.cluster.record(1, 0).target.is_empty());
     fixture.run(2, &[(1, NORMAL), (2, NORMAL), (4, NORMAL), (5, DiskLoad::default())]);
+    assert_eq!(fixture.cluster.record(1, 0).target, set(&[1, 2, 4]));
+}
+
+#[test]
+fn demoted_broker_is_the_last_choice_for_a_rebuild() {
+    let full = DiskLoad::default();
+    for (fourth, fifth, expected) in
+        [(NORMAL, NORMAL, &[1, 2, 5][..]), (NORMAL, full, &[1, 2, 4]), (full, full, &[])]
+    {
+        let mut fixture = Fixture::new(5);
+        fixture.demote(4);
+        fixture.run(700, &[(1, NORMAL), (2, NORMAL), (4, fourth), (5, fifth)]);
+        assert_eq!(fixture.cluster.record(1, 0).target, set(expected));
+    }
+}
+
+#[test]
+fn drain_moves_replicas_to_a_demoted_broker_if_there_is_no_other() {
+    let mut fixture = Fixture::new(4);
+    fixture.demote(4);
+    fixture.cluster.apply(Command::RetireBroker { broker: BrokerId(3), retiring: true }).expect("accepted");
+    fixture.run(1, &[(1, NORMAL), (2, NORMAL), (3, NORMAL), (4, NORMAL)]);
     assert_eq!(fixture.cluster.record(1, 0).target, set(&[1, 2, 4]));
 }

@@ -49,25 +49,7 @@ impl Fixture {
 
     fn plan(&mut self, ms: u64) -> Vec<Command> {
         self.liveness.poll(&self.cluster.state, at(ms));
-        let commands = plan(&self.cluster.state, &self.liveness, at(ms));
-        self.liveness.preferred_elections.record(&self.cluster.state, &commands, at(ms));
-        commands
-    }
-
-    /// The first partition's leader resigns for lack of followers, then rejoins the ISR under the new leader.
-    fn resign(&mut self) {
-        let record = self.cluster.record(1, 0).clone();
-        let broker = record.leader.expect("led");
-        let resignation = Command::ResignLeadership {
-            partition: partition(1, 0),
-            broker,
-            broker_epoch: self.cluster.epoch(broker.get()),
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
-        };
-        self.cluster.apply(resignation).expect("current");
-        assert_ne!(self.cluster.record(1, 0).leader, Some(broker));
-        self.cluster.change_isr(1, &[1, 2]).expect("current");
+        plan(&self.cluster.state, &self.liveness, at(ms))
     }
 
     /// Applies planned commands until none remain, and returns the number of steps.
@@ -149,47 +131,6 @@ fn preferred_leader_is_restored_after_stable_period() {
     );
     fixture.converge(5_000);
     assert_eq!(fixture.cluster.record(1, 0).leader, Some(BrokerId(1)));
-}
-
-#[test]
-fn repeatedly_lost_preferred_leadership_backs_off() {
-    let mut fixture = Fixture::new(2);
-    fixture.cluster.create_on(1, &[], &[1, 2]);
-    fixture.heartbeat_from(&[1, 2], 0);
-    fixture.heartbeat_from(&[1, 2], 5_000);
-    fixture.resign();
-    assert_eq!(fixture.converge(5_000), 1, "the first failure may be transient");
-    assert_eq!(fixture.cluster.record(1, 0).leader, Some(BrokerId(1)));
-    fixture.resign();
-    for ms in [6_000, 35_000, 604_999] {
-        fixture.heartbeat_from(&[1, 2], ms);
-        assert_eq!(fixture.plan(ms), [], "at {ms}");
-    }
-    fixture.heartbeat_from(&[1, 2], 605_000);
-    assert_eq!(fixture.converge(605_000), 1);
-    fixture.resign();
-    // A reconnect clears the backoff, because the cause may have been the old connection.
-    fixture.liveness.record_disconnect(1, BrokerId(1), at(606_000));
-    fixture.heartbeat_from(&[1, 2], 606_100);
-    fixture.heartbeat_from(&[1, 2], 611_100);
-    assert_eq!(fixture.converge(611_100), 1);
-    assert_eq!(fixture.cluster.record(1, 0).leader, Some(BrokerId(1)));
-}
-
-#[test]
-fn leadership_lost_to_a_reassignment_does_not_back_off() {
-    let mut fixture = Fixture::new(2);
-    fixture.cluster.create_on(1, &[], &[1, 2]);
-    fixture.heartbeat_from(&[1, 2], 0);
-    fixture.heartbeat_from(&[1, 2], 5_000);
-    fixture.resign();
-    assert_eq!(fixture.converge(5_000), 1);
-    // The controller sees another preferred leader, and later the first one again.
-    let mut reassigned = Fixture::new(2);
-    reassigned.cluster.create_on(1, &[], &[2, 1]);
-    fixture.liveness.record_planned(&reassigned.cluster.state, &[], at(5_000));
-    fixture.resign();
-    assert_eq!(fixture.converge(5_000), 1);
 }
 
 #[test]

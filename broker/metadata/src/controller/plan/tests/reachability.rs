@@ -26,15 +26,19 @@ fn replicated() -> Fixture {
 }
 
 #[test]
-fn unreachable_leader_is_replaced_and_returns_with_a_backoff() {
+fn unreachable_leader_is_replaced_and_returns_after_a_probation_that_doubles() {
     let mut fixture = replicated();
     assert_eq!(fixture.leader_with(FIRST_UNREACHABLE, 0), 2);
     assert_eq!(fixture.leader_with(FIRST_UNREACHABLE, 60_000), 2);
     assert_eq!(fixture.leader_with(HEALTHY, 69_999), 2);
     assert_eq!(fixture.leader_with(HEALTHY, 70_000), 1);
     assert_eq!(fixture.leader_with(FIRST_UNREACHABLE, 71_000), 2);
-    assert_eq!(fixture.leader_with(HEALTHY, 669_999), 2);
-    assert_eq!(fixture.leader_with(HEALTHY, 670_000), 1);
+    assert_eq!(fixture.leader_with(HEALTHY, 72_000), 2);
+    assert_eq!(fixture.leader_with(FIRST_UNREACHABLE, 73_000), 2, "no relapse during the probation");
+    assert_eq!(fixture.leader_with(HEALTHY, 92_999), 2);
+    assert_eq!(fixture.leader_with(HEALTHY, 93_000), 1);
+    assert_eq!(fixture.leader_with(FIRST_UNREACHABLE, 4_000_000), 2);
+    assert_eq!(fixture.leader_with(HEALTHY, 4_010_000), 1, "relapses are forgotten after an hour");
 }
 
 #[test]
