@@ -7,6 +7,8 @@
 //!
 //! Three rules prevent flapping. Slow time must add up to the timeout. A demoted broker must then be well within the limits for a
 //! probation that doubles with each relapse. And fewer than half of the brokers are demoted at a time.
+//!
+//! A hung disk stops writes altogether, so its broker may exceed that limit. A broker that is merely slow then returns to replace it.
 
 use crate::{BrokerRecord, ClusterState, Command, Demotion};
 use cairn_base::{
@@ -22,6 +24,11 @@ const SLOW_US: u64 = 25_000;
 const SLOW_RATIO: u64 = 4;
 /// Stands for the delay of peers that are all idle, so that only a disk that hardly responds counts as slow.
 const IDLE_PEERS_US: u64 = 500_000;
+/// A disk with this delay counts as hung, if that is also `SLOW_RATIO` times the delay of the peers that are not demoted.
+const HUNG_US: u64 = 2_000_000;
+/// After a probation that ended in a relapse, idle time counts this many times less towards the next one. A broker that is slow
+/// whenever there is load, such as one in a distant rack, then stays demoted between bursts.
+const IDLE_DISCOUNT: u32 = 60;
 /// The first probation and the longest one, in timeouts.
 const PROBATION_TIMEOUTS_MIN: u32 = 10;
 const PROBATION_TIMEOUTS_MAX: u32 = 320;
@@ -43,9 +50,24 @@ pub struct Delays {
     pub followers_us: Vec<(BrokerId, u64)>,
 }
 
+/// What the latest reports show about a live broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Speed {
+    Idle,
+    Normal,
+    Slow,
+    Hung,
+}
+
+impl Speed {
+    fn is_slow(self) -> bool {
+        matches!(self, Self::Slow | Self::Hung)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct History {
-    /// Slow time adds to this, and normal time subtracts half as much. At most the timeout.
+    /// Slow time adds to this, and other time subtracts half as much. At most the timeout.
     slow_for: Duration,
     /// For how long a demoted broker has been live and normal.
     normal_for: Duration,
@@ -53,6 +75,8 @@ struct History {
     demotions: u32,
     demoted_at: Monotonic,
     is_demoted: bool,
+    /// Whether one of the recent demotions has ended by its probation.
+    has_passed_probation: bool,
     /// The incarnation that was last seen live, whether it still is, and since when.
     epoch: Option<BrokerEpoch>,
     is_live: bool,
@@ -88,21 +112,31 @@ impl SlowBrokers {
             report.followers_us.retain(|(follower, _)| state.is_live(*follower));
         }
         let demoted = state.brokers.values().filter(|record| record.demotion.is_some()).count();
-        let may_demote = (demoted + 1) * 2 < state.brokers.len();
+        let is_within_limit = |count: usize| count * 2 < state.brokers.len();
+        let is_exceeded_by_hung_disk = !is_within_limit(demoted)
+            && state
+                .brokers
+                .iter()
+                .any(|(&broker, record)| record.demotion.is_some() && is_hung(&self.reports, state, broker));
         let mut command = None;
         for (&broker, record) in &state.brokers {
             let is_demoted = record.demotion == Some(Demotion::Slow);
-            let is_slow = record.is_live().then(|| is_slow(&self.reports, broker, is_demoted));
+            let speed = record.is_live().then(|| speed(&self.reports, state, broker, is_demoted));
             let history = self.histories.entry(broker).or_default();
             history.record_state(is_demoted, now);
-            history.record_speed(is_slow, step, timeout);
+            history.record_speed(speed, step, timeout);
             history.record_liveness(record, timeout, now);
-            let is_due = is_slow.is_some_and(|is_slow| {
-                (is_slow && history.slow_for >= timeout) || history.returns >= RETURNS_MAX
-            });
+            let Some(speed) = speed else { continue };
+            let is_due = (speed.is_slow() && history.slow_for >= timeout) || history.returns >= RETURNS_MAX;
+            let may_demote =
+                is_within_limit(demoted + 1) || (speed == Speed::Hung && demoted + 1 < state.brokers.len());
             let to = match record.demotion {
                 None if may_demote && is_due => Some(Demotion::Slow),
-                Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => None,
+                Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => {
+                    history.has_passed_probation = true;
+                    None
+                }
+                Some(Demotion::Slow) if is_exceeded_by_hung_disk && speed != Speed::Hung => None,
                 _ => continue,
             };
             command.get_or_insert(Command::SetDemotion { broker, from: record.demotion, to });
@@ -122,20 +156,26 @@ impl History {
         if is_demoted != self.is_demoted {
             let is_relapse = now.since(self.demoted_at) < RELAPSE_WINDOW;
             let demotions = if is_relapse { self.demotions } else { 0 } + u32::from(is_demoted);
-            *self = Self { demotions, demoted_at: now, is_demoted, ..Self::default() };
+            let has_passed_probation = is_relapse && self.has_passed_probation;
+            *self = Self { demotions, demoted_at: now, is_demoted, has_passed_probation, ..Self::default() };
         }
         if is_demoted {
             self.demoted_at = now;
         }
     }
 
-    /// `is_slow` is `None` for a broker that is not live. One that stalls until it is fenced is therefore not forgiven meanwhile.
-    fn record_speed(&mut self, is_slow: Option<bool>, step: Duration, timeout: Duration) {
-        self.normal_for = if is_slow == Some(false) { self.normal_for + step } else { Duration::ZERO };
-        self.slow_for = match is_slow {
-            Some(true) => (self.slow_for + step).min(timeout),
-            Some(false) => self.slow_for.saturating_sub(step / 2),
-            None => self.slow_for,
+    /// `speed` is `None` for a broker that is not live. That drains its slow time, because an outage looks slow until the broker is
+    /// fenced, and a single one must not demote it when it returns.
+    fn record_speed(&mut self, speed: Option<Speed>, step: Duration, timeout: Duration) {
+        self.normal_for = match speed {
+            Some(Speed::Idle) if self.has_passed_probation => self.normal_for + step / IDLE_DISCOUNT,
+            Some(Speed::Idle | Speed::Normal) => self.normal_for + step,
+            Some(Speed::Slow | Speed::Hung) | None => Duration::ZERO,
+        };
+        self.slow_for = if speed.is_some_and(Speed::is_slow) {
+            (self.slow_for + step).min(timeout)
+        } else {
+            self.slow_for.saturating_sub(step / 2)
         };
     }
 
@@ -163,11 +203,30 @@ impl History {
 }
 
 /// A demoted broker counts as slow at two thirds of the limits, so that one that is near them stays demoted.
-fn is_slow(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId, is_demoted: bool) -> bool {
-    compare(reports, broker).is_some_and(|(own, peers)| {
-        let limit = peers.saturating_mul(SLOW_RATIO).max(SLOW_US);
-        own >= if is_demoted { limit / 3 * 2 } else { limit }
-    })
+fn speed(
+    reports: &BTreeMap<BrokerId, Delays>,
+    state: &ClusterState,
+    broker: BrokerId,
+    is_demoted: bool,
+) -> Speed {
+    if is_hung(reports, state, broker) {
+        return Speed::Hung;
+    }
+    let Some((own, peers)) = compare(reports, broker) else { return Speed::Idle };
+    let limit = peers.saturating_mul(SLOW_RATIO).max(SLOW_US);
+    let limit = if is_demoted { limit / 3 * 2 } else { limit };
+    if own >= limit { Speed::Slow } else { Speed::Normal }
+}
+
+/// Demoted peers are left out, because their own delays would hide the hang.
+fn is_hung(reports: &BTreeMap<BrokerId, Delays>, state: &ClusterState, broker: BrokerId) -> bool {
+    let Some(own) = reports.get(&broker).and_then(|report| report.disk_us).filter(|us| *us >= HUNG_US) else {
+        return false;
+    };
+    let peers = reports.iter().filter(|(peer, _)| {
+        **peer != broker && state.broker(**peer).is_some_and(|record| record.demotion.is_none())
+    });
+    upper_median(peers.filter_map(|(_, report)| report.disk_us)).is_none_or(|us| own / SLOW_RATIO >= us)
 }
 
 /// Returns the worst delay that points at `broker`, and the delay among its peers. `None` if it is idle.

@@ -1,6 +1,9 @@
 //! Decides when a leader resigns: its own disk is stalled, or the ISR is below its minimum and live replicas do not
 //! fetch from it. Another leader may do better. The controller decides whether there is one, and keeps a leader that
 //! cannot be replaced. Does no I/O.
+//!
+//! Demotion replaces a leader with a hung disk much sooner. This rule covers the cases that demotion cannot: a feature level
+//! below 6, `slow-broker-timeout-ms=0`, and a successor that is only in the ELR or is itself a last resort.
 
 use super::leader::{IsrContext, LeaderState, Progress};
 use cairn_base::{clock::Monotonic, ids::Offset};

@@ -12,7 +12,12 @@ const SLOW_DISK: Matrix = [[2, 60, 4], [4, 60, 4], [4, 60, 2]];
 
 /// Runs for 1,000 s, and returns each change with its second, its broker and whether it is a demotion.
 fn changes(delays: impl Fn(u64) -> Matrix) -> Vec<(u64, u32, bool)> {
-    let mut cluster = Cluster::with_brokers(3);
+    changes_among(3, delays)
+}
+
+/// Like `changes`, for a cluster of the first `count` brokers.
+fn changes_among(count: u32, delays: impl Fn(u64) -> Matrix) -> Vec<(u64, u32, bool)> {
+    let mut cluster = Cluster::with_brokers(count);
     cluster.state.feature_level = FeatureLevel::LATEST;
     let mut brokers = SlowBrokers::default();
     let step = |second| {
@@ -80,6 +85,49 @@ fn fewer_than_half_of_the_brokers_are_demoted() {
     let third_is_slow = [[2, 4, 60], [4, 2, 60], [4, 4, 60]];
     let found = changes(|second| if second < 10 { SLOW_DISK } else { third_is_slow });
     assert_eq!(found, [(3, 2, true), (39, 2, false), (40, 3, true)]);
+}
+
+#[test]
+fn distant_broker_stays_demoted_between_bursts_after_one_relapse() {
+    let distant = [[2, 60, 4], [60, 2, 60], [4, 60, 2]];
+    let bursts = |second: u64| if second % 200 < 10 { distant } else { [[0; 3]; 3] };
+    let relapse = [(3, 2, true), (39, 2, false), (202, 2, true)];
+    assert_eq!(changes(bursts), relapse);
+    let recovered = changes(|second| if second < 600 { bursts(second) } else { HEALTHY });
+    assert_eq!(recovered, [&relapse[..], &[(656, 2, false)]].concat());
+}
+
+#[test]
+fn hung_disk_takes_the_place_of_a_slow_broker() {
+    let third_hangs = [[2, 9000, 5000], [0, 60, 0], [5000, 9000, 5000]];
+    let found = changes(|second| if second < 10 { SLOW_DISK } else { third_hangs });
+    assert_eq!(found, [(3, 2, true), (12, 3, true), (13, 2, false)]);
+}
+
+#[test]
+fn one_of_two_brokers_is_demoted_only_for_a_hung_disk() {
+    let disks = |first, second| [[first, 0, 0], [0, second, 0], [0; 3]];
+    assert_eq!(changes_among(2, |_| disks(2, 5000)), [(3, 2, true)]);
+    assert_eq!(changes_among(2, |_| disks(2, 500)), []);
+    assert_eq!(changes_among(2, |_| disks(4000, 5000)), []);
+}
+
+#[test]
+fn single_outage_does_not_demote_a_broker_on_its_return() {
+    let mut cluster = Cluster::with_brokers(3);
+    let mut brokers = SlowBrokers::default();
+    for second in 0..10 {
+        match second {
+            3 => cluster.fence(2),
+            7 => cluster.unfence(2),
+            _ => {}
+        }
+        brokers.record(BrokerId(1), Delays { disk_us: Some(2_000), ..Delays::default() });
+        let disk_us = Some(if second <= 7 { 900_000 } else { 2_000 });
+        brokers.record(BrokerId(2), Delays { disk_us, ..Delays::default() });
+        let now = Monotonic(Duration::from_secs(second));
+        assert_eq!(brokers.plan(&cluster.state, Duration::from_secs(3), now), None, "at {second}");
+    }
 }
 
 #[test]
