@@ -23,6 +23,21 @@ tests:
         eval_time: 30m
         exp_samples: []
 
+  - name: a demoted broker raises one alert, and a short demotion raises none
+    interval: 1m
+    input_series:
+      - {series: 'cairn_quorum_contact{job="cairn", cairn_cluster="a", instance="b1"}', values: 1x30}
+      - {series: 'cairn_broker_demoted{job="cairn", cairn_cluster="a", instance="b1", broker="3"}', values: 1 1 0 1x27}
+      - {series: 'cairn_partitions_under_replicated{job="cairn", cairn_cluster="a", instance="b1"}', values: 9 9 0 9x27}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="CairnBrokerDemoted", cairn_cluster="a", broker="3"}', value: 1}
+
   - name: the stale gauges of an isolated broker are ignored
     interval: 1m
     input_series:

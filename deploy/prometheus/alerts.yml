@@ -145,6 +145,15 @@ groups:
           summary: "The metadata quorum of cluster {{ $labels.cairn_cluster }} has no leader"
           runbook: docs/operate/runbook.md#quorum-lost
 
+      - alert: CairnBrokerDemoted
+        expr: max by (cairn_cluster, broker) (cairn_broker_demoted and on (cairn_cluster, instance) cairn_quorum_contact == 1) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.broker }} of cluster {{ $labels.cairn_cluster }} is demoted, so its partitions may have less redundancy"
+          runbook: docs/operate/runbook.md#broker-demoted
+
       - alert: CairnBrokerIsolated
         expr: cairn_quorum_contact == 0 and on (cairn_cluster) cairn_quorum_contact == 1
         for: 2m
@@ -187,11 +196,12 @@ groups:
           summary: "{{ $value }} partitions of cluster {{ $labels.cairn_cluster }} reject writes with acks=all"
           runbook: docs/operate/runbook.md#partitions-degraded
 
-      # CairnBrokerDown covers the partitions of a fenced broker.
+      # CairnBrokerDown and CairnBrokerDemoted cover the partitions of their brokers.
       - alert: CairnPartitionsUnderReplicated
         expr: |
           max by (cairn_cluster) (cairn_partitions_under_replicated and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
           unless max by (cairn_cluster) (cairn_broker_fenced and on (cairn_cluster, instance) cairn_quorum_contact == 1) == 1
+          unless max by (cairn_cluster) (cairn_broker_demoted and on (cairn_cluster, instance) cairn_quorum_contact == 1) == 1
         for: 15m
         labels:
           severity: warning

@@ -49,6 +49,9 @@ async fn demoted_broker_leaves_the_isrs_and_replaces_a_killed_one() -> Result<()
     let (code, body) = Http::new(cluster.broker(1)?.http_address(), None).get("/safe-to-stop").await?;
     assert!(code == 503 && body.contains("cairn cluster demote 3 --cancel"), "{code} {body}");
 
+    let (_, metrics) = Http::new(cluster.broker(1)?.http_address(), None).get("/metrics").await?;
+    assert!(metrics.contains("cairn_broker_demoted{broker=\"3\"} 1\n"), "{metrics}");
+
     cluster.kill(2)?;
     wait_for_isr(&client, &[1, 3]).await?;
     write_to_each_partition(&client).await?;

@@ -25,7 +25,7 @@ use utoipa::ToSchema;
 pub(crate) struct Broker {
     pub(crate) id: u32,
     pub(crate) rack: Option<String>,
-    /// `running`, `draining`, `shutting down` or `fenced`.
+    /// `running`, `demoted`, `draining`, `shutting down` or `fenced`.
     pub(crate) state: &'static str,
     /// Whether it does not respond while there is no quorum to fence it. `state` is then the last known one.
     pub(crate) unreachable: bool,
@@ -78,6 +78,7 @@ impl Broker {
             v1::BrokerStatus { fenced: true, .. } => "fenced",
             v1::BrokerStatus { shutting_down: true, .. } => "shutting down",
             v1::BrokerStatus { draining: true, .. } => "draining",
+            _ if broker.demotion() != v1::Demotion::None => "demoted",
             _ => "running",
         };
         let role = if voters(cluster).contains(&id) { "voter" } else { "observer" };

@@ -49,7 +49,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
 
 /// Marks a broker that did not respond to this request, although the controller has not fenced it yet.
 pub(super) fn mark_if_silent(broker: &mut Broker) {
-    if broker.version.is_none() && broker.state == "running" {
+    if broker.version.is_none() && matches!(broker.state, "running" | "demoted") {
         broker.state = "no report";
     }
 }

@@ -43,8 +43,10 @@ fn count_changes(
 
 /// Returns the values that the image determines. Those of the quorum have their defaults.
 pub(super) fn cluster_values(image: &ClusterState) -> ClusterValues {
+    let demoted = image.brokers.iter().filter(|(_, record)| record.demotion.is_some());
     let mut values = ClusterValues {
         brokers: image.brokers.iter().map(|(id, record)| (*id, state_of(record))).collect(),
+        demoted: demoted.map(|(id, _)| *id).collect(),
         topics: image.topics.len(),
         partitions: image.partition_count,
         feature_level: image.feature_level.get(),

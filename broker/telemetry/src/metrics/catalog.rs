@@ -43,6 +43,8 @@ fn cluster(out: &mut Writer<'_>, cluster: &ClusterValues, loss_events: u64) -> f
     out.family("cairn_brokers", "Registered brokers by state: live, shutting_down or fenced. A stopped or dead broker is fenced", ["state"], states)?;
     let fenced = cluster.brokers.iter().map(|(id, state)| ([Number(id.get())], flag(*state == BrokerState::Fenced)));
     out.family("cairn_broker_fenced", "1 for each fenced broker, 0 for the others", ["broker"], fenced)?;
+    let demoted = cluster.brokers.iter().map(|(id, _)| ([Number(id.get())], flag(cluster.demoted.contains(id))));
+    out.family("cairn_broker_demoted", "1 for each demoted broker, 0 for the others", ["broker"], demoted)?;
     out.single("cairn_brokers_unreachable", "Unfenced brokers that do not respond to this broker while it has no quorum contact", Gauge(cluster.unreachable_brokers))?;
     out.single("cairn_topics", "Topics, including internal ones", Gauge(cluster.topics))?;
     out.single("cairn_cluster_partitions", "Partitions of all topics", Gauge(cluster.partitions))?;

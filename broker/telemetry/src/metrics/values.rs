@@ -144,6 +144,7 @@ pub struct Snapshot {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ClusterValues {
     pub brokers: Vec<(BrokerId, BrokerState)>,
+    pub demoted: Vec<BrokerId>,
     pub topics: usize,
     pub partitions: usize,
     pub offline: usize,
