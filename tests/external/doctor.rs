@@ -258,8 +258,8 @@ async fn saturated_disk_names_its_topic_and_client() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
-    let mut options = ClusterOptions { hosts: true, ..options() };
-    options.expected_warnings.push("broker_slow".into());
+    // A demoted broker leads nothing, so it would have no client to name.
+    let options = ClusterOptions { hosts: true, ..options() }.argument("--slow-broker-timeout-ms", "0");
     let scenario = Scenario::start(&options).await?;
     let doctor = scenario.doctor.clone().with_saturation();
     let client = Client::builder(scenario.cluster.addresses()).client_id("loader").build().await?;
