@@ -19,6 +19,7 @@ mod commit;
 mod commit_queue;
 mod contact;
 mod divergence;
+mod divergence_poll;
 mod election;
 mod fencing;
 mod formation;

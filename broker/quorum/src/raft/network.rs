@@ -11,13 +11,12 @@
 use super::codec::{
     messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},
     position::LogPosition,
-    types::{NodeId, Snapshot, Types, Vote},
+    types::{NodeId, Snapshot, SnapshotData, Types, Vote},
     wire::Malformed,
 };
 use crate::{PeerAddress, PeerTransport, TransportError, Voter, snapshot};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, ClusterId};
-use cairn_metadata::ClusterState;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
@@ -276,9 +275,10 @@ impl Peer {
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<Types>, SendSnapshotError> {
         let encoded = tokio::task::spawn_blocking(move || {
-            let position =
-                snapshot.meta.last_log_id.map(|last| LogPosition::new(last, &snapshot.meta.last_membership));
-            Bytes::from(snapshot::encode(&snapshot.snapshot, position.as_ref()))
+            let SnapshotData { state, checksum } = snapshot.snapshot;
+            let members = &snapshot.meta.last_membership;
+            let position = snapshot.meta.last_log_id.map(|last| LogPosition::new(last, members, checksum));
+            Bytes::from(snapshot::encode(&state, position.as_ref()))
         });
         let file = encoded.await.map_err(|error| Malformed::from_join_error(&error))?;
         let transfer = Uuid::new_v4().as_u64_pair().0;
@@ -344,7 +344,7 @@ fn call_error(error: impl Error + 'static) -> RPCError<Types> {
 // The protocol has no message for openraft's pre-vote or leadership transfer. `election.rs` has its own pre-vote, and a transfer
 // fails without being sent.
 impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = ClusterState;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,

@@ -4,7 +4,7 @@
 use super::{
     commit,
     commit_queue::{self, Submissions},
-    election, formation, forwarder,
+    divergence_poll, election, formation, forwarder,
     network::Network,
     node::{Node, NodeParts},
     observer,
@@ -129,6 +129,7 @@ fn spawn_tasks(shared: &Arc<Shared>, submissions: Submissions, incarnation: u64)
         return;
     }
     shared.spawn(voter_poll::run(Arc::clone(shared)));
+    shared.spawn(divergence_poll::run(Arc::clone(shared)));
     shared.spawn(election::run(Arc::clone(shared)));
     shared.spawn(observer::run(Arc::clone(shared)));
     // Runs on unlisted brokers too: the metadata determines the voters, and any voter may have lost its disk.

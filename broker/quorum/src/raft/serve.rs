@@ -3,10 +3,10 @@
 use super::{
     codec::{
         messages::{self, ForwardedProposals, LeaderReply, Request, SnapshotPart},
-        types::{LogId, NodeId, Snapshot, SnapshotMeta, Types, Vote},
+        types::{Fingerprint, LogId, NodeId, Snapshot, SnapshotData, SnapshotMeta, Types, Vote},
     },
     commit_queue::Queue,
-    divergence::Divergence,
+    divergence::{self, Divergence},
     membership,
     node::Node,
     reachability,
@@ -89,6 +89,9 @@ pub(crate) async fn handle_request(
         Request::CallBack(id, caller) => {
             Ok(messages::encode_call_back_reply(reachability::call_back(shared, id, &caller).await))
         }
+        Request::Compare(other) => {
+            Ok(messages::encode_compare_reply(find_contradiction(shared, &node, other).await))
+        }
     }
 }
 
@@ -152,7 +155,7 @@ async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<Vot
     check_snapshot_term(position.last(), &vote)?;
     check_against_committed(shared, node, vote, &[position.last()]).await?;
     let meta = SnapshotMeta { last_log_id: Some(position.last()), last_membership: position.members() };
-    let snapshot = Snapshot { meta, snapshot: state };
+    let snapshot = Snapshot { meta, snapshot: SnapshotData { state, checksum: position.checksum() } };
     let reply = node.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
     Ok(VoteResponse { vote: reply.vote, vote_granted: true, last_log_id: None })
 }
@@ -189,6 +192,22 @@ async fn check_against_committed(
         view::fail(shared, divergence.into());
         divergence.to_string()
     })
+}
+
+/// Returns this leader's entry that contradicts another broker's state. Only a leader with a majority decides that, because a
+/// cut-off leader may itself hold forgotten entries.
+async fn find_contradiction(shared: &Shared, node: &Node, other: Fingerprint) -> Option<LogId> {
+    let term = node.leader_term()?;
+    if !node.leads_with_quorum(shared.now(), shared.options.election_timeout) {
+        return None;
+    }
+    let log_last = node.log.last().filter(|last| last.leader_id.term == term)?;
+    let applied = node.machine.fingerprint_at(other.last);
+    let contradicting = divergence::find_contradiction(other, applied, log_last)?;
+    // The metrics lag behind the Raft core, which may have been deposed and have truncated its log.
+    let leading = Vote::new_committed(term, node.id);
+    let still_leads = node.raft.with_raft_state(move |state| *state.vote_ref() == leading).await.ok()?;
+    still_leads.then_some(contradicting)
 }
 
 fn propose(

@@ -4,7 +4,7 @@
 use super::{
     entry,
     ids::{NO_CANDIDATE, read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
-    types::{Entry, LogId, NodeId, ProposalId, Proposed, Types, Vote, log_id},
+    types::{Entry, Fingerprint, LogId, NodeId, ProposalId, Proposed, Types, Vote, log_id},
     wire::{Malformed, Reader, Writer},
 };
 use crate::Voter;
@@ -33,6 +33,8 @@ pub(in crate::raft) enum Request {
     Join(NodeId, Voter),
     /// The leader asks a voter whether it can connect to this node.
     CallBack(NodeId, Voter),
+    /// Asks the leader for an entry that contradicts the sender's state. Needs feature level 6.
+    Compare(Fingerprint),
 }
 
 /// A part of a snapshot file.
@@ -122,6 +124,9 @@ impl Request {
                 writer.u8(7).u64(*node);
                 write_voter(&mut writer, voter);
             }
+            Self::Compare(Fingerprint { last, checksum }) => {
+                writer.u8(8).u64(last.leader_id.term).u64(last.index).u32(*checksum);
+            }
         }
         writer.finish()
     }
@@ -147,6 +152,10 @@ impl Request {
             5 => Self::Propose(read_forwarded(&mut reader)?),
             6 => Self::Join(reader.u64()?, read_voter(&mut reader)?),
             7 => Self::CallBack(reader.u64()?, read_voter(&mut reader)?),
+            8 => {
+                let last = log_id(read_term(&mut reader)?, read_index(&mut reader)?);
+                Self::Compare(Fingerprint { last, checksum: reader.u32()? })
+            }
             _ => return Err(Malformed("unknown request type")),
         };
         reader.end()?;
@@ -220,6 +229,20 @@ pub(in crate::raft) fn encode_call_back_reply(has_reached: bool) -> Bytes {
 
 pub(in crate::raft) fn decode_call_back_reply(reply: Bytes) -> Result<bool, Malformed> {
     Reader(reply).flag()
+}
+
+/// Encodes the leader's entry that contradicts a fingerprint, if it knows one.
+pub(in crate::raft) fn encode_compare_reply(contradicting: Option<LogId>) -> Bytes {
+    let mut writer = Writer::default();
+    write_log_id(&mut writer, contradicting.as_ref());
+    writer.finish()
+}
+
+pub(in crate::raft) fn decode_compare_reply(reply: Bytes) -> Result<Option<LogId>, Malformed> {
+    let mut reader = Reader(reply);
+    let contradicting = read_log_id(&mut reader)?;
+    reader.end()?;
+    Ok(contradicting)
 }
 
 pub(in crate::raft) fn encode_vote_reply(reply: &VoteResponse<Types>) -> Bytes {
@@ -376,6 +399,7 @@ mod tests {
             Request::Identify,
             Request::Propose(ForwardedProposals { term: 3, incarnation: 8, message: 2, proposed }),
             Request::Join(7, voter),
+            Request::Compare(Fingerprint { last: log_id(3, 5), checksum: 6 }),
         ]
     }
 
@@ -455,7 +479,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_end_in_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..8_u8) {
+        fn any_bytes_end_in_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..9_u8) {
             let mut message = vec![kind];
             message.extend(bytes);
             let message = Bytes::from(message);
@@ -467,7 +491,7 @@ mod tests {
         }
 
         #[test]
-        fn a_flipped_bit_ends_in_a_message_or_an_error(which in 0..6_usize, at: prop::sample::Index, bit in 0..8_u32) {
+        fn a_flipped_bit_ends_in_a_message_or_an_error(which in 0..7_usize, at: prop::sample::Index, bit in 0..8_u32) {
             let mut message = samples().swap_remove(which).encode().to_vec();
             let at = at.index(message.len());
             message[at] ^= 1_u8 << bit;

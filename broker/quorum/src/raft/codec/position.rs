@@ -19,10 +19,13 @@ pub(crate) struct LogPosition {
     voters: Vec<BTreeSet<u64>>,
     /// All nodes, including learners.
     nodes: BTreeMap<u64, Voter>,
+    /// The running checksum of the applied commands. Absent below feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    checksum: Option<u32>,
 }
 
 impl LogPosition {
-    pub(crate) fn new(last: LogId, members: &StoredMembership) -> Self {
+    pub(crate) fn new(last: LogId, members: &StoredMembership, checksum: Option<u32>) -> Self {
         let at = members.log_id().unwrap_or(log_id(0, 0));
         Self {
             index: last.index,
@@ -31,11 +34,16 @@ impl LogPosition {
             members_term: at.leader_id.term,
             voters: members.membership().get_joint_config().clone(),
             nodes: members.nodes().map(|(node, voter)| (*node, voter.clone())).collect(),
+            checksum,
         }
     }
 
     pub(crate) fn index(&self) -> u64 {
         self.index
+    }
+
+    pub(crate) fn checksum(&self) -> Option<u32> {
+        self.checksum
     }
 
     pub(crate) fn last(&self) -> LogId {

@@ -16,7 +16,7 @@ pub(crate) type Entry = openraft::Entry<CommittedTerm, Payload>;
 pub(crate) type Membership = openraft::Membership<NodeId, Voter>;
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedTerm, Membership>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedTerm, Membership>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedTerm, Membership, ClusterState>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedTerm, Membership, SnapshotData>;
 type CommittedTerm = CommittedLeaderId<u64>;
 
 openraft::declare_raft_types!(
@@ -28,6 +28,20 @@ openraft::declare_raft_types!(
         Node = Voter,
         LeaderId = LeaderId<u64, NodeId>,
 );
+
+/// What a snapshot holds besides its log position and membership.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotData {
+    pub(crate) state: ClusterState,
+    pub(crate) checksum: Option<u32>,
+}
+
+/// Identifies a state by its last entry and the running checksum of its commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    pub(crate) last: LogId,
+    pub(crate) checksum: u32,
+}
 
 /// Identifies a proposal by the proposer's incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -6,12 +6,13 @@ use crate::{
     raft::{
         codec::{
             position::LogPosition,
-            types::{CommandBatch, Entry, LogId, ProposalId, StoredMembership},
+            types::{CommandBatch, Entry, Fingerprint, LogId, ProposalId, Proposed, StoredMembership},
         },
         divergence::Divergence,
         proposals::{Limits, Proposals},
     },
 };
+use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterState, Command, Committed, Rejection};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
@@ -29,6 +30,23 @@ pub(crate) struct AppliedState {
     pub(crate) state: ClusterState,
     pub(crate) last: Option<LogId>,
     pub(crate) members: StoredMembership,
+    /// Covers every accepted command since the cluster reached feature level 6 or was recovered. It starts only at those points,
+    /// so all brokers that have one agree on it, whichever snapshot they began with.
+    pub(crate) checksum: Option<u32>,
+}
+
+/// The value at which the running checksum starts, if the state's feature level has one.
+pub(super) fn initial_checksum(state: &ClusterState) -> Option<u32> {
+    state.feature_level.allows(Feature::MetadataFormat7).then_some(0)
+}
+
+/// Adds an accepted command to a running checksum. Brokers of different releases compare the result, so it must not change.
+fn extend_checksum(checksum: u32, proposed: &Proposed) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
+    hasher.update(&proposed.id.incarnation.to_be_bytes());
+    hasher.update(&proposed.id.number.to_be_bytes());
+    hasher.update(&proposed.command);
+    hasher.finalize()
 }
 
 impl AppliedState {
@@ -39,12 +57,17 @@ impl AppliedState {
         Self {
             last: position.map_or(old, |position| Some(position.last())),
             members: position.map(LogPosition::members).unwrap_or_default(),
+            checksum: position.and_then(LogPosition::checksum),
             state,
         }
     }
 
     pub(crate) fn position(&self) -> Option<LogPosition> {
-        self.last.map(|last| LogPosition::new(last, &self.members))
+        self.last.map(|last| LogPosition::new(last, &self.members, self.checksum))
+    }
+
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        Some(Fingerprint { last: self.last?, checksum: self.checksum? })
     }
 
     /// Applies the next entry. An unknown command is an error, because skipping it would make the state diverge.
@@ -100,12 +123,17 @@ impl AppliedState {
                 Command::decode_logged(&proposed.command).map_err(|error| error.to_string())?;
             let index = self.state.index.next();
             let before = changes.as_deref_mut().map(|changes| (changes, self.state.clone()));
+            let was_checksummed = initial_checksum(&self.state).is_some();
             let outcome = self
                 .state
                 .apply_with_rules(rules, index, &command)
                 .map(|outcome| Committed { index, outcome });
             if let Some((changes, before)) = before.filter(|_| outcome.is_ok()) {
                 changes.add(&before, &command, &self.state);
+            }
+            if outcome.is_ok() {
+                let checksum = if was_checksummed { self.checksum } else { initial_checksum(&self.state) };
+                self.checksum = checksum.map(|checksum| extend_checksum(checksum, proposed));
             }
             outcomes.push((proposed.id, outcome));
         }
@@ -118,6 +146,8 @@ pub(crate) struct StatePublisher {
     pub(crate) images: watch::Sender<Arc<ClusterState>>,
     /// The last entry that the image includes, whether it came from this voter's log or from another voter.
     last_published: Mutex<Option<LogId>>,
+    /// The fingerprint of the image.
+    fingerprint: Mutex<Option<Fingerprint>>,
     pub(crate) proposals: Mutex<Proposals>,
     /// Wakes the forwarding task when there are proposals to send.
     pub(crate) forwarder_waker: Notify,
@@ -132,11 +162,16 @@ impl StatePublisher {
         Self {
             images: watch::Sender::new(Arc::new(ClusterState::new())),
             last_published: Mutex::default(),
+            fingerprint: Mutex::default(),
             proposals: Mutex::new(Proposals::new(incarnation, limits)),
             forwarder_waker: Notify::new(),
             incarnation,
             is_caught_up: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        *self.fingerprint.lock()
     }
 
     /// Checks that a committed entry can be in one log with those of the image.
@@ -187,6 +222,13 @@ impl StatePublisher {
             if newer {
                 *image = Arc::new(state.clone());
             }
+            // An entry without an accepted command moves the position, and leaves the image as it is.
+            let mut fingerprint = self.fingerprint.lock();
+            let is_same_image =
+                |own: Fingerprint| Some(own.checksum) == machine.checksum && Some(own.last) < machine.last;
+            if newer || fingerprint.is_some_and(is_same_image) {
+                *fingerprint = machine.fingerprint();
+            }
             newer
         });
     }
@@ -214,7 +256,7 @@ impl StatePublisher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::codec::types::{Proposed, log_id};
+    use crate::{raft::codec::types::log_id, snapshot};
     use cairn_base::{ids::ClusterId, levels::FeatureLevel};
     use uuid::Uuid;
 
@@ -239,6 +281,42 @@ mod tests {
         let results: Vec<bool> = outcomes.iter().map(|(_, outcome)| outcome.is_ok()).collect();
         assert_eq!(results, [true, false]);
         assert_eq!(machine.last, Some(log_id(5, 2)));
+    }
+
+    /// Applies `command` as the next entry.
+    fn apply_next(machine: &mut AppliedState, incarnation: u64, command: &Command) {
+        let index = machine.last.map_or(1, |last| last.index + 1);
+        let command = command.encode(machine.state.feature_level).into();
+        let commands = vec![Proposed { id: ProposalId { incarnation, number: index }, command }];
+        let payload = EntryPayload::Normal(CommandBatch { term: 5, commands });
+        machine.apply(&Entry { log_id: log_id(5, index), payload }, &mut Vec::new()).expect("readable");
+    }
+
+    #[test]
+    fn checksum_starts_at_level_6_and_survives_a_snapshot() {
+        let raise = |level| Command::RaiseLevel { level: FeatureLevel(level), brokers: Vec::new() };
+        let mut machine = AppliedState::default();
+        machine.apply(&entry(1, 5, 5), &mut Vec::new()).expect("readable");
+        apply_next(&mut machine, 1, &raise(5));
+        let position = serde_json::to_string(&machine.position()).expect("JSON");
+        assert!(!position.contains("checksum"), "release 0.3.0 rejects unknown fields: {position}");
+
+        apply_next(&mut machine, 1, &raise(6));
+        let file = snapshot::encode(&machine.state, machine.position().as_ref());
+        let (state, position) = snapshot::decode(&file).expect("a snapshot");
+        let mut restored = AppliedState::of(state, position.as_ref());
+        let mut diverged = machine.clone();
+        let mut unknown = AppliedState { checksum: None, ..machine.clone() };
+        let allocate = Command::AllocateProducerIds { count: 10 };
+        apply_next(&mut diverged, 2, &allocate);
+        apply_next(&mut diverged, 1, &allocate);
+        for machine in [&mut machine, &mut restored, &mut unknown] {
+            apply_next(machine, 1, &allocate);
+            apply_next(machine, 1, &allocate);
+        }
+        assert_eq!(restored.fingerprint(), machine.fingerprint());
+        assert_ne!(diverged.fingerprint(), machine.fingerprint());
+        assert_eq!(unknown.fingerprint(), None, "it must not start in the middle of the log");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! learner with a placeholder node id. A broker with a seat may take a vote when it returns with an empty directory.
 
 use super::{
+    applier::initial_checksum,
     fence_file,
     flushes::Flushes,
     open::{self, StoredState},
@@ -78,7 +79,7 @@ pub(crate) fn reset(
     let membership = Membership::new(vec![BTreeSet::from([node])], nodes)
         .map_err(|_not_listed| MetadataError::Quorum(format!("broker {} is not a voter", setup.broker)))?;
     let members = StoredMembership::new(Some(last), membership);
-    let file = snapshot::encode(state, Some(&LogPosition::new(last, &members)));
+    let file = snapshot::encode(state, Some(&LogPosition::new(last, &members, initial_checksum(state))));
     reset_file::commit(setup, &file)?;
     read(setup).map(drop)
 }

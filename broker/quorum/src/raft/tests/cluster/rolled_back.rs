@@ -5,7 +5,8 @@ use super::{
     slow_disks::{SyncDelays, allocate_with_retries},
     voter, with_timeout,
 };
-use std::{process::Command, time::Duration};
+use cairn_base::levels::FeatureLevel;
+use std::{process::Command, sync::atomic::Ordering, time::Duration};
 
 const OBSERVER: u32 = 4;
 
@@ -17,6 +18,8 @@ struct Scenario {
     new_entries: u64,
     /// Whether the third voter is only cut off in the meantime. Otherwise it is stopped.
     keeps_running: bool,
+    /// Whether the forgotten entries follow an election that skipped terms, so that the new majority reaches the same term.
+    repeats_term: bool,
     /// The time of a sync on each voter, once the new majority has started.
     sync_ms: [u64; 3],
 }
@@ -27,25 +30,45 @@ impl Scenario {
             let input = [seed.to_be_bytes().as_slice(), &[salt]].concat();
             u64::from(crc32fast::hash(&input)) % limit
         };
+        let repeats_term = seed % 2 == 1;
         Self {
             forgotten_entries: 1 + draw(0, 7),
             new_entries: 1 + draw(1, 7),
             keeps_running: draw(2, 5) > 0,
-            sync_ms: [3, 4, 5].map(|salt| draw(salt, 3) * 150),
+            repeats_term,
+            // A slow disk could cause a further election.
+            sync_ms: if repeats_term { [0; 3] } else { [3, 4, 5].map(|salt| draw(salt, 3) * 150) },
         }
     }
 
-    /// Checks that the brokers with forgotten entries fail instead of continuing them, and that all agree after their restart.
+    /// Checks that the brokers with forgotten entries fail instead of continuing them, and that all agree after their repair.
     async fn run(self) {
+        for _ in 0..3 {
+            if self.try_run().await {
+                return;
+            }
+        }
+        panic!("the term never repeated: {self:?}");
+    }
+
+    /// Returns `false` if an unplanned election kept the term from repeating.
+    async fn try_run(self) -> bool {
         println!("{self:?}");
         let delays = SyncDelays::default();
         let mut cluster = delays.cluster().await;
+        let raise = cairn_metadata::Command::RaiseLevel { level: FeatureLevel::LATEST, brokers: Vec::new() };
+        with_timeout(cluster.running[&1].propose(raise)).await.expect("raised");
         let lagging = cluster.leader().await;
         let restored = lagging % 3 + 1;
         let intact = restored % 3 + 1;
         let snapshot = copy_directory(&mut cluster, restored, lagging).await;
 
         cluster.kill(lagging).await;
+        if self.repeats_term {
+            cluster.kill(intact).await;
+            cluster.kill(restored).await;
+            start_and_elect(&mut cluster, intact, restored).await;
+        }
         allocate(&cluster.running[&intact]).await.expect("two are enough");
         let observer = cluster.start(OBSERVER).await;
         for _ in 0..self.forgotten_entries {
@@ -63,8 +86,12 @@ impl Scenario {
         cluster.kill(restored).await;
 
         cluster.directories.insert(restored, snapshot);
-        cluster.start(restored).await;
-        cluster.start(lagging).await;
+        if self.repeats_term {
+            start_and_elect(&mut cluster, lagging, restored).await;
+        } else {
+            cluster.start(restored).await;
+            cluster.start(lagging).await;
+        }
         for (broker, sync_ms) in (1..=3).zip(self.sync_ms) {
             delays.set(&cluster, broker, Duration::from_millis(sync_ms));
         }
@@ -72,7 +99,10 @@ impl Scenario {
             allocate_with_retries(&cluster.running[&lagging]).await.expect("the new majority commits");
         }
         let term = cluster.running[&lagging].shared().node().metrics().current_term;
-        assert!(term > forgotten, "term {term} follows term {forgotten}");
+        if self.repeats_term && term != forgotten {
+            return false;
+        }
+        assert!(self.repeats_term || term > forgotten, "term {term} follows term {forgotten}");
 
         for broker in cut_off {
             cluster.network.isolate(&voter(broker).address, false);
@@ -81,10 +111,36 @@ impl Scenario {
         for broker in 1..=3 {
             delays.set(&cluster, broker, Duration::ZERO);
         }
+        if self.repeats_term {
+            // The forgotten entries have the ids of the leader's, so a restart truncates nothing.
+            cluster.start(intact).await;
+            expect_divergence(&mut cluster, intact).await;
+            cluster.wipe(intact);
+        }
         cluster.start(intact).await;
         cluster.start(OBSERVER).await;
         cluster.assert_all_can_commit().await;
+        assert_checksums_agree(&cluster);
+        true
     }
+}
+
+/// Starts two voters and commits an entry. Only `candidate` starts an election, so that its term is predictable.
+async fn start_and_elect(cluster: &mut Cluster, candidate: u32, supporter: u32) {
+    let supporter = cluster.start(supporter).await;
+    // A voter starts no election while it checks a peer's generation.
+    supporter.shared().fencing.fetches.fetch_add(1, Ordering::Relaxed);
+    // It grants no vote during the lease that follows its startup.
+    tokio::time::sleep(cluster.options.election_timeout).await;
+    allocate_with_retries(&cluster.start(candidate).await).await.expect("two are enough");
+    supporter.shared().fencing.fetches.fetch_sub(1, Ordering::Relaxed);
+}
+
+fn assert_checksums_agree(cluster: &Cluster) {
+    let fingerprints = cluster.running.values().map(|handle| handle.shared().publisher.fingerprint());
+    let checksums: Vec<u32> =
+        fingerprints.map(|own| own.expect("the level has checksums").checksum).collect();
+    assert!(checksums.iter().all(|checksum| *checksum == checksums[0]), "{checksums:?}");
 }
 
 /// Copies a voter's directory, and waits until the voter follows `leader` again.
@@ -126,8 +182,17 @@ async fn running_brokers_with_forgotten_entries_fail_and_agree_after_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn running_brokers_fail_if_the_term_of_their_forgotten_entries_repeats() {
+    // The new leader's log ends before the forgotten entries do, or after them.
+    for new_entries in [1, 12] {
+        let scenario = Scenario { forgotten_entries: 4, new_entries, ..Scenario::default() };
+        Scenario { keeps_running: true, repeats_term: true, ..scenario }.run().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn seeded_slow_and_rolled_back_disks_end_with_equal_metadata() {
-    for seed in 0..4 {
+    for seed in 0..5 {
         Scenario::from_seed(seed).run().await;
     }
 }
