@@ -121,8 +121,8 @@ impl Committer {
         let now = shared.clock.now();
         let options = &shared.options;
         let commit = self.commit;
-        self.group.write_back.resize_pieces(now);
-        shared.monitor.set_slow_appends(self.group.write_back.has_small_pieces());
+        self.group.write_back.resize_pieces(shared.monitor.latency_factor(), now);
+        shared.monitor.set_slow_appends(self.group.write_back.has_slow_appends());
         let is_delayed = self.cost.is_delayed(&commit);
         self.cost.record(&commit, options, now);
         let plan = self.cost.plan(options, now);

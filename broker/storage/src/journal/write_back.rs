@@ -11,7 +11,8 @@ use std::{collections::VecDeque, ops::Range, time::Duration};
 /// Segments are written back in aligned pieces of at most this size. A piece is complete, so no append dirties it again.
 const PIECE_BYTES: u64 = 256 << 10;
 /// The kernel writes the incomplete pieces of all logs in one burst about every 30 s. Pieces are therefore halved, up to
-/// [`HALVINGS_MAX`] times, as long as there are at most this many per second.
+/// [`HALVINGS_MAX`] times, as long as there are at most this many per second. A disk with a long latency gets fewer, because
+/// the kernel blocks the committer while too many are in flight.
 const PIECES_PER_SECOND: u64 = 512;
 const HALVINGS_MAX: u32 = 3;
 
@@ -22,6 +23,7 @@ pub(super) struct WriteBack<F> {
     /// The bytes that may be started now.
     credit: u64,
     halvings: u32,
+    has_slow_appends: bool,
     /// When the size of a piece was last chosen, and the bytes recorded since.
     sized_at: Monotonic,
     recorded_bytes: u64,
@@ -39,19 +41,21 @@ impl<F: Clone> WriteBack<F> {
         self.credit += bytes + bytes / 8;
     }
 
-    /// Chooses the size of the next pieces from the rate of appends, about once a second.
-    pub(super) fn resize_pieces(&mut self, now: Monotonic) {
+    /// Chooses the size of the next pieces from the rate of appends and the disk's latency, about once a second.
+    pub(super) fn resize_pieces(&mut self, latency_factor: u64, now: Monotonic) {
         let elapsed = now.since(self.sized_at);
         if elapsed >= Duration::from_secs(1) {
-            let bytes_min = std::mem::take(&mut self.recorded_bytes) / elapsed.as_secs() / PIECES_PER_SECOND;
-            self.halvings = (PIECE_BYTES / bytes_min.clamp(1, PIECE_BYTES)).ilog2().min(HALVINGS_MAX);
+            let rate = std::mem::take(&mut self.recorded_bytes) / elapsed.as_secs();
+            let halvings = |pieces: u64| (PIECE_BYTES / (rate / pieces).clamp(1, PIECE_BYTES)).ilog2();
+            self.halvings = halvings(PIECES_PER_SECOND / latency_factor.max(1)).min(HALVINGS_MAX);
+            self.has_slow_appends = halvings(PIECES_PER_SECOND) > 0;
             self.sized_at = now;
         }
     }
 
     /// Whether appends arrive at less than about 64 MiB/s.
-    pub(super) fn has_small_pieces(&self) -> bool {
-        self.halvings > 0
+    pub(super) fn has_slow_appends(&self) -> bool {
+        self.has_slow_appends
     }
 
     fn piece_bytes(&self) -> u64 {
@@ -74,11 +78,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_follow_the_rate_of_appends() {
+    fn pieces_follow_the_rate_of_appends_and_the_latency() {
         let mut write_back = WriteBack::<usize>::default();
-        for (second, megabytes, piece_kib) in [(1, 1, 32), (2, 500, 256), (3, 25, 64), (4, 0, 32)] {
+        let steps = [(1, 1, 32), (500, 1, 256), (25, 1, 64), (0, 1, 32), (3, 25, 256)];
+        for (second, (megabytes, latency_factor, piece_kib)) in (1..).zip(steps) {
             write_back.record(&0, 0, megabytes * 1_000_000);
-            write_back.resize_pieces(Monotonic(Duration::from_secs(second)));
+            write_back.resize_pieces(latency_factor, Monotonic(Duration::from_secs(second)));
             assert_eq!(write_back.piece_bytes(), piece_kib << 10, "{megabytes} MB/s");
         }
     }
