@@ -2,14 +2,19 @@
 //! a disk, and a Kafka connection responds in order, so one such request would keep its client from all new leaders.
 
 use super::{Replicas, append_workers::WorkerJob, produce::Job};
-use crate::{DeleteRecordsError, OnProduced, ProduceError, partition::Partition};
-use parking_lot::Mutex;
+use crate::{
+    DeleteRecordsError, ProduceError,
+    partition::{
+        Partition,
+        waiters::{SharedCallback, respond_once},
+    },
+};
 use std::sync::Arc;
 
 /// A batch that an append worker is processing. The first thread that takes the callback responds.
 pub(crate) struct RunningBatch {
     partition: Arc<Partition>,
-    done: Arc<Mutex<Option<OnProduced>>>,
+    done: Arc<SharedCallback>,
 }
 
 impl RunningBatch {
@@ -27,15 +32,9 @@ impl WorkerJob for Job {
 
     fn start(&mut self) -> Option<RunningBatch> {
         let Self::Produce(job) = self else { return None };
-        let shared: Arc<Mutex<Option<OnProduced>>> = Arc::default();
+        let shared: Arc<SharedCallback> = Arc::default();
         let running = RunningBatch { partition: Arc::clone(&job.partition), done: Arc::clone(&shared) };
-        let respond: OnProduced = Box::new(move |result| {
-            let done = shared.lock().take();
-            if let Some(done) = done {
-                done(result);
-            }
-        });
-        *running.done.lock() = Some(std::mem::replace(&mut job.done, respond));
+        *running.done.lock() = Some(std::mem::replace(&mut job.done, respond_once(shared)));
         Some(running)
     }
 }

@@ -72,7 +72,8 @@ impl Partition {
     /// Becomes a follower under the given record, or applies an update of it.
     pub(crate) fn follow(self: &Arc<Self>, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
-        let _appending = self.appending.lock();
+        let mut appending = self.appending.lock();
+        appending.revoke_all(self);
         let mut effects = Effects::default();
         let mut state = self.state.lock();
         log.track_written(record.durability == Durability::Async);

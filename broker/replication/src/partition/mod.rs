@@ -440,8 +440,8 @@ fn fail_all(state: &mut State, effects: &mut Effects, reason: &str) {
         leading.fail_proofs(&state.outbox, effects);
     }
     let error = ProduceError::OutcomeUnknown(reason.to_string());
-    for parked in state.acks.drain() {
-        state.outbox.push(Completion { done: parked.done, result: Err(error.clone()) });
+    for done in state.acks.drain() {
+        state.outbox.push(Completion { done, result: Err(error.clone()) });
     }
     effects.outboxes.push(Arc::clone(&state.outbox));
     state.fetches.take_all(&mut effects.wakes);

@@ -41,6 +41,15 @@ struct Grant {
 
 type Waiting = (Accepted, TransactionalWriter);
 
+/// Lets the partition fail a waiting batch without `appending`, because the append worker that handles the grant may hang.
+/// A coordinator's batch is left alone: the coordinator relies on no append following the response.
+fn watched(partition: &Partition, mut accepted: Accepted, writer: TransactionalWriter) -> Waiting {
+    if !writer.is_internal {
+        accepted.done = partition.state.lock().acks.watch(accepted.done);
+    }
+    (accepted, writer)
+}
+
 impl Grants {
     /// Appends a validated transactional batch, or queues it until the coordinator has granted it.
     pub(crate) fn append(
@@ -52,7 +61,7 @@ impl Grants {
         let producer_id = accepted.batch.header().producer_id;
         let epoch = accepted.batch.header().producer_epoch;
         if let Some((_, waiting)) = self.requested.get_mut(&producer_id) {
-            return waiting.push_back((accepted, writer));
+            return waiting.push_back(watched(partition, accepted, writer));
         }
         let log = match partition.producer_log(accepted.sent) {
             Ok((log, _)) => log,
@@ -73,7 +82,7 @@ impl Grants {
         let registers = writer.registers;
         let kind = CallKind::Grant { transactional_id, epoch, registers };
         let ticket = partition.shared.next_number();
-        self.requested.insert(producer_id, (ticket, VecDeque::from([(accepted, writer)])));
+        self.requested.insert(producer_id, (ticket, VecDeque::from([watched(partition, accepted, writer)])));
         request_grant(
             PeerCall { partition: partition.id, producer_id: ProducerId(producer_id), kind },
             ticket,

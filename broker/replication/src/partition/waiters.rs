@@ -4,7 +4,10 @@
 use crate::{Acks, FetchWaker, Isolation, OnProduced, ProduceError, ProduceObserver, Produced};
 use cairn_base::ids::Offset;
 use parking_lot::Mutex;
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+};
 
 /// A response that is ready to deliver.
 pub(crate) struct Completion {
@@ -16,6 +19,19 @@ impl Completion {
     pub(crate) fn complete(self) {
         (self.done)(self.result);
     }
+}
+
+/// A callback that several threads may try to call.
+pub(crate) type SharedCallback = Mutex<Option<OnProduced>>;
+
+/// Returns a callback that calls `shared`, unless another one already has.
+pub(crate) fn respond_once(shared: Arc<SharedCallback>) -> OnProduced {
+    Box::new(move |result| {
+        let done = shared.lock().take();
+        if let Some(done) = done {
+            done(result);
+        }
+    })
 }
 
 /// Called under the partition's lock when a proof succeeds, and dropped if it fails. It must not block or call back.
@@ -98,6 +114,8 @@ pub(crate) struct AckWaiters {
     leader: Queue,
     /// The traced batches that the leader has not synced yet, with their end offsets.
     observed: Vec<(Offset, Arc<dyn ProduceObserver>)>,
+    /// The callbacks of the batches that have waited for a grant, oldest first.
+    watched: VecDeque<Weak<SharedCallback>>,
 }
 
 impl AckWaiters {
@@ -107,6 +125,14 @@ impl AckWaiters {
             Acks::All => self.all.push(parked),
             Acks::Leader | Acks::None => self.leader.push(parked),
         }
+    }
+
+    /// Lets [`Self::drain`] respond to a batch that is stored elsewhere. Returns the callback that replaces `done`.
+    pub(crate) fn watch(&mut self, done: OnProduced) -> OnProduced {
+        while self.watched.pop_front_if(|first| first.strong_count() == 0).is_some() {}
+        let shared = Arc::new(Mutex::new(Some(done)));
+        self.watched.push_back(Arc::downgrade(&shared));
+        respond_once(shared)
     }
 
     /// Keeps the observer of a batch until the leader has synced it.
@@ -129,10 +155,11 @@ impl AckWaiters {
         self.leader.pop_covered(own)
     }
 
-    /// Removes all waiters, in order.
-    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Parked> + '_ {
+    /// Removes all waiters, and returns their callbacks in order.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = OnProduced> + '_ {
         self.observed.clear();
-        self.all.0.drain(..).chain(self.leader.0.drain(..))
+        let parked = self.all.0.drain(..).chain(self.leader.0.drain(..)).map(|parked| parked.done);
+        parked.chain(self.watched.drain(..).filter_map(|shared| shared.upgrade()).map(respond_once))
     }
 
     /// Number of waiters.

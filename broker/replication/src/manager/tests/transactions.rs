@@ -116,6 +116,29 @@ impl Leader {
 }
 
 #[test]
+fn batches_that_wait_for_a_grant_fail_once_without_the_append_lock() {
+    let deferred = |node: &mut Node| {
+        node.replicas.simulate_blocked_partitions(true);
+        let epoch = node.state.broker(BROKER).expect("registered").epoch;
+        node.propose(Command::FenceBroker { broker: BROKER, epoch });
+        node.apply_images();
+    };
+    let stalled = |node: &mut Node| node.replicas.set_stalled(true);
+    for depose in [deferred, stalled] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut leader = Leader::start(directory.path());
+        let waiting = [0, 1].map(|sequence| leader.send(producer(1), sequence));
+        let has_failed =
+            |responses: &Responses| matches!(responses.lock()[..], [Err(ProduceError::OutcomeUnknown(_))]);
+        depose(&mut leader.node);
+        assert!(waiting.iter().all(has_failed));
+        leader.respond(PeerResult::Granted { number: 1, marks: Vec::new() });
+        assert!(waiting.iter().all(has_failed));
+        assert_eq!(leader.node.replicas.log_end(leader.partition), Some(Offset::ZERO));
+    }
+}
+
+#[test]
 fn batches_wait_for_one_grant_in_order_and_block_no_other_producer() {
     let directory = tempfile::tempdir().expect("a directory");
     let leader = Leader::start(directory.path());
