@@ -23,12 +23,12 @@ pub enum ElectionError {
     #[error("the preferred replica is already the leader")]
     NotNeeded,
     /// The first replica cannot lead now.
-    #[error(
-        "the preferred leader, broker {preferred}, is not in sync or not running: start it, and wait until it has caught up"
-    )]
+    #[error("the preferred leader, broker {preferred}, {reason}")]
     PreferredNotAvailable {
         /// The preferred replica.
         preferred: BrokerId,
+        /// Its state, and the remedy.
+        reason: &'static str,
     },
 }
 
@@ -137,11 +137,13 @@ fn check_preferred(image: &ClusterState, record: &PartitionRecord) -> Result<Bro
     if record.leader == Some(preferred) {
         return Err(ElectionError::NotNeeded);
     }
-    let is_live = image.broker(preferred).is_some_and(cairn_metadata::BrokerRecord::is_live);
-    match is_live && record.isr.contains(preferred) {
-        true => Ok(preferred),
-        false => Err(ElectionError::PreferredNotAvailable { preferred }),
-    }
+    let reason = match image.broker(preferred).filter(|broker| broker.is_live()) {
+        // It may still be in the ISR, and a requested leader wins over the election's own preferences.
+        Some(broker) if broker.demotion.is_some() => "is demoted: it leads again after the demotion ends",
+        Some(_) if record.isr.contains(preferred) => return Ok(preferred),
+        _ => "is not in sync or not running: start it, and wait until it has caught up",
+    };
+    Err(ElectionError::PreferredNotAvailable { preferred, reason })
 }
 
 fn led_by_non_preferred(image: &ClusterState) -> Vec<NamedPartition> {
@@ -157,7 +159,7 @@ fn led_by_non_preferred(image: &ClusterState) -> Vec<NamedPartition> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, demote, fence, three_brokers};
 
     fn decide(state: &ClusterState) -> Result<BrokerId, ElectionError> {
         check_preferred(state, state.partition(PARTITION).expect("there"))
@@ -171,9 +173,18 @@ mod tests {
         fence(&mut state, 1);
         let result = decide(&state);
         assert!(
-            matches!(result, Err(ElectionError::PreferredNotAvailable { preferred: BrokerId(1) })),
+            matches!(result, Err(ElectionError::PreferredNotAvailable { preferred: BrokerId(1), .. })),
             "{result:?}"
         );
         assert_eq!(led_by_non_preferred(&state), [("t".to_owned(), PartitionIndex(0))]);
+    }
+
+    #[test]
+    fn demoted_broker_is_not_elected_although_it_is_in_the_isr() {
+        let mut state = three_brokers();
+        fence(&mut state, 3);
+        demote(&mut state, 1, cairn_metadata::Demotion::Slow);
+        assert!(state.partition(PARTITION).expect("there").isr.contains(BrokerId(1)));
+        assert!(decide(&state).unwrap_err().to_string().contains("broker 1, is demoted"));
     }
 }
