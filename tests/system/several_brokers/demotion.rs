@@ -4,6 +4,7 @@ use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, start_three}
 use anyhow::Result;
 use cairn_client::{Client, Record};
 use cairn_tests::{doctor::Doctor, http::Http};
+use futures_util::future::try_join_all;
 use tokio::{task::block_in_place, time::timeout};
 
 /// Waits until every partition of `orders` has this ISR.
@@ -35,6 +36,11 @@ async fn demoted_broker_leaves_the_isrs_and_replaces_a_killed_one() -> Result<()
     let cairn = cairn(&cluster, 1)?;
     cairn.run(["cluster", "health", "--wait", "50s"])?.expect_code(0)?;
     cairn.run(["cluster", "demote", "9"])?.expect_code(4)?;
+    // Concurrent requests all succeed.
+    let admin = client.admin();
+    for demote in [true, false] {
+        try_join_all((0..8).map(|_| admin.demote_broker(3, demote))).await?;
+    }
     let demoted = cairn.run(["--output", "json", "cluster", "demote", "3"])?.expect_code(0)?.json()?;
     assert_eq!(demoted["demoted"], true);
     wait_for_isr(&client, &[1, 2]).await?;

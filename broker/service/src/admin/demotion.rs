@@ -12,7 +12,7 @@ impl Admin {
     /// The broker does not exist, the feature level is too low, or the proposal failed.
     pub async fn demote(&self, context: &Context, broker: BrokerId, demoted: bool) -> Result<(), TopicError> {
         let timeout = self.base.admission.admit(context, Access::cluster(Operation::Alter))?;
-        let change = async {
+        let attempt = || async {
             // The image may be stale. It has caught up once this no-op is applied.
             host::propose(&self.metadata, Command::AllocateProducerIds { count: 0 }).await?;
             if let Some(command) =
@@ -21,6 +21,13 @@ impl Admin {
                 host::propose(&self.metadata, command).await?;
             }
             Ok::<(), ProposeError>(())
+        };
+        let change = async {
+            match attempt().await {
+                // The controller or another request may have changed the demotion since the plan.
+                Err(ProposeError::Rejected(_)) => attempt().await,
+                result => result,
+            }
         };
         let audit = Audit::begin(if demoted { "demote_broker" } else { "cancel_demotion" }).broker(broker);
         with_timeout(timeout, audit.run(change)).await.ok_or(TopicError::TimedOut)??;
