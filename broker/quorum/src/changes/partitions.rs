@@ -141,7 +141,10 @@ impl Transition<'_> {
         };
         // A replica that a reassignment removes is reported with the reassignment.
         if let Some(left) = first_missing(&old.isr, &new.isr).filter(|left| new.replicas.contains(*left)) {
-            let cause = by_leader("follower_lagging", left, true);
+            // A demoted broker returns to standby when another follower joins.
+            let is_standby = new.standby.contains(left);
+            let cause =
+                by_leader(if is_standby { "demotion" } else { "follower_lagging" }, left, !is_standby);
             let change = caused("isr_shrunk", "replicas left the ISR", cause);
             self.record(Change { is_warning: cause.is_fault, ..change }, isr);
             if has_min_isr(old) && !has_min_isr(new) && new.leader.is_some() {

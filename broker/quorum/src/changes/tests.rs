@@ -113,6 +113,23 @@ fn isr_changes_name_the_follower_and_combine_within_an_entry() {
 }
 
 #[test]
+fn demoted_broker_returns_to_standby_without_a_warning() {
+    let mut cluster = replicated();
+    cluster.state.feature_level = cairn_base::levels::FeatureLevel::LATEST;
+    cluster.fence(2);
+    let demote = Command::SetDemotion { broker: BrokerId(3), from: None, to: Some(Demotion::Operator) };
+    cluster.apply(demote).expect("accepted");
+    cluster.unfence(2);
+    let command = change_isr(&cluster, 0, &[1, 3, 2]);
+    let changes = events(&mut cluster, [command]);
+    let shrunk = find(&changes, "isr_shrunk");
+    assert_eq!(
+        (shrunk.cause, shrunk.broker, shrunk.is_warning),
+        (Some("demotion"), Some(BrokerId(3)), false)
+    );
+}
+
+#[test]
 fn start_reports_the_previous_shutdown_once() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create_on(1, &[], &[1]);
