@@ -2,11 +2,11 @@
 //!
 //! Each broker reports the delay of its own disk, and of each follower as it sees it. A broker is slow if its disk is, if most
 //! leaders wait for it, or if all of its followers are late only for it. Each is compared with the delays in which that broker has
-//! no part, so a load that is too high for all brokers demotes none. A broker that stalls until it is fenced cannot be measured,
+//! no part. The busier the peers are, the larger the difference must be, so that overload demotes no broker. A broker that stalls until it is fenced cannot be measured,
 //! so one that is fenced and returns several times in a row counts as slow too.
 //!
 //! Three rules prevent flapping. Slow time must add up to the timeout. A demoted broker must then be well within the limits for a
-//! probation that doubles with each relapse. And fewer than half of the brokers are demoted at a time.
+//! probation that doubles with each relapse. And fewer than half of the brokers are demoted as slow at a time.
 //!
 //! A hung disk stops writes altogether, so its broker may exceed that limit. A broker that is merely slow then returns to replace it.
 
@@ -22,8 +22,9 @@ use std::{collections::BTreeMap, time::Duration};
 /// A slow delay is at least this long, and `SLOW_RATIO` times as long as the median of the peers.
 const SLOW_US: u64 = 25_000;
 const SLOW_RATIO: u64 = 4;
-/// Stands for the delay of peers that are all idle, so that only a disk that hardly responds counts as slow.
-const IDLE_PEERS_US: u64 = 500_000;
+/// Above this delay among the peers, the ratio grows in proportion. Under overload the whole backlog waits at one broker, even if
+/// that is only slightly slower. A much slower broker throttles the producers instead, and its peers' delays stay short.
+const BUSY_PEERS_US: u64 = 15_000;
 /// A disk with this delay counts as hung, if that is also `SLOW_RATIO` times the delay of the peers that are not demoted.
 const HUNG_US: u64 = 2_000_000;
 /// After a probation that ended in a relapse, idle time counts this many times less towards the next one. A broker that is slow
@@ -113,7 +114,9 @@ impl SlowBrokers {
         }
         let demoted = state.brokers.values().filter(|record| record.demotion.is_some()).count();
         let is_within_limit = |count: usize| count * 2 < state.brokers.len();
-        let is_exceeded_by_hung_disk = !is_within_limit(demoted)
+        // An operator's demotion does not count, because that broker returns to the ISRs that a slow one leaves.
+        let slow = state.brokers.values().filter(|record| record.demotion == Some(Demotion::Slow)).count();
+        let is_exceeded_by_hung_disk = !is_within_limit(slow)
             && state
                 .brokers
                 .iter()
@@ -129,7 +132,7 @@ impl SlowBrokers {
             let Some(speed) = speed else { continue };
             let is_due = (speed.is_slow() && history.slow_for >= timeout) || history.returns >= RETURNS_MAX;
             let may_demote =
-                is_within_limit(demoted + 1) || (speed == Speed::Hung && demoted + 1 < state.brokers.len());
+                demoted + 1 < state.brokers.len() && (is_within_limit(slow + 1) || speed == Speed::Hung);
             let to = match record.demotion {
                 None if may_demote && is_due => Some(Demotion::Slow),
                 Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => {
@@ -202,7 +205,8 @@ impl History {
     }
 }
 
-/// A demoted broker counts as slow at two thirds of the limits, so that one that is near them stays demoted.
+/// A demoted broker counts as slow at two thirds of the limits, so that one that is near them stays demoted. Its peers are busy
+/// because it no longer throttles them, so that does not raise its limit.
 fn speed(
     reports: &BTreeMap<BrokerId, Delays>,
     state: &ClusterState,
@@ -214,7 +218,8 @@ fn speed(
     }
     let Some((own, peers)) = compare(reports, broker) else { return Speed::Idle };
     let limit = peers.saturating_mul(SLOW_RATIO).max(SLOW_US);
-    let limit = if is_demoted { limit / 3 * 2 } else { limit };
+    let limit =
+        if is_demoted { limit / 3 * 2 } else { limit.max(limit.saturating_mul(peers) / BUSY_PEERS_US) };
     if own >= limit { Speed::Slow } else { Speed::Normal }
 }
 
@@ -229,7 +234,7 @@ fn is_hung(reports: &BTreeMap<BrokerId, Delays>, state: &ClusterState, broker: B
     upper_median(peers.filter_map(|(_, report)| report.disk_us)).is_none_or(|us| own / SLOW_RATIO >= us)
 }
 
-/// Returns the worst delay that points at `broker`, and the delay among its peers. `None` if it is idle.
+/// Returns the worst delay that points at `broker`, and the delay among its peers. `None` if it or they are idle.
 fn compare(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<(u64, u64)> {
     let peers = || reports.iter().filter(|(peer, _)| **peer != broker).map(|(_, report)| report);
     let links = || peers().flat_map(|report| report.followers_us.iter().copied());
@@ -239,7 +244,7 @@ fn compare(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<(u6
     let peer_links = upper_median(links().filter(|(follower, _)| *follower != broker).map(|(_, us)| us));
     // Without a link between two peers, nothing shows which end of a slow link is at fault.
     if peer_links.is_none() {
-        return Some((disk?, peer_disks.unwrap_or(IDLE_PEERS_US)));
+        return Some((disk?, peer_disks?));
     }
     let as_follower = lower_median(links().filter(|(follower, _)| *follower == broker).map(|(_, us)| us));
     // A single late follower may be the slow one itself.

@@ -68,6 +68,16 @@ fn shared_slowness_and_ambiguous_delays_demote_no_broker() {
 }
 
 #[test]
+fn busy_peers_raise_the_limit() {
+    let late = |own, peers| [[40, own, peers], [own, 50, own], [peers, own, 40]];
+    assert_eq!(changes(|_| late(1570, 300)), [], "the backlog of an overload");
+    assert_eq!(changes(|_| late(730, 65)), []);
+    assert_eq!(changes(|_| late(730, 45)), [(3, 2, true)]);
+    let stays = changes(|second| if second < 10 { SLOW_DISK } else { late(730, 65) });
+    assert_eq!(stays, [(3, 2, true)], "a demoted broker does not return because the others are busy");
+}
+
+#[test]
 fn repeated_stalls_add_up_and_rare_ones_do_not() {
     let stalls = |period| changes(|second| if second % period >= period - 2 { SLOW_DISK } else { HEALTHY });
     assert_eq!(stalls(4), [(7, 2, true)]);
