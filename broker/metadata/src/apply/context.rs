@@ -1,6 +1,6 @@
 //! The inputs of the partition rules and the elections, besides the partition's record.
 
-use crate::{BrokerRecord, BrokerSet, LossCause, PartitionRecord, model::eligibility::Eligibility};
+use crate::{BrokerRecord, BrokerSet, Demotion, LossCause, PartitionRecord, model::eligibility::Eligibility};
 use cairn_base::{
     ids::{BrokerId, MetadataIndex},
     levels::FeatureLevel,
@@ -29,8 +29,8 @@ impl PartitionContext<'_> {
         (self.eligibility)(broker) > Eligibility::Ineligible
     }
 
-    pub(crate) fn is_demoted(&self, broker: BrokerId) -> bool {
-        self.brokers.get(&broker).is_some_and(|record| record.demotion.is_some())
+    pub(crate) fn demotion(&self, broker: BrokerId) -> Option<Demotion> {
+        self.brokers.get(&broker)?.demotion
     }
 }
 

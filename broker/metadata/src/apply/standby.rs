@@ -2,7 +2,7 @@
 //! may join again as soon as the ISR loses another member.
 
 use super::context::{PartitionContext, can_serve};
-use crate::{BrokerSet, PartitionRecord, model::plant::is_planted};
+use crate::{BrokerSet, Demotion, PartitionRecord, model::plant::is_planted};
 use cairn_base::ids::BrokerId;
 
 /// Slowness alone never leaves a single copy of new records, whatever the minimum ISR allows.
@@ -12,18 +12,19 @@ const COPIES_MIN: usize = 2;
 pub(super) fn update(record: &mut PartitionRecord, context: &PartitionContext<'_>) {
     // A reassignment completes, and a replica stops being unaligned, only when it joins the ISR.
     let demoted = record.replicas.filter(|broker| {
-        context.is_demoted(broker)
+        context.demotion(broker).is_some()
             && can_serve(record, context, broker)
             && record.leader != Some(broker)
             && !record.adding.contains(broker)
             && !record.unaligned.contains(broker)
     });
-    if demoted.is_empty() || !can_spare(record, &demoted, context) {
-        record.standby = BrokerSet::default();
-        return;
+    // A broker that an operator has demoted may be healthy, so it takes the place of a slow one.
+    let slow = demoted.filter(|broker| context.demotion(broker) == Some(Demotion::Slow));
+    let spared = [demoted, slow].into_iter().find(|set| !set.is_empty() && can_spare(record, set, context));
+    record.standby = spared.unwrap_or_default();
+    if !record.standby.is_empty() {
+        record.isr = record.isr.filter(|broker| !record.standby.contains(broker));
     }
-    record.isr = record.isr.filter(|broker| !demoted.contains(broker));
-    record.standby = demoted;
 }
 
 /// Whether the other ISR members are enough, now and after the current reassignment, and survive the loss of a rack if the
@@ -105,6 +106,17 @@ mod tests {
         cluster.unfence(3);
         request_isr(&mut cluster, &[2, 1, 3]);
         assert_eq!(roles(&cluster, 1), (2, vec![2, 3], vec![1]));
+    }
+
+    #[test]
+    fn broker_that_an_operator_demoted_replaces_a_slow_one() {
+        let mut cluster = cluster(["a", "a", "a"], "2", &[1, 2, 3]);
+        let to = Some(Demotion::Operator);
+        cluster.apply(Command::SetDemotion { broker: BrokerId(3), from: None, to }).expect("accepted");
+        cluster.apply(demote(2)).expect("accepted");
+        assert_eq!(roles(&cluster, 1), (1, vec![1, 2], vec![]));
+        request_isr(&mut cluster, &[1, 2, 3]);
+        assert_eq!(roles(&cluster, 1), (1, vec![1, 3], vec![2]));
     }
 
     #[test]

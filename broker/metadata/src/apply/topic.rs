@@ -290,7 +290,7 @@ fn new_partition(
     context: &PartitionContext<'_>,
 ) -> PartitionRecord {
     let isr = replicas.filter(|broker| (context.eligibility)(broker) >= Eligibility::LastResort);
-    let leader = isr.iter().min_by_key(|broker| context.is_demoted(*broker));
+    let leader = isr.iter().min_by_key(|broker| context.demotion(*broker).is_some());
     let mut record = PartitionRecord {
         log,
         isr,
