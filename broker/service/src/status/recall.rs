@@ -64,7 +64,13 @@ impl Status {
 
 /// Names each demoted broker that must be in sync before `own_id` stops, with the remedy.
 pub(super) fn demotion_reasons(image: &ClusterState, own_id: BrokerId) -> impl Iterator<Item = String> {
-    needed_standbys(image, own_id).into_keys().map(demotion_reason)
+    needed_standbys(image, own_id).into_keys().map(|broker| {
+        if is_slow(image, broker) {
+            format!("broker {broker} is demoted as slow and must be in sync first: SIGTERM to this broker does that, and writes are slow until this broker is back")
+        } else {
+            demotion_reason(broker)
+        }
+    })
 }
 
 fn demotion_reason(broker: BrokerId) -> String {
