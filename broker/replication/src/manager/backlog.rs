@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// A batch that an append worker is processing. The first thread that takes the callback responds.
 pub(crate) struct RunningBatch {
     partition: Arc<Partition>,
+    /// A coordinator names its epoch, and reloads its state once its writes have failed. The batch must not arrive after that in
+    /// the same epoch, so a stall alone does not abandon it.
+    names_epoch: bool,
     done: Arc<SharedCallback>,
 }
 
@@ -33,7 +36,11 @@ impl WorkerJob for Job {
     fn start(&mut self) -> Option<RunningBatch> {
         let Self::Produce(job) = self else { return None };
         let shared: Arc<SharedCallback> = Arc::default();
-        let running = RunningBatch { partition: Arc::clone(&job.partition), done: Arc::clone(&shared) };
+        let running = RunningBatch {
+            partition: Arc::clone(&job.partition),
+            names_epoch: job.request.leader_epoch.is_some(),
+            done: Arc::clone(&shared),
+        };
         *running.done.lock() = Some(std::mem::replace(&mut job.done, respond_once(shared)));
         Some(running)
     }
@@ -49,7 +56,7 @@ impl Replicas {
             |job: &Job| matches!(job, Job::Produce(_) | Job::Import(_) | Job::DeleteRecords { .. });
         let (queued, running) = workers.withdraw(
             |job| is_from_client(job) && is_deposed(job.replica()),
-            |batch| is_deposed(&batch.partition),
+            |batch| (is_stalled && !batch.names_epoch) || batch.partition.is_follower_or_idle(),
         );
         running.into_iter().for_each(RunningBatch::abandon);
         for job in queued {

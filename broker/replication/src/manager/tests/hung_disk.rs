@@ -57,6 +57,23 @@ fn stalled_broker_fails_the_backlog_of_a_hung_worker() {
 }
 
 #[test]
+fn stall_does_not_abandon_a_running_batch_that_names_its_epoch() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let stall = Arc::new(Stall::default());
+    let (replicas, _) = Replicas::open(setup(directory.path(), &stall)).expect("it opens");
+    let mut node = Node::with(replicas, ClusterState::new());
+    let partition = node.create(5, &[]);
+    stall.begin(DiskOp::Allocate, &directory.path().join("data/logs"));
+    let leader_epoch = Some(node.epoch(partition));
+    let batch = batch(&["a".repeat(100_000).as_str()]);
+    let running = node.send(ProduceRequest { partition, leader_epoch, acks: Acks::All, batch });
+    stall.wait_until_stalled();
+    node.replicas.set_stalled(true);
+    assert!(running.lock().is_empty());
+    assert!(stall.end(), "the stall waited for the disk");
+}
+
+#[test]
 fn creating_and_deleting_a_topic_syncs_only_its_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let setup = ReplicasSetup { workers: AppendWorkers::Inline, ..setup(directory.path(), &Arc::default()) };
