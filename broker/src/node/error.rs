@@ -5,7 +5,7 @@ use cairn_metadata::{MetadataFailure, ProposeError};
 use cairn_quorum::MetadataError;
 use cairn_replication::ReplicationError;
 use std::path::PathBuf;
-use tokio::task::JoinError;
+use tokio::{sync::watch, task::JoinError};
 
 /// Why a broker failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +51,7 @@ pub enum StartError {
     /// A process-level failure, such as a thread that cannot start or a limit that is too low.
     #[error("{0}")]
     Process(String),
-    /// The broker failed while it waited for the cluster's feature level.
+    /// The broker failed while it waited for the cluster's feature level, or to be unfenced.
     #[error(transparent)]
     Failed(NodeFailure),
 }
@@ -117,10 +117,39 @@ pub(super) fn metadata_failure(failure: Option<MetadataFailure>) -> NodeFailure 
     }
 }
 
+/// Runs a step of the startup, unless the metadata fails first. A step that waits for a metadata change would then never end.
+pub(super) async fn unless_metadata_fails<T>(
+    mut fatal: watch::Receiver<Option<MetadataFailure>>,
+    step: impl Future<Output = T>,
+) -> Result<T, StartError> {
+    tokio::select! {
+        output = step => Ok(output),
+        failure = fatal.wait_for(Option::is_some) => {
+            Err(StartError::Failed(metadata_failure(failure.ok().and_then(|failure| failure.clone()))))
+        }
+    }
+}
+
 pub(super) fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure {
     NodeFailure::Listener(match ended {
         Ok(Err(problem)) => problem,
         Ok(Ok(())) => "a listener stopped unexpectedly".into(),
         Err(error) => format!("a listener failed: {error}"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use std::{future::pending, pin::pin};
+
+    #[test]
+    fn metadata_failure_ends_a_waiting_step() {
+        let (failures, fatal) = watch::channel(None);
+        let mut step = pin!(unless_metadata_fails(fatal, pending::<()>()));
+        assert!(step.as_mut().now_or_never().is_none());
+        failures.send_replace(Some(MetadataFailure::Log("a hole".into())));
+        assert!(matches!(step.now_or_never(), Some(Err(StartError::Failed(NodeFailure::Metadata(_))))));
+    }
 }

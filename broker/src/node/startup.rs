@@ -5,6 +5,7 @@ use super::{
     cluster_tasks::{ClusterTasks, Member},
     components::{self, BrokerSetup},
     descriptors::FileBudget,
+    error::unless_metadata_fails,
     events, feature_level,
     http_options::http_options,
     quorum_flag,
@@ -315,7 +316,8 @@ impl Startup {
         // Clients need this broker's addresses as soon as it is unfenced.
         announcement.run().await?;
         let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
-        let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
+        let unfenced = self.cluster_tasks.start(&mut self.tasks, member);
+        let heartbeats = unless_metadata_fails(metadata.fatal(), unfenced).await?;
         Ok(Joined { images, heartbeats })
     }
 
