@@ -12,8 +12,9 @@ use std::cmp::Ordering;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the quorum has forgotten metadata that this broker has applied, probably because a voter was restored from a snapshot: \
-     the quorum's entry {received} contradicts this broker's entry {own}. Restart this broker to discard that metadata. \
-     If the error recurs, remove the subdirectory \"metadata\" of its data directory and start it again"
+     the quorum's log at entry {received} contradicts this broker's at entry {own}. Restart this broker to discard that metadata. \
+     If the error recurs on a majority of the voters, recover from another voter (docs/operate/lost-quorum.md). \
+     If it recurs on fewer, remove the subdirectory \"metadata\" of this broker's data directory and start it again"
 )]
 pub(crate) struct Divergence {
     pub(crate) own: LogId,
