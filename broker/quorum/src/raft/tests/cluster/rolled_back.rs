@@ -20,6 +20,8 @@ struct Scenario {
     keeps_running: bool,
     /// Whether the forgotten entries follow an election that skipped terms, so that the new majority reaches the same term.
     repeats_term: bool,
+    /// Whether the third voter follows in the repeated term. Otherwise it leads.
+    intact_follows: bool,
     /// The time of a sync on each voter, once the new majority has started.
     sync_ms: [u64; 3],
 }
@@ -36,6 +38,7 @@ impl Scenario {
             new_entries: 1 + draw(1, 7),
             keeps_running: draw(2, 5) > 0,
             repeats_term,
+            intact_follows: false,
             // A slow disk could cause a further election.
             sync_ms: if repeats_term { [0; 3] } else { [3, 4, 5].map(|salt| draw(salt, 3) * 150) },
         }
@@ -67,7 +70,9 @@ impl Scenario {
         if self.repeats_term {
             cluster.kill(intact).await;
             cluster.kill(restored).await;
-            start_and_elect(&mut cluster, intact, restored).await;
+            let (candidate, supporter) =
+                if self.intact_follows { (restored, intact) } else { (intact, restored) };
+            start_and_elect(&mut cluster, candidate, supporter).await;
         }
         allocate(&cluster.running[&intact]).await.expect("two are enough");
         let observer = cluster.start(OBSERVER).await;
@@ -188,6 +193,12 @@ async fn running_brokers_fail_if_the_term_of_their_forgotten_entries_repeats() {
         let scenario = Scenario { forgotten_entries: 4, new_entries, ..Scenario::default() };
         Scenario { keeps_running: true, repeats_term: true, ..scenario }.run().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_voter_fails_if_it_followed_another_leader_in_the_repeated_term() {
+    let scenario = Scenario { forgotten_entries: 4, new_entries: 12, ..Scenario::default() };
+    Scenario { repeats_term: true, intact_follows: true, ..scenario }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
