@@ -284,6 +284,15 @@ impl Reconciler {
         suspects.contains(self.broker) && !isr.contains(self.broker) && !elr.contains(self.broker)
     }
 
+    /// Describes each replica that is offline although it has its log. The metadata shows it as catching up.
+    pub(crate) fn offline_replicas(&self) -> impl Iterator<Item = String> {
+        self.table.all().into_iter().filter_map(|replica| {
+            let reason = replica.offline_reason()?;
+            let topic = self.last.as_ref()?.topic(replica.id.topic)?;
+            Some(format!("{}/{}: {reason}", topic.name, replica.id.partition))
+        })
+    }
+
     /// Returns the partition's log from the store. Creates one if it was never durably created here or is not relied
     /// on.
     fn open_log(

@@ -221,3 +221,28 @@ fn follower_disputes_the_leader_instead_of_truncating_committed_records() {
     let disputed: Vec<_> = queued.iter().map(|replica| (replica.id, replica.take_dispute())).collect();
     assert_eq!(disputed, [(partition, Some(record.leader_epoch))]);
 }
+
+#[test]
+fn follower_with_a_forgotten_epoch_keeps_its_records_and_reports_a_problem() {
+    let (mut cluster, partition, old) = deposed();
+    cluster.produce(partition, Acks::All, batch(&["forgotten"]));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition).into_iter().find(|broker| *broker != old).expect("a third");
+    let member = cluster.member(follower);
+    assert_eq!(member.replicas.problems(), Vec::<String>::new());
+    // Simulate metadata that has forgotten the last election.
+    let mut record = cluster.record(partition).clone();
+    record.leader_epoch.0 -= 1;
+    let replica = member.replicas.inner.table.get(partition).expect("there");
+    replica.stop(false);
+    replica.follow(&record);
+    let receiver = member.receivers.get(&leader).expect("joined");
+    let stream_id = receiver.report().expect("the stream restarts").positions[0].stream_id;
+    receiver.receive(vec![Push::Diverging { stream_id, epoch: record.leader_epoch, end: Offset(1) }]);
+    assert_eq!(cluster.status(follower, partition).log_end, Offset(2), "untouched");
+    assert_eq!(replica.take_dispute(), None);
+    let problems = member.replicas.problems();
+    assert!(matches!(&problems[..], [one] if one.contains("/0: the replica is offline")), "{problems:?}");
+}

@@ -48,7 +48,7 @@ impl Partition {
                 }
                 None
             }
-            // A log with an epoch that the metadata has not reached is not from this cluster's history.
+            // A log with an epoch that the metadata has not reached must not lead, because its epochs would then decrease.
             Truncation::Forbidden(end) if follower.last_epoch <= Some(follower.leader_epoch) => {
                 tracing::error!(topic_id = %self.id.topic, partition = self.id.partition.get(),
                     "the leader, broker {}, lacks the committed offsets {end} to {}: requesting another election",
@@ -62,8 +62,9 @@ impl Partition {
             }
             Truncation::Forbidden(end) => {
                 let reason = format!(
-                    "the log would have to be truncated to {end}, below the high watermark {}, to follow broker {}: committed records would be lost. The log is unchanged; compare the replicas, then elect the best one",
-                    follower.high_watermark, follower.leader
+                    "the replica is offline and will not catch up: the leader lacks its committed records from offset {end} on, and the metadata has forgotten their leader epoch. \
+                     They remain in logs/{} of its data directory. To save them and replace the replica, see \"A volume from a snapshot\" in docs/operate/operations.md",
+                    self.log_id.get()
                 );
                 tracing::error!(event = "replica_offline", topic_id = %self.id.topic,
                     partition = self.id.partition.get(), "{reason}");
