@@ -56,7 +56,7 @@ use std::{
 use table::ReplicaTable;
 use tokio::sync::watch;
 
-/// The most unassigned logs, and the most offline replicas, that a status lists. The broker logs each one.
+/// The most unassigned logs that a status lists. The broker logs a warning for each one.
 const KEPT_LOGS_LISTED_MAX: usize = 100;
 
 /// All partitions of this broker. Cheap to clone.
@@ -317,7 +317,6 @@ impl Replicas {
         let reconciler = self.inner.reconciler.lock();
         let mut problems = reconciler.problems.clone();
         problems.extend(reconciler.kept_logs.values().take(KEPT_LOGS_LISTED_MAX).cloned());
-        problems.extend(reconciler.offline_replicas().take(KEPT_LOGS_LISTED_MAX));
         let shared = &self.inner.shared;
         problems.extend(shared.read_failures.lock().problem(shared.clock.now()));
         problems

@@ -57,6 +57,8 @@ pub(crate) struct Reconciler {
     suspect: BTreeSet<LogId>,
     /// A log could not be created, or a forgotten one still occupies its id. This process confirms no more logs.
     creation_failed: bool,
+    /// Logs with a leader epoch that the metadata has forgotten. They follow no leader, and wait to be quarantined.
+    forgotten: BTreeSet<LogId>,
     /// New logs have replaced lost ones and are not synced yet.
     has_unsynced_logs: bool,
     /// Problems with individual logs.
@@ -94,6 +96,7 @@ impl Reconciler {
             deferred: BTreeSet::new(),
             suspect: suspect.iter().copied().collect(),
             creation_failed: false,
+            forgotten: BTreeSet::new(),
             has_unsynced_logs: false,
             problems: Vec::new(),
             kept_logs: BTreeMap::new(),
@@ -210,6 +213,7 @@ impl Reconciler {
         record: &BrokerRecord,
     ) {
         self.kept_logs.remove(&partition.log);
+        self.check_for_forgotten_epoch(partition);
         if !self.quarantine_kept_log(id, partition) {
             return;
         }
@@ -236,8 +240,7 @@ impl Reconciler {
                 self.take_role(&replica, partition);
             }
         }
-        let is_unreported = partition.unfit.contains(self.broker)
-            != reports::is_unfit(&self.table, &replica, partition, self.broker);
+        let is_unreported = partition.unfit.contains(self.broker) != self.is_unfit(&replica, partition);
         for (waiting, is_waiting) in [
             (&mut self.switched, reports::is_switched(partition, self.broker)),
             (&mut self.leaderless, partition.leader.is_none()),
@@ -260,8 +263,8 @@ impl Reconciler {
         }
         match partition.leader {
             Some(leader) if leader == self.broker => replica.lead(partition),
-            Some(_) => replica.follow(partition),
-            None => replica.stop(false),
+            Some(_) if !self.forgotten.contains(&partition.log) => replica.follow(partition),
+            _ => replica.stop(false),
         }
     }
 
@@ -282,15 +285,6 @@ impl Reconciler {
     fn is_recorded_lost(&self, partition: &PartitionRecord) -> bool {
         let PartitionRecord { isr, elr, suspects, .. } = partition;
         suspects.contains(self.broker) && !isr.contains(self.broker) && !elr.contains(self.broker)
-    }
-
-    /// Describes each replica that is offline although it has its log. The metadata shows it as catching up.
-    pub(crate) fn offline_replicas(&self) -> impl Iterator<Item = String> {
-        self.table.all().into_iter().filter_map(|replica| {
-            let reason = replica.offline_reason()?;
-            let topic = self.last.as_ref()?.topic(replica.id.topic)?;
-            Some(format!("{}/{}: {reason}", topic.name, replica.id.partition))
-        })
     }
 
     /// Returns the partition's log from the store. Creates one if it was never durably created here or is not relied

@@ -52,14 +52,6 @@ impl Partition {
         }
     }
 
-    /// Returns why this replica is offline although it has its log.
-    pub(crate) fn offline_reason(&self) -> Option<String> {
-        match &self.state.lock().role {
-            Role::Offline(reason) if self.log.is_some() => Some(reason.clone()),
-            _ => None,
-        }
-    }
-
     /// Returns the partition's status for operators.
     pub(crate) fn status(&self) -> PartitionStatus {
         let state = self.state.lock();

@@ -223,26 +223,39 @@ fn follower_disputes_the_leader_instead_of_truncating_committed_records() {
 }
 
 #[test]
-fn follower_with_a_forgotten_epoch_keeps_its_records_and_reports_a_problem() {
-    let (mut cluster, partition, old) = deposed();
-    cluster.produce(partition, Acks::All, batch(&["forgotten"]));
+#[expect(clippy::disallowed_methods, reason = "a test reads the quarantine as an operator does")]
+fn follower_with_a_forgotten_epoch_quarantines_its_log_and_replicates_again() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
+    cluster.produce(partition, Acks::All, batch(&["committed"]));
     cluster.run_until_idle();
-    cluster.advance_time(Duration::from_millis(100));
     let leader = cluster.leader(partition);
-    let follower = cluster.followers(partition).into_iter().find(|broker| *broker != old).expect("a third");
-    let member = cluster.member(follower);
-    assert_eq!(member.replicas.problems(), Vec::<String>::new());
-    // Simulate metadata that has forgotten the last election.
-    let mut record = cluster.record(partition).clone();
-    record.leader_epoch.0 -= 1;
-    let replica = member.replicas.inner.table.get(partition).expect("there");
-    replica.stop(false);
-    replica.follow(&record);
-    let receiver = member.receivers.get(&leader).expect("joined");
-    let stream_id = receiver.report().expect("the stream restarts").positions[0].stream_id;
-    receiver.receive(vec![Push::Diverging { stream_id, epoch: record.leader_epoch, end: Offset(1) }]);
-    assert_eq!(cluster.status(follower, partition).log_end, Offset(2), "untouched");
-    assert_eq!(replica.take_dispute(), None);
-    let problems = member.replicas.problems();
-    assert!(matches!(&problems[..], [one] if one.contains("/0: the replica is offline")), "{problems:?}");
+    let followers = cluster.followers(partition);
+    // The leader misses an election, which the metadata then forgets.
+    let before = cluster.state.clone();
+    let replicas = cluster.member(leader).replicas.clone();
+    cluster.kill(leader);
+    cluster.fence(leader);
+    let forgotten = cluster.produce(partition, Acks::All, batch(&["forgotten"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&forgotten), 1);
+    followers.iter().for_each(|follower| cluster.kill(*follower));
+    cluster.state = before;
+    cluster.members.insert(leader, Member { replicas, senders: BTreeMap::new(), receivers: BTreeMap::new() });
+    followers.iter().for_each(|follower| cluster.boot(*follower));
+    cluster.run_until_idle();
+    assert_eq!(cluster.record(partition).isr.len(), 3);
+    let response = cluster.produce(partition, Acks::All, batch(&["new"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 1);
+    for follower in followers {
+        assert_eq!(cluster.bytes(follower, partition), cluster.bytes(leader, partition));
+        let problems = cluster.member(follower).replicas.problems();
+        assert!(matches!(&problems[..], [one] if one.contains("last leader was elected")), "{problems:?}");
+        let quarantine = cluster.directory.path().join(follower.to_string()).join("quarantine");
+        let kept = std::fs::read_dir(quarantine).expect("it exists").flatten();
+        let files = kept.flat_map(|log| std::fs::read_dir(log.path()).expect("a log").flatten());
+        let mut contents = files.map(|file| std::fs::read(file.path()).expect("readable"));
+        assert!(contents.any(|bytes| bytes.windows(9).any(|window| window == b"forgotten")));
+    }
 }

@@ -12,6 +12,7 @@ use cairn_storage::{DeletionCause, Log, Store};
 use std::collections::BTreeSet;
 
 const MISSED_RECOVERY: &str = "it may hold records that a quorum recovery lost";
+const FORGOTTEN_EPOCH: &str = "the metadata went back to a time before its last leader was elected";
 const FORGOTTEN: &str = "the metadata went back to a time before its topic was created";
 
 /// The result of an attempt to delete a log.
@@ -37,22 +38,51 @@ impl Reconciler {
         }
     }
 
-    /// Moves a log that missed a quorum recovery to quarantine when a reassignment makes this broker a replica. Following the
-    /// leader would truncate it, and the balancer reassigns without an operator. Returns whether the replica may start.
+    /// Notes a follower's log whose last epoch is above the partition's. The image is not merely stale, because it has this
+    /// process's registration. The partition will reuse the epoch, so the log can no longer be compared (decision 100).
+    pub(super) fn check_for_forgotten_epoch(&mut self, partition: &PartitionRecord) {
+        let PartitionRecord { log: id, leader, leader_epoch, .. } = *partition;
+        let is_ahead =
+            |log: Log| log.epoch_before(log.end()).or_else(|| log.latest_epoch()) > Some(leader_epoch);
+        if leader == Some(self.broker) {
+            self.forgotten.remove(&id);
+        } else if leader.is_some()
+            && !self.table.by_log(id).is_some_and(|replica| replica.follows_in(leader_epoch))
+            && self.stores.log(id).is_some_and(is_ahead)
+        {
+            self.forgotten.insert(id);
+        }
+    }
+
+    /// Moves a log to quarantine if following the leader would truncate acknowledged records: it has a forgotten epoch, or it
+    /// missed a quorum recovery and a reassignment makes this broker a replica. Returns whether the replica may start.
     pub(super) fn quarantine_kept_log(&mut self, id: TopicPartition, partition: &PartitionRecord) -> bool {
         let log = partition.log;
         let is_joining = partition.adding.contains(self.broker)
             && self.may_start_empty(partition)
             && partition.leader.is_some()
             && self.table.by_log(log).is_none();
-        if !is_joining || !self.local_log(log).has_missed_recovery(partition) {
+        let reason = if self.forgotten.contains(&log)
+            && self.may_start_empty(partition)
+            && self.may_create_missing(partition)
+        {
+            FORGOTTEN_EPOCH
+        } else if is_joining && self.local_log(log).has_missed_recovery(partition) {
+            MISSED_RECOVERY
+        } else {
             return true;
-        }
-        let moved = self.stores.quarantine_log(log, MISSED_RECOVERY);
+        };
+        self.close_replica(log);
+        let moved = self.stores.quarantine_log(log, reason);
         match &moved {
-            Ok(None) => {}
-            Ok(Some(message)) => tracing::warn!(event = "log_kept", topic_id = %id.topic,
-                partition = id.partition.get(), "{message}"),
+            Ok(message) => {
+                if let Some(message) = message {
+                    tracing::warn!(event = "log_kept", topic_id = %id.topic, partition = id.partition.get(), "{message}");
+                }
+                if self.forgotten.remove(&log) {
+                    self.problems.extend(message.clone());
+                }
+            }
             Err(error) => {
                 let problem = format!(
                     "broker {} cannot move log {log} to quarantine, and does not replicate {id} until it restarts: {error}",

@@ -3,7 +3,7 @@
 //! Each command is repeated until an image reflects it.
 
 use super::Reconciler;
-use crate::{manager::table::ReplicaTable, partition::Partition, stream::attention::Reason};
+use crate::{partition::Partition, stream::attention::Reason};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
@@ -21,24 +21,21 @@ pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> boo
     partition.durability_of(replica) != partition.durability
 }
 
-/// Whether other replicas must take over from this one: it is corrupt, missing or incomplete, or it is in a failed directory. A broker with
-/// one directory reports that failure for all its replicas at once, in its heartbeats. A replica that no other one can replace
-/// keeps serving reads.
-pub(super) fn is_unfit(
-    table: &ReplicaTable,
-    replica: &Partition,
-    record: &PartitionRecord,
-    broker: BrokerId,
-) -> bool {
-    let is_replaceable =
-        || record.unfit.contains(broker) || record.isr.union(&record.elr).iter().any(|other| other != broker);
-    let is_incomplete = record.isr.union(&record.elr).contains(broker) && replica.lacks_oldest_records();
-    replica.is_damaged()
-        || is_incomplete
-        || (table.has_several_stores && replica.failure().is_some() && is_replaceable())
-}
-
 impl Reconciler {
+    /// Whether other replicas must take over from this one: it is corrupt, missing or incomplete, has a forgotten epoch, or is in a failed
+    /// directory. A broker with one directory reports that failure for all its replicas at once, in its heartbeats. A replica that no
+    /// other one can replace keeps serving reads.
+    pub(super) fn is_unfit(&self, replica: &Partition, record: &PartitionRecord) -> bool {
+        let broker = self.broker;
+        let relied_on = record.isr.union(&record.elr);
+        let is_replaceable =
+            || record.unfit.contains(broker) || relied_on.iter().any(|other| other != broker);
+        let needs_new_log = || replica.lacks_oldest_records() || self.forgotten.contains(&record.log);
+        replica.is_damaged()
+            || (relied_on.contains(broker) && needs_new_log())
+            || (self.table.has_several_stores && replica.failure().is_some() && is_replaceable())
+    }
+
     pub(super) fn report_commands(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = self.confirmations(image, record);
         commands.extend(self.fitness_reports(image, record));
@@ -119,7 +116,7 @@ impl Reconciler {
                 commands.extend(self.record_loss(*id, partition));
                 return true;
             }
-            let is_damaged = is_unfit(&self.table, &replica, partition, broker);
+            let is_damaged = self.is_unfit(&replica, partition);
             if is_damaged == partition.unfit.contains(broker) {
                 return false;
             }
@@ -186,7 +183,7 @@ impl Reconciler {
             return None;
         }
         let is_damaged = match self.table.get(id) {
-            Some(replica) => is_unfit(&self.table, &replica, partition, self.broker),
+            Some(replica) => self.is_unfit(&replica, partition),
             None => log.first_damaged().is_some(),
         };
         let end = match partition.election_durability() {

@@ -1,7 +1,7 @@
 //! Truncates a follower's log where it diverges from the leader's, without destroying acknowledged records.
 
 use crate::{
-    partition::{Effects, Partition, Role, leave_role},
+    partition::{Effects, Partition, Role},
     protocol::follower::{FollowerState, Truncation},
     stream::attention::Reason,
 };
@@ -48,8 +48,7 @@ impl Partition {
                 }
                 None
             }
-            // A log with an epoch that the metadata has not reached must not lead, because its epochs would then decrease.
-            Truncation::Forbidden(end) if follower.last_epoch <= Some(follower.leader_epoch) => {
+            Truncation::Forbidden(end) => {
                 tracing::error!(topic_id = %self.id.topic, partition = self.id.partition.get(),
                     "the leader, broker {}, lacks the committed offsets {end} to {}: requesting another election",
                     follower.leader, follower.high_watermark);
@@ -58,22 +57,6 @@ impl Partition {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     followed.retry_later(self);
                 }
-                None
-            }
-            Truncation::Forbidden(end) => {
-                let reason = format!(
-                    "the replica is offline and will not catch up: the leader lacks its committed records from offset {end} on, and the metadata has forgotten their leader epoch. \
-                     They remain in logs/{} of its data directory. To save them and replace the replica, see \"A volume from a snapshot\" in docs/operate/operations.md",
-                    self.log_id.get()
-                );
-                tracing::error!(event = "replica_offline", topic_id = %self.id.topic,
-                    partition = self.id.partition.get(), "{reason}");
-                leave_role(
-                    &mut self.state.lock(),
-                    Role::Offline(reason),
-                    effects,
-                    "the replica went offline",
-                );
                 None
             }
         }
