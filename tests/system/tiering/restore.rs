@@ -269,6 +269,16 @@ async fn interrupted_restore_resumes_and_completes_transactions_without_markers(
     }
     ensure!(committed_offset(&new.client, "events").await? == 2);
     ensure!(new.client.admin().tier_status().await?.unknown_prefixes.is_empty());
-    ensure!(new.run_json(&format!("cluster restore --from {source}"), 0)? == report);
+    // Once the new cluster has uploaded its own offsets, a note no longer has the time of the backup's newest one.
+    let mut repeated = new.run_json(&format!("cluster restore --from {source}"), 0)?;
+    let notes: Vec<String> = serde_json::from_value(report["notes"].clone())?;
+    let repeated_notes: Vec<String> = serde_json::from_value(repeated["notes"].clone())?;
+    ensure!(notes.len() == repeated_notes.len(), "{report} became {repeated}");
+    ensure!(
+        notes.iter().zip(&repeated_notes).all(|(note, later)| note.starts_with(later)),
+        "{report} became {repeated}"
+    );
+    repeated["notes"] = report["notes"].clone();
+    ensure!(repeated == report, "{report} became {repeated}");
     Ok(())
 }

@@ -28,6 +28,7 @@ pub(super) fn note(topic: &TopicContents) -> Option<String> {
             format!("not restored: {contents}, because the source did not back up topic {name}")
         }
         None => format!("not restored: {contents}, because topic {name} was empty or not uploaded yet"),
+        Some(_) if topic.has_later_records => format!("in the backup: {contents}"),
         Some(newest_ms) => {
             format!("in the backup: {contents}, without any change after {}", timestamp(newest_ms))
         }
@@ -52,5 +53,13 @@ mod tests {
             let note = of("cairn-mirror-a", was_uploaded, newest_ms).unwrap();
             assert!(note.starts_with(expected), "{note}");
         }
+        let changed = TopicContents {
+            name: "cairn-mirror-a".into(),
+            was_uploaded: true,
+            newest_ms: Some(0),
+            has_later_records: true,
+            ..TopicContents::default()
+        };
+        assert_eq!(note(&changed).unwrap(), "in the backup: the progress of mirror a");
     }
 }
