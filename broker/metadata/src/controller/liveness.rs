@@ -118,7 +118,7 @@ pub struct Liveness {
     /// The voters at the start of the term; `None` if all brokers vote.
     voters: Option<Vec<BrokerId>>,
     sessions: BTreeMap<BrokerId, Session>,
-    slow_brokers: SlowBrokers,
+    pub(crate) slow_brokers: SlowBrokers,
     pub(crate) reachability: Reachability,
 }
 

@@ -100,6 +100,7 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
         let broker = state.broker(preferred).filter(|_| record.isr.contains(preferred));
         record.leader.is_some_and(|leader| leader != preferred)
             && !record.unfit.contains(preferred)
+            && liveness.slow_brokers.may_regain_leadership(preferred, now)
             && (liveness.reachability.is_reliable(preferred, record, now)
                 || is_planted!(state, UnreachableLeaderPreferred))
             && broker.is_some_and(|broker| {

@@ -38,6 +38,9 @@ const RELAPSE_WINDOW: Duration = Duration::from_secs(3600);
 /// A running broker is demoted at this return from fencing, if it stayed live for less than `RETURN_TIMEOUTS` timeouts each time.
 const RETURNS_MAX: u32 = 3;
 const RETURN_TIMEOUTS: u32 = 3;
+/// A broker that was slowest as a leader cannot show that it has recovered without leading, for example if only its outgoing link is
+/// slow. It returns to the ISRs after its probation, but regains its preferred leaderships only this much later.
+const LEADERSHIP_DELAY: Duration = Duration::from_secs(600);
 /// One check counts for at most this long. After a longer gap the controller was paused, and its reports are old.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
@@ -78,6 +81,8 @@ struct History {
     is_demoted: bool,
     /// Whether one of the recent demotions has ended by its probation.
     has_passed_probation: bool,
+    /// Whether its followers' delays were the worst evidence for its last demotion.
+    was_slow_leader: bool,
     /// The incarnation that was last seen live, whether it still is, and since when.
     epoch: Option<BrokerEpoch>,
     is_live: bool,
@@ -134,7 +139,12 @@ impl SlowBrokers {
             let may_demote =
                 demoted + 1 < state.brokers.len() && (is_within_limit(slow + 1) || speed == Speed::Hung);
             let to = match record.demotion {
-                None if may_demote && is_due => Some(Demotion::Slow),
+                None if may_demote && is_due => {
+                    let worst = compare(&self.reports, broker).map(|(own, _)| own);
+                    history.was_slow_leader =
+                        worst.is_some() && worst == delay_as_leader(&self.reports, broker);
+                    Some(Demotion::Slow)
+                }
                 Some(Demotion::Slow) if history.normal_for >= history.probation(timeout) => {
                     history.has_passed_probation = true;
                     None
@@ -145,6 +155,14 @@ impl SlowBrokers {
             command.get_or_insert(Command::SetDemotion { broker, from: record.demotion, to });
         }
         command
+    }
+
+    /// Whether a preferred leader election may choose the broker, which is not demoted.
+    pub(crate) fn may_regain_leadership(&self, broker: BrokerId, now: Monotonic) -> bool {
+        let history = self.histories.get(&broker);
+        history.is_none_or(|history| {
+            !history.was_slow_leader || now.since(history.demoted_at) >= LEADERSHIP_DELAY
+        })
     }
 
     /// The broker's own delay and that of its peers, for operators.
@@ -160,7 +178,14 @@ impl History {
             let is_relapse = now.since(self.demoted_at) < RELAPSE_WINDOW;
             let demotions = if is_relapse { self.demotions } else { 0 } + u32::from(is_demoted);
             let has_passed_probation = is_relapse && self.has_passed_probation;
-            *self = Self { demotions, demoted_at: now, is_demoted, has_passed_probation, ..Self::default() };
+            *self = Self {
+                demotions,
+                demoted_at: now,
+                is_demoted,
+                has_passed_probation,
+                was_slow_leader: self.was_slow_leader,
+                ..Self::default()
+            };
         }
         if is_demoted {
             self.demoted_at = now;
@@ -247,10 +272,14 @@ fn compare(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<(u6
         return Some((disk?, peer_disks?));
     }
     let as_follower = lower_median(links().filter(|(follower, _)| *follower == broker).map(|(_, us)| us));
-    // A single late follower may be the slow one itself.
-    let followers = own.map(|report| &report.followers_us).filter(|followers| followers.len() > 1);
-    let as_leader = followers.and_then(|followers| followers.iter().map(|(_, us)| *us).min());
-    disk.max(as_follower).max(as_leader).zip(peer_disks.max(peer_links))
+    disk.max(as_follower).max(delay_as_leader(reports, broker)).zip(peer_disks.max(peer_links))
+}
+
+/// The delay of the broker's fastest follower. `None` with a single one, which may be the slow broker itself.
+fn delay_as_leader(reports: &BTreeMap<BrokerId, Delays>, broker: BrokerId) -> Option<u64> {
+    let followers =
+        reports.get(&broker).map(|report| &report.followers_us).filter(|followers| followers.len() > 1)?;
+    followers.iter().map(|(_, us)| *us).min()
 }
 
 /// More than half of the values are at most this.

@@ -16,6 +16,8 @@ struct Fixture {
     second: u64,
     /// The broker whose disk is slow.
     slow: Option<u32>,
+    /// The broker whose outgoing link is slow while it leads.
+    slow_leader: Option<u32>,
 }
 
 impl Fixture {
@@ -23,7 +25,7 @@ impl Fixture {
     fn new(brokers: u32) -> Self {
         let mut cluster = Cluster::with_brokers(brokers);
         cluster.create_on(1, &[], &[1, 2, 3]);
-        Self { cluster, liveness: Self::new_term(0), second: 0, slow: None }
+        Self { cluster, liveness: Self::new_term(0), second: 0, slow: None, slow_leader: None }
     }
 
     fn new_term(second: u64) -> Liveness {
@@ -51,7 +53,12 @@ impl Fixture {
                 };
                 self.liveness.record_heartbeat(broker.into(), heartbeat, now);
                 let disk_us = Some(if self.slow == Some(broker) { 300_000 } else { 2_000 });
-                self.liveness.record_delays(&heartbeat, Delays { disk_us, ..Delays::default() });
+                let is_late = self.slow_leader == Some(broker) && self.leader() == Some(broker);
+                let others = loads.iter().filter(|(other, _)| *other != broker);
+                let followers_us = others
+                    .map(|(other, _)| (BrokerId(*other), if is_late { 900_000 } else { 3_000 }))
+                    .collect();
+                self.liveness.record_delays(&heartbeat, Delays { disk_us, followers_us });
             }
             self.liveness.poll(&self.cluster.state, now);
             for command in self.liveness.plan_demotions(&self.cluster.state, now) {
@@ -102,6 +109,23 @@ fn new_controller_keeps_a_demotion_until_the_probation_has_passed() {
     assert_eq!(fixture.cluster.record(1, 0).standby, set(&[1]));
     fixture.run(1, &all);
     assert!(fixture.cluster.record(1, 0).standby.is_empty());
+    assert_eq!(needed_leader(&fixture), Some(1));
+}
+
+#[test]
+fn broker_that_was_slow_as_a_leader_rejoins_long_before_it_leads_again() {
+    let mut fixture = Fixture::new(3);
+    fixture.cluster.state.feature_level = FeatureLevel::LATEST;
+    fixture.cluster.create_on(2, &[("min.insync.replicas", "3")], &[1, 2, 3]);
+    let needed_leader = |fixture: &Fixture| fixture.cluster.record(2, 0).leader.map(BrokerId::get);
+    let all = [(1, NORMAL), (2, NORMAL), (3, NORMAL)];
+    fixture.slow_leader = Some(1);
+    fixture.run(4, &all);
+    assert_eq!(fixture.cluster.record(1, 0).standby, set(&[1]));
+    fixture.run(600, &all);
+    assert!(fixture.cluster.record(1, 0).standby.is_empty());
+    assert_eq!(needed_leader(&fixture), Some(2));
+    fixture.run(40, &all);
     assert_eq!(needed_leader(&fixture), Some(1));
 }
 
