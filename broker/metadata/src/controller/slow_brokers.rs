@@ -25,7 +25,7 @@ const SLOW_RATIO: u64 = 4;
 /// Above this delay among the peers, the ratio grows in proportion. Under overload the whole backlog waits at one broker, even if
 /// that is only slightly slower. A much slower broker throttles the producers instead, and its peers' delays stay short.
 const BUSY_PEERS_US: u64 = 15_000;
-/// A disk with this delay counts as hung, if that is also `SLOW_RATIO` times the delay of the peers that are not demoted.
+/// A disk with this delay counts as hung, if it is also slow compared with the peers that are not demoted.
 const HUNG_US: u64 = 2_000_000;
 /// After a probation that ended in a relapse, idle time counts this many times less towards the next one. A broker that is slow
 /// whenever there is load, such as one in a distant rack, then stays demoted between bursts.
@@ -242,10 +242,18 @@ fn speed(
         return Speed::Hung;
     }
     let Some((own, peers)) = compare(reports, broker) else { return Speed::Idle };
-    let limit = peers.saturating_mul(SLOW_RATIO).max(SLOW_US);
-    let limit =
-        if is_demoted { limit / 3 * 2 } else { limit.max(limit.saturating_mul(peers) / BUSY_PEERS_US) };
+    let limit = if is_demoted { base_limit(peers) / 3 * 2 } else { limit(peers) };
     if own >= limit { Speed::Slow } else { Speed::Normal }
+}
+
+fn base_limit(peers_us: u64) -> u64 {
+    peers_us.saturating_mul(SLOW_RATIO).max(SLOW_US)
+}
+
+/// The delay from which a broker is slow, given that of its peers.
+fn limit(peers_us: u64) -> u64 {
+    let base = base_limit(peers_us);
+    base.max(base.saturating_mul(peers_us) / BUSY_PEERS_US)
 }
 
 /// Demoted peers are left out, because their own delays would hide the hang.
@@ -253,10 +261,12 @@ fn is_hung(reports: &BTreeMap<BrokerId, Delays>, state: &ClusterState, broker: B
     let Some(own) = reports.get(&broker).and_then(|report| report.disk_us).filter(|us| *us >= HUNG_US) else {
         return false;
     };
-    let peers = reports.iter().filter(|(peer, _)| {
-        **peer != broker && state.broker(**peer).is_some_and(|record| record.demotion.is_none())
-    });
-    upper_median(peers.filter_map(|(_, report)| report.disk_us)).is_none_or(|us| own / SLOW_RATIO >= us)
+    let is_peer =
+        |peer: BrokerId| peer != broker && state.broker(peer).is_some_and(|record| record.demotion.is_none());
+    let peers = || reports.iter().filter(|(peer, _)| is_peer(**peer)).map(|(_, report)| report);
+    let disks = upper_median(peers().filter_map(|report| report.disk_us));
+    let links = peers().flat_map(|report| &report.followers_us).filter(|(follower, _)| is_peer(*follower));
+    disks.max(upper_median(links.map(|(_, us)| *us))).is_none_or(|peers_us| own >= limit(peers_us))
 }
 
 /// Returns the worst delay that points at `broker`, and the delay among its peers. `None` if it or they are idle.
