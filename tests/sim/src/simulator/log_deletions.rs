@@ -62,8 +62,10 @@ impl World {
 fn check_dropped_replicas(id: TopicPartition, before: &ClusterState, after: &ClusterState) -> Result<()> {
     let Some((before, after)) = before.partition(id).zip(after.partition(id)) else { return Ok(()) };
     let original = before.replicas.filter(|broker| !before.adding.contains(broker));
+    // A demoted replacement joins the ISR and goes on standby in the same change.
+    let caught_up = after.isr.union(&after.standby);
     ensure!(
-        original.is_subset(&after.replicas) || after.replicas.is_subset(&original.union(&after.isr)),
+        original.is_subset(&after.replicas) || after.replicas.is_subset(&original.union(&caught_up)),
         "I47: {id} drops a replica before its replacement is in sync: {before:?} to {after:?}"
     );
     Ok(())
