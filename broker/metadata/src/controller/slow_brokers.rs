@@ -25,6 +25,8 @@ const SLOW_RATIO: u64 = 4;
 /// Above this delay among the peers, the ratio grows in proportion. Under overload the whole backlog waits at one broker, even if
 /// that is only slightly slower. A much slower broker throttles the producers instead, and its peers' delays stay short.
 const BUSY_PEERS_US: u64 = 15_000;
+/// The peers count as busy by their mean delay over about this time too, because under overload it varies tenfold between reports.
+const BUSY_PEERS_WINDOW: Duration = Duration::from_secs(10);
 /// A disk with this delay counts as hung, if it is also slow compared with the peers that are not demoted.
 const HUNG_US: u64 = 2_000_000;
 /// After a probation that ended in a relapse, idle time counts this many times less towards the next one. A broker that is slow
@@ -73,6 +75,8 @@ impl Speed {
 struct History {
     /// Slow time adds to this, and other time subtracts half as much. At most the timeout.
     slow_for: Duration,
+    /// The exponentially weighted mean of its peers' delay, in microseconds.
+    peers_us: u64,
     /// For how long a demoted broker has been live and normal.
     normal_for: Duration,
     /// The number of recent demotions, and when the broker was last seen demoted.
@@ -129,9 +133,10 @@ impl SlowBrokers {
         let mut command = None;
         for (&broker, record) in &state.brokers {
             let is_demoted = record.demotion == Some(Demotion::Slow);
-            let speed = record.is_live().then(|| speed(&self.reports, state, broker, is_demoted));
             let history = self.histories.entry(broker).or_default();
             history.record_state(is_demoted, now);
+            history.record_peers(compare(&self.reports, broker).map_or(0, |(_, peers)| peers), step);
+            let speed = record.is_live().then(|| speed(&self.reports, state, broker, history));
             history.record_speed(speed, step, timeout);
             history.record_liveness(record, timeout, now);
             let Some(speed) = speed else { continue };
@@ -192,6 +197,13 @@ impl History {
         }
     }
 
+    fn record_peers(&mut self, peers_us: u64, step: Duration) {
+        let weight = step.div_duration_f64(BUSY_PEERS_WINDOW);
+        let mean = Duration::from_micros(self.peers_us).mul_f64(1.0 - weight)
+            + Duration::from_micros(peers_us).mul_f64(weight);
+        self.peers_us = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX);
+    }
+
     /// `speed` is `None` for a broker that is not live. That drains its slow time, because an outage looks slow until the broker is
     /// fenced, and a single one must not demote it when it returns.
     fn record_speed(&mut self, speed: Option<Speed>, step: Duration, timeout: Duration) {
@@ -236,13 +248,14 @@ fn speed(
     reports: &BTreeMap<BrokerId, Delays>,
     state: &ClusterState,
     broker: BrokerId,
-    is_demoted: bool,
+    history: &History,
 ) -> Speed {
     if is_hung(reports, state, broker) {
         return Speed::Hung;
     }
     let Some((own, peers)) = compare(reports, broker) else { return Speed::Idle };
-    let limit = if is_demoted { base_limit(peers) / 3 * 2 } else { limit(peers) };
+    let limit =
+        if history.is_demoted { base_limit(peers) / 3 * 2 } else { limit(peers.max(history.peers_us)) };
     if own >= limit { Speed::Slow } else { Speed::Normal }
 }
 

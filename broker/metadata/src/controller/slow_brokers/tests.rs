@@ -72,6 +72,8 @@ fn busy_peers_raise_the_limit() {
     let late = |own, peers| [[40, own, peers], [own, 50, own], [peers, own, 40]];
     assert_eq!(changes(|_| late(1570, 300)), [], "the backlog of an overload");
     assert_eq!(changes(|_| late(730, 65)), []);
+    let varying = |second| late(1900, if second % 10 < 4 { 600 } else { 75 });
+    assert_eq!(changes(varying), [], "the peers were busy a moment ago");
     let full_journal = [[400, 4200, 2400], [4200, 4200, 4200], [2400, 4200, 400]];
     assert_eq!(changes(|_| full_journal), [], "an overloaded disk does not count as hung");
     assert_eq!(changes(|_| late(730, 45)), [(3, 2, true)]);
