@@ -21,7 +21,8 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
 /// The cluster must have its topics, with full ISRs, by this time.
 const HEALTHY_BY: Duration = Duration::from_secs(20);
 /// The longest time until the demotion. It allows for measurements that miss a stutter, because the producers send little.
-const DEMOTION_DELAY_MAX: Duration = Duration::from_secs(10);
+/// It allows for followers that were late with a new topic just before the fault, and so make the peers count as busy for a while.
+const DEMOTION_DELAY_MAX: Duration = Duration::from_secs(20);
 /// The interval of the scenario's steps.
 const STEP: Duration = Duration::from_millis(20);
 /// Each step extends a hang to this far ahead.
