@@ -269,11 +269,14 @@ fn limit(peers_us: u64) -> u64 {
     base.max(base.saturating_mul(peers_us) / BUSY_PEERS_US)
 }
 
-/// Demoted peers are left out, because their own delays would hide the hang.
+/// Demoted peers are left out, because their own delays would hide the hang. Busy peers do not excuse a broker that is demoted.
 fn is_hung(reports: &BTreeMap<BrokerId, Delays>, state: &ClusterState, broker: BrokerId) -> bool {
     let Some(own) = reports.get(&broker).and_then(|report| report.disk_us).filter(|us| *us >= HUNG_US) else {
         return false;
     };
+    if state.broker(broker).is_some_and(|record| record.demotion.is_some()) {
+        return true;
+    }
     let is_peer =
         |peer: BrokerId| peer != broker && state.broker(peer).is_some_and(|record| record.demotion.is_none());
     let peers = || reports.iter().filter(|(peer, _)| is_peer(**peer)).map(|(_, report)| report);
