@@ -67,6 +67,23 @@ impl Producer {
         let end_offset = batches.back()?.end_offset;
         Some(Self { batches, end_offset, ..*self })
     }
+
+    /// Returns a state as of `end` that expects the oldest cached batch, or `None` if that batch starts a sequence or the log.
+    ///
+    /// Its one entry ends before it begins, so it matches no retry. None can come: a producer that has sent five later batches has
+    /// received the responses to all earlier ones.
+    fn before_cached_batches(&self, end: Offset) -> Option<Self> {
+        let oldest = self.batches.front().filter(|oldest| oldest.base_sequence > 0)?;
+        let end_offset = Some(end.min(oldest.base_offset)).filter(|end| *end > Offset::ZERO)?;
+        let placeholder = CachedBatch {
+            base_sequence: oldest.base_sequence,
+            last_sequence: oldest.base_sequence - 1,
+            base_offset: Offset(end_offset.get() - 1),
+            end_offset,
+            append_time_ms: None,
+        };
+        Some(Self { batches: VecDeque::from([placeholder]), end_offset, ..*self })
+    }
 }
 
 /// A producer's state as reported to operators.
@@ -185,7 +202,25 @@ impl Producers {
     /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
     /// producers. Of the transactions it has only the markers' numbers: only the batches can undo a marker.
     pub(crate) fn as_of(&self, end: Offset, producers_max: usize) -> Self {
-        let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.as_of(end)?)));
+        self.select(end, producers_max, |producer| producer.as_of(end))
+    }
+
+    /// [`Producers::as_of`] for a replica that will never see the batches before `end`. It also learns the next sequence of a
+    /// producer whose cached batches are all later, because it may become the leader before it has them.
+    pub(crate) fn for_replica_starting_at(&self, end: Offset, producers_max: usize) -> Self {
+        self.select(end, producers_max, |producer| {
+            producer.as_of(end).or_else(|| producer.before_cached_batches(end))
+        })
+    }
+
+    /// Returns the `producers_max` most recent of the states that `state_at_end` finds. The others count as forgotten.
+    fn select(
+        &self,
+        end: Offset,
+        producers_max: usize,
+        state_at_end: impl Fn(&Producer) -> Option<Producer>,
+    ) -> Self {
+        let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, state_at_end(producer)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
         let mut forgotten_max = self.forgotten_max;
         if newest.len() > producers_max {
@@ -195,18 +230,6 @@ impl Producers {
         }
         let mut known = Self { by_id: newest.into_iter().collect(), forgotten_max, ..Self::default() };
         known.transactions.merge_marked(&self.transactions, end, producers_max);
-        known
-    }
-
-    /// [`Producers::as_of`] for a replica that will never see the batches before `end`. A producer that wrote there, but
-    /// whose five cached batches are all later, counts as forgotten.
-    pub(crate) fn for_replica_starting_at(&self, end: Offset, producers_max: usize) -> Self {
-        let mut known = self.as_of(end, producers_max);
-        let has_history =
-            |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
-        let left_out =
-            self.by_id.iter().filter(|(id, producer)| !known.contains(**id) && has_history(producer));
-        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| allocated(*id)).max());
         known
     }
 

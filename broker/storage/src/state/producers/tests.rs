@@ -154,12 +154,21 @@ fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
 }
 
 #[test]
-fn new_replica_counts_producers_without_known_history_as_forgotten() {
+fn new_replica_expects_the_oldest_cached_batch_of_a_producer_with_only_later_ones() {
     let mut producers = Producers::default();
     (0..6).for_each(|sequence| producers.record(&at(sequence.into(), header(4, 0, sequence, 1)), 0));
     producers.record(&at(6, header(9, 0, 0, 1)), 0);
-    let replica = producers.for_replica_starting_at(Offset(1), 10);
-    assert_eq!([4, 9].map(|id| replica.may_have_forgotten(id)), [true, false]);
+    let snapshot = producers.for_replica_starting_at(Offset(1), 10).encode_snapshot(Offset(1));
+    let mut replica = Producers::decode_snapshot(&snapshot, Offset(1)).unwrap();
+    assert_eq!([4, 9].map(|id| replica.may_have_forgotten(id)), [false, false]);
+    let accepts = |replica: &Producers, id, sequence| replica.check(&header(id, 0, sequence, 1), false).ok();
+    let results = [0, 1, 2].map(|sequence| accepts(&replica, 4, sequence));
+    assert_eq!(results, [None, Some(SequenceCheck::Append), None]);
+    assert_eq!(accepts(&replica, 9, 0), Some(SequenceCheck::Append));
+
+    replica.record(&at(1, header(4, 0, 1, 1)), 0);
+    assert!(matches!(accepts(&replica, 4, 1), Some(SequenceCheck::Duplicate { .. })));
+    assert_eq!(accepts(&replica, 4, 2), Some(SequenceCheck::Append));
 }
 
 #[test]
