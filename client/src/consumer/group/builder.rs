@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(45);
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
+const PROCESSING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
 const AUTO_COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Configures and creates a [`GroupConsumer`].
@@ -36,6 +37,7 @@ impl GroupConsumerBuilder {
             instance_id: None,
             session_timeout: SESSION_TIMEOUT_DEFAULT,
             rebalance_timeout: REBALANCE_TIMEOUT_DEFAULT,
+            processing_timeout: PROCESSING_TIMEOUT_DEFAULT,
             auto_commit: Some(AUTO_COMMIT_INTERVAL_DEFAULT),
             reset: OffsetReset::default(),
         };
@@ -68,6 +70,13 @@ impl GroupConsumerBuilder {
     /// that, the coordinator removes this member from the group. Default 5 min; at least the session timeout.
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.options.rebalance_timeout = timeout;
+        self
+    }
+
+    /// Sets how long the application may take to request the next record after it has received one. Default 5 min.
+    /// This is Kafka's `max.poll.interval.ms`.
+    pub fn processing_timeout(mut self, timeout: Duration) -> Self {
+        self.options.processing_timeout = timeout;
         self
     }
 

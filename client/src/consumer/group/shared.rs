@@ -30,6 +30,8 @@ pub(super) struct Options {
     pub(super) instance_id: Option<String>,
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
+    /// How long the application may take to poll again after it has received a record or an event.
+    pub(super) processing_timeout: Duration,
     pub(super) auto_commit: Option<Duration>,
     pub(super) reset: OffsetReset,
 }
