@@ -24,8 +24,6 @@ pub enum PemError {
     EncryptedKey,
     #[error("is binary, not PEM: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`")]
     Binary,
-    #[error("is invalid: {0}")]
-    Encoding(String),
     #[error("is invalid: the PEM block at line {line} {problem}")]
     Block { line: usize, problem: &'static str },
     #[error("is invalid: its certificate number {0} is not an X.509 certificate")]
@@ -70,9 +68,7 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     if matches!(file, [SEQUENCE, 0x80..=0x84, ..]) || is_one_sequence(file) {
         return Err(PemError::Binary);
     }
-    // Text between blocks may be in any encoding, such as a subject in Latin-1.
-    let file = cairn_values::file::bytes(file).map_err(|error| PemError::Encoding(error.to_string()))?;
-    let text = normalize(&String::from_utf8_lossy(&file));
+    let text = normalize(&decode(file));
     let mut pieces = text.split(BEGIN);
     let preamble = pieces.next().unwrap_or_default();
     check_between_blocks(preamble, 1)?;
@@ -88,6 +84,16 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
         line += line_ends(piece);
     }
     Ok(blocks)
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. Malformed characters are replaced, because text between blocks may be in any
+/// encoding, such as a subject in Latin-1.
+fn decode(file: &[u8]) -> String {
+    match file {
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le_lossy(rest),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be_lossy(rest),
+        _ => String::from_utf8_lossy(file).into_owned(),
+    }
 }
 
 /// Returns the text with `\n` as its line end, and with empty lines in place of comments.
