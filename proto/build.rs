@@ -30,7 +30,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out, descriptors.encode_to_vec())?;
     let diagnostics = descriptors.file.iter().filter(|file| DIAGNOSTIC_FILES.contains(&file.name()));
     let serializable = diagnostics.flat_map(|file| &file.message_type).map(|message| message.name());
-    let mut builder = tonic_prost_build::configure().bytes(".").skip_debug([".cairn.v1.SetPasswordRequest"]);
+    let mut builder = tonic_prost_build::configure()
+        .build_server(cfg!(feature = "server"))
+        .bytes(".")
+        .skip_debug([".cairn.v1.SetPasswordRequest"]);
     for name in serializable.chain(STATUS_MESSAGES) {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[derive(serde::Serialize)]");
     }
@@ -39,8 +42,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
-    // Not among the descriptors: clients have no business there.
-    let internal = protox::compile(["cairn/internal/v1/peer.proto"], ["protobuf"])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(internal)?;
+    if cfg!(feature = "server") {
+        // Clients cannot call this service, so it is not among the descriptors.
+        let internal = protox::compile(["cairn/internal/v1/peer.proto"], ["protobuf"])?;
+        tonic_prost_build::configure().bytes(".").compile_fds(internal)?;
+    }
     Ok(())
 }

@@ -243,6 +243,19 @@ pub enum ConsumeError {
         /// Why the batch is invalid.
         reason: String,
     },
+    /// A batch is compressed with Zstandard, and the Cargo feature `zstd` is off. The partition stops before the batch.
+    #[error(
+        "a batch of {topic}/{partition} at offset {offset} is compressed with zstd: enable the feature `zstd` of \
+         cairn-client"
+    )]
+    ZstdDisabled {
+        /// The topic name.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The consumer's position.
+        offset: i64,
+    },
     /// The broker rejected a request for the partition.
     #[error("{topic}/{partition}: rejected by the broker ({code}): {reason}")]
     Refused {

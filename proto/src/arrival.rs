@@ -1,6 +1,6 @@
 //! Converts an [`Arrival`] to and from the messages of clients and of brokers.
 
-use crate::{internal_v1, record::Arrival, v1};
+use crate::{record::Arrival, v1};
 
 macro_rules! conversions {
     ($message:ty) => {
@@ -20,4 +20,5 @@ macro_rules! conversions {
 }
 
 conversions!(v1::Arrival);
-conversions!(internal_v1::Arrival);
+#[cfg(feature = "server")]
+conversions!(crate::internal_v1::Arrival);

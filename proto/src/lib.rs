@@ -10,6 +10,7 @@ pub mod failure_cause;
 pub mod framing;
 pub mod fuzz;
 pub mod identity;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod keepalive;
 pub mod partitioning;
@@ -46,6 +47,7 @@ pub mod v2 {
 }
 
 /// The protocol between brokers, version 1: service `Peer`.
+#[cfg(feature = "server")]
 #[allow(
     missing_docs,
     clippy::all,
@@ -59,6 +61,7 @@ pub mod internal_v1 {
 }
 
 /// The encoded `FileDescriptorSet` of all services, for gRPC reflection.
+#[cfg(feature = "server")]
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/cairn_descriptors.bin"));
 
 /// A header of the `Status` request. It makes the broker contact every voter before it responds, instead of reporting the last

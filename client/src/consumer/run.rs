@@ -153,11 +153,12 @@ impl RecordRun {
     fn fail(&mut self, error: &BatchError) -> ConsumeError {
         self.records = None;
         self.batches = Vec::new().into_iter();
-        ConsumeError::Corrupt {
-            topic: self.topic.to_string(),
-            partition: self.partition,
-            offset: self.position,
-            reason: error.to_string(),
+        let topic = self.topic.to_string();
+        let partition = self.partition;
+        let offset = self.position;
+        match error {
+            BatchError::ZstdDisabled => ConsumeError::ZstdDisabled { topic, partition, offset },
+            _ => ConsumeError::Corrupt { topic, partition, offset, reason: error.to_string() },
         }
     }
 

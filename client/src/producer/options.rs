@@ -34,6 +34,10 @@ pub(crate) fn check(options: &ProducerOptions) -> Result<(), ProduceError> {
             options.acks
         ));
     }
+    if !options.compression.is_enabled() {
+        let codec = options.compression;
+        return problem(format!("{codec} compression needs the feature `{codec}` of cairn-client"));
+    }
     if options.batch_bytes == 0 {
         return problem("batch_bytes must be at least 1".to_owned());
     }

@@ -12,7 +12,6 @@ use std::{
     io::{self, Read, Write},
     str::FromStr,
 };
-use zstd::zstd_safe;
 
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
@@ -26,7 +25,7 @@ pub enum Compression {
     Snappy,
     /// LZ4 frames.
     Lz4,
-    /// Zstandard (RFC 8878, KIP-110).
+    /// Zstandard (RFC 8878, KIP-110). Needs the Cargo feature `zstd`, which is on by default.
     Zstd,
 }
 
@@ -48,7 +47,6 @@ pub(crate) const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// Snappy's densest element encodes 64 bytes in 3, so no valid input expands by more than this factor.
 const SNAPPY_EXPANSION_MAX: usize = 22;
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 impl Compression {
     /// All codecs.
@@ -84,6 +82,12 @@ impl Compression {
         }
     }
 
+    /// Returns whether this build includes the codec.
+    #[must_use]
+    pub fn is_enabled(self) -> bool {
+        self != Self::Zstd || cfg!(feature = "zstd")
+    }
+
     /// Appends `plain`, compressed, to `out`.
     pub(crate) fn compress(self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), BatchError> {
         let result = match self {
@@ -91,7 +95,10 @@ impl Compression {
             Self::Gzip => gzip_compress(plain, out),
             Self::Snappy => snappy_compress(plain, out),
             Self::Lz4 => lz4::compress(plain, out),
-            Self::Zstd => zstd_compress(plain, out),
+            #[cfg(feature = "zstd")]
+            Self::Zstd => crate::zstandard::compress(plain, out),
+            #[cfg(not(feature = "zstd"))]
+            Self::Zstd => return Err(BatchError::ZstdDisabled),
         };
         result.map_err(|error| BatchError::Compress { compression: self, reason: error.to_string() })
     }
@@ -121,7 +128,10 @@ impl Compression {
             }
             Self::Snappy => snappy_decompress(packed, limit),
             Self::Lz4 => lz4::decompress(packed, limit.bytes_max),
-            Self::Zstd => zstd_decompress(packed, limit),
+            #[cfg(feature = "zstd")]
+            Self::Zstd => crate::zstandard::decompress(packed, limit.bytes_max),
+            #[cfg(not(feature = "zstd"))]
+            Self::Zstd => return Err(BatchError::ZstdDisabled),
         };
         result.map(Bytes::from).map_err(|error| self.to_batch_error(error, limit.bytes_max))
     }
@@ -165,69 +175,6 @@ fn gzip_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::default());
     encoder.write_all(plain)?;
     encoder.finish().map(drop)
-}
-
-fn zstd_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    let mut encoder = zstd::stream::write::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
-    encoder.set_pledged_src_size(Some(plain.len() as u64))?;
-    encoder.write_all(plain)?;
-    encoder.finish().map(drop)
-}
-
-/// Decompresses in one pass directly into the output, so no window is allocated regardless of the declared size. If the
-/// output is too small, retries with more capacity, up to the limit.
-pub(crate) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
-    check_zstd_frames(packed)?;
-    let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| CodecError::invalid("out of memory"))?;
-    let mut capacity = zstd_first_guess(packed).min(limit.bytes_max);
-    loop {
-        let mut out = Vec::with_capacity(capacity);
-        match context.decompress(&mut out, packed) {
-            Ok(_) if out.len() > limit.bytes_max => return Err(CodecError::TooLarge),
-            Ok(_) => return Ok(out),
-            Err(code) if is_output_too_small(code) => {
-                if capacity >= limit.bytes_max {
-                    return Err(CodecError::TooLarge);
-                }
-                capacity = next_capacity(capacity).max(1024).min(limit.bytes_max);
-            }
-            Err(code) => return Err(CodecError::invalid(zstd_safe::get_error_name(code))),
-        }
-    }
-}
-
-/// Returns the initial output capacity: the declared size if it is plausible for the input, otherwise a multiple of the
-/// input size.
-fn zstd_first_guess(packed: &[u8]) -> usize {
-    let plausible_max = packed.len().saturating_mul(16);
-    let declared = zstd_safe::get_frame_content_size(packed).ok().flatten();
-    declared
-        .and_then(|size| usize::try_from(size).ok())
-        .unwrap_or(packed.len().saturating_mul(4))
-        .min(plausible_max)
-}
-
-/// Checks that every frame has the standard format. The library would also accept legacy pre-release formats.
-fn check_zstd_frames(packed: &[u8]) -> Result<(), CodecError> {
-    let mut rest = packed;
-    while !rest.is_empty() {
-        if !rest.starts_with(&ZSTD_MAGIC) {
-            return Err(CodecError::invalid("the frame's magic number is missing"));
-        }
-        let frame_bytes = zstd_safe::find_frame_compressed_size(rest)
-            .map_err(|code| CodecError::invalid(zstd_safe::get_error_name(code)))?;
-        rest = rest
-            .get(frame_bytes..)
-            .filter(|_| frame_bytes > 0)
-            .ok_or_else(|| CodecError::invalid("a frame is truncated"))?;
-    }
-    Ok(())
-}
-
-/// The library returns negated error codes. This one is 70 in `zstd_errors.h`, where it is marked stable.
-fn is_output_too_small(code: usize) -> bool {
-    const OUTPUT_TOO_SMALL: usize = 70;
-    code.wrapping_neg() == OUTPUT_TOO_SMALL
 }
 
 fn snappy_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {

@@ -69,6 +69,9 @@ pub enum BatchError {
         /// The codec's number in the attributes.
         id: u8,
     },
+    /// The batch needs Zstandard, which this build does not include. The batch may be valid.
+    #[error("this build has no zstd codec: enable the Cargo feature `zstd`")]
+    ZstdDisabled,
     /// The compressed records do not decompress.
     #[error("the records are not valid {compression}: {reason}")]
     Decompress {

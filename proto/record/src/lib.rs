@@ -40,6 +40,8 @@ mod stamp;
 pub mod subject;
 mod validate;
 pub mod varint;
+#[cfg(feature = "zstd")]
+mod zstandard;
 
 pub use arrival::Arrival;
 pub use batch::Batch;

@@ -6,17 +6,10 @@
 use crate::{
     BatchError, Compression, DecompressLimit,
     bounded::CodecError,
-    compression::{XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress, zstd_decompress},
+    compression::{XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress},
     lz4,
 };
 use bytes::Bytes;
-use std::io;
-use zstd::zstd_safe;
-
-/// The default limit of libzstd's streaming decoder, which the Java client uses. Level 22 declares exactly this window.
-const ZSTD_WINDOW_BYTES_MAX: u64 = 128 << 20;
-/// A frame with this flag has no window descriptor: its window is its content.
-const ZSTD_SINGLE_SEGMENT_BIT: u8 = 1 << 5;
 
 impl Compression {
     /// Like [`decompress`](Self::decompress), but also rejects input that a common consumer cannot read.
@@ -30,7 +23,10 @@ impl Compression {
             Self::Gzip => gzip(packed, limit),
             Self::Snappy => snappy(packed, limit),
             Self::Lz4 => lz4::decompress_portable(packed, limit.bytes_max),
-            Self::Zstd => zstd(packed, limit),
+            #[cfg(feature = "zstd")]
+            Self::Zstd => crate::zstandard::decompress_portable(packed, limit.bytes_max),
+            #[cfg(not(feature = "zstd"))]
+            Self::Zstd => return Err(BatchError::ZstdDisabled),
         };
         result.map(Bytes::from).map_err(|error| self.to_batch_error(error, limit.bytes_max))
     }
@@ -54,46 +50,4 @@ fn snappy(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> 
         return Err(CodecError::invalid("the xerial header must have version 1 and compatible version 1"));
     }
     snappy_decompress(packed, limit)
-}
-
-fn zstd(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
-    let plain = zstd_decompress(packed, limit)?;
-    // Some bindings return the first frame and drop the others.
-    if zstd_safe::find_frame_compressed_size(packed) != Ok(packed.len()) {
-        return Err(CodecError::invalid("the records must be exactly one frame"));
-    }
-    let Some(window_bytes) = zstd_window_bytes(packed) else { return Ok(plain) };
-    if window_bytes > ZSTD_WINDOW_BYTES_MAX {
-        return Err(CodecError::invalid(format!(
-            "the frame declares a window of {window_bytes} bytes, and consumers accept at most \
-             {ZSTD_WINDOW_BYTES_MAX}: use a window log of 27 or less"
-        )));
-    }
-    if window_bytes < plain.len() as u64 {
-        check_zstd_streams(packed, &plain)?;
-    }
-    Ok(plain)
-}
-
-/// Decodes the window descriptor (RFC 8878, 3.1.1.1.2), if the frame has one.
-fn zstd_window_bytes(frame: &[u8]) -> Option<u64> {
-    let [_, _, _, _, flags, descriptor, ..] = *frame else { return None };
-    let base = 1_u64 << (10 + (descriptor >> 3));
-    (flags & ZSTD_SINGLE_SEGMENT_BIT == 0).then_some(base + base / 8 * u64::from(descriptor & 7))
-}
-
-/// The one-pass decoder resolves matches that reach beyond the declared window. A streaming decoder has overwritten those bytes,
-/// and fails or returns other data. The window is smaller than `plain` here, so the caller's limit bounds its allocation.
-fn check_zstd_streams(packed: &[u8], plain: &[u8]) -> Result<(), CodecError> {
-    use io::Read as _;
-    let mismatch = || CodecError::invalid("the frame refers to data beyond its declared window");
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(CodecError::invalid)?;
-    let mut buffer = [0; 16 * 1024];
-    for expected in plain.chunks(buffer.len()) {
-        let actual = buffer.get_mut(..expected.len()).unwrap_or_default();
-        if decoder.read_exact(actual).is_err() || actual != expected {
-            return Err(mismatch());
-        }
-    }
-    Ok(())
 }
