@@ -10,6 +10,9 @@ pub mod http;
 pub mod listener;
 pub mod node;
 
+// Only the binary uses it, and Cargo warns about an unused dependency when it builds the library alone.
+use mimalloc as _;
+
 pub use cairn_base::{clock, ids, levels};
 pub use cairn_coordinator as coordinator;
 pub use cairn_disk as disk;
