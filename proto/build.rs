@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[derive(serde::Serialize)]");
     }
     // The Rust client exports these.
-    for name in ["StoreCondition", "PendingAdoption", "TierMode"] {
+    for name in ["ErrorCode", "StoreCondition", "PendingAdoption", "TierMode"] {
         builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;

@@ -2,7 +2,7 @@
 
 use crate::{
     AckError, AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SchemaError,
-    SecurityError, TransactionError,
+    TransactionError,
 };
 
 /// Any error of this crate. Each operation's error converts into it, so `?` works for all of them in one function.
@@ -30,9 +30,6 @@ pub enum Error {
     /// A key, value or header could not be converted.
     #[error(transparent)]
     Payload(#[from] PayloadError),
-    /// The client could not connect with its security settings.
-    #[error(transparent)]
-    Security(#[from] SecurityError),
     /// A transaction did not commit, or its outcome is unknown.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
@@ -58,7 +55,6 @@ impl Error {
             Self::Consume(error) => error.retryable(),
             Self::Group(error) => error.retryable(),
             Self::Admin(error) => error.retryable(),
-            Self::Security(error) => error.retryable(),
             Self::Transaction(error) => error.retryable(),
             Self::Schema(error) => error.retryable(),
             Self::Link(error) => error.retryable(),

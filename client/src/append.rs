@@ -5,7 +5,7 @@ use crate::{
     client_core::Handle,
     clock,
     connection::{CallError, call},
-    retry::{RETRY_BACKOFF, code_name, code_of, is_retryable},
+    retry::{RETRY_BACKOFF, code_of, is_retryable},
     routing::{RouteError, RoutingTable},
 };
 use cairn_proto::v1::{self, ErrorCode, appends_client::AppendsClient};
@@ -271,7 +271,7 @@ fn classify(response: Result<v1::AppendResponse, CallError>) -> Result<Vec<v1::S
 }
 
 fn rejection(code: ErrorCode, reason: String) -> ProduceError {
-    ProduceError::Refused { code: code_name(code), reason, retryable: false }
+    ProduceError::Rejected { code, reason, retryable: false }
 }
 
 fn new_record(record: &Record) -> v1::NewRecord {

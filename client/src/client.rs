@@ -2,18 +2,17 @@
 //! handle is dropped.
 
 use crate::{
-    Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder, Security, SecurityError,
+    Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder, Security,
     client_core::{ClientOptions, Core, Handle, NONE_REACHABLE},
     clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, check_address, cluster_client},
-    error::UnreachableCause,
+    error::{TLS_FAILED, UnreachableCause},
     responsiveness::Responsiveness,
     retry::CONNECT_BACKOFF,
     routing::{self, Routing},
-    security::TLS_FAILED,
 };
-use cairn_proto::v1::StatusRequest;
+use cairn_proto::v1::{ErrorCode, StatusRequest};
 use futures_util::TryFutureExt as _;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -49,11 +48,6 @@ pub struct ClientBuilder {
     wait: Duration,
     security: Security,
 }
-
-// The first release's builder had these traits. The builder only stores the callbacks in `security`, so a panic cannot leave it
-// inconsistent.
-impl std::panic::UnwindSafe for ClientBuilder {}
-impl std::panic::RefUnwindSafe for ClientBuilder {}
 
 impl Client {
     /// Connects to the first of these addresses that responds.
@@ -183,25 +177,33 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets TLS and credentials. Call it after the other options.
-    pub fn security(self, security: Security) -> SecureClientBuilder {
-        SecureClientBuilder(Self { security, ..self })
+    /// Sets TLS and credentials. By default the client uses neither.
+    pub fn security(mut self, security: Security) -> Self {
+        self.security = security;
+        self
     }
 
-    /// Returns a connector for each bootstrap address.
-    #[cfg(feature = "tls")]
-    fn connectors(&self) -> Vec<crate::socket::Connector> {
-        let connector =
-            |address: &String| crate::socket::Connector::new(address, self.timeouts, self.security.clone());
-        self.addresses.0.iter().map(connector).collect()
-    }
-
-    /// Connects to the first address that responds.
+    /// Connects to the first address that responds, and logs in.
     ///
     /// # Errors
-    /// Fails if there is no address, an address is invalid, or no broker responds.
+    /// Fails if there is no address, an address is invalid, no broker responds, or the TLS handshake or the login fails.
     pub async fn build(self) -> Result<Client, ConnectError> {
-        let addresses = self.addresses.0;
+        let result = self.connect().await;
+        #[cfg(feature = "tls")]
+        if let Err(ConnectError::Unreachable { attempts, .. }) = &result {
+            for address in &self.addresses.0 {
+                let connector = crate::socket::Connector::new(address, self.timeouts, self.security.clone());
+                // Boxed, because a TLS stream would enlarge the future of every caller.
+                if let Some(reason) = Box::pin(connector.certificate_rejection(attempts)).await {
+                    return Err(ConnectError::Tls(reason));
+                }
+            }
+        }
+        result
+    }
+
+    async fn connect(&self) -> Result<Client, ConnectError> {
+        let addresses = self.addresses.0.clone();
         if addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
@@ -209,7 +211,12 @@ impl ClientBuilder {
         let runtime = runtime::Handle::current();
         let core = Arc::new(Core {
             options: ClientOptions { addresses, request_timeout: self.request_timeout },
-            connections: Connections::new(self.client_id, self.timeouts, self.security, runtime.clone()),
+            connections: Connections::new(
+                self.client_id.clone(),
+                self.timeouts,
+                self.security.clone(),
+                runtime.clone(),
+            ),
             responsiveness: Responsiveness::default(),
             routing: Routing::new(),
             tasks: TaskTracker::new(),
@@ -248,9 +255,7 @@ impl ClientBuilder {
             let cause = std::mem::replace(&mut *cause.lock(), UnreachableCause::NoResponse);
             let wait = backoff.next_jittered(rand::random());
             if matches!(error, CallError::Rejected(..)) || clock::now() + wait >= deadline {
-                let attempts = error.reason();
-                let attempts = attempts.strip_prefix(NONE_REACHABLE).unwrap_or(attempts).to_owned();
-                return Err(ConnectError::Unreachable { attempts, cause });
+                return Err(connect_error(&error, cause));
             }
             tokio::time::sleep(wait).await;
         }
@@ -259,57 +264,21 @@ impl ClientBuilder {
     }
 }
 
+fn connect_error(error: &CallError, cause: UnreachableCause) -> ConnectError {
+    let attempts = error.reason();
+    let attempts = attempts.strip_prefix(NONE_REACHABLE).unwrap_or(attempts).to_owned();
+    match error {
+        CallError::Rejected(ErrorCode::Unauthenticated, _) => ConnectError::Authentication(attempts),
+        _ if attempts.contains(TLS_FAILED) => ConnectError::Tls(attempts),
+        _ => ConnectError::Unreachable { attempts, cause },
+    }
+}
+
 fn unreachable_cause(status: &Status) -> UnreachableCause {
     match status.code() {
         // A GOAWAY frame that rejects the connection has this code too.
         Code::ResourceExhausted => UnreachableCause::Busy,
         Code::Unimplemented => UnreachableCause::NoClientService,
-        Code::Unauthenticated => UnreachableCause::Unauthenticated,
         _ => UnreachableCause::NoResponse,
-    }
-}
-
-/// Connects a client that has [`Security`] settings.
-///
-/// ```no_run
-/// use cairn_client::{Client, Security};
-///
-/// # async fn example() -> Result<(), cairn_client::Error> {
-/// // The client reads the file before each request, so it picks up a renewed token.
-/// let security = Security::default().token(|| std::fs::read_to_string("billing.jwt"));
-/// let client = Client::builder("127.0.0.1:9095").client_id("billing").security(security).build().await?;
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Clone, Debug)]
-#[must_use = "a builder does nothing until `build` is called"]
-pub struct SecureClientBuilder(ClientBuilder);
-
-impl SecureClientBuilder {
-    /// Connects to the first address that responds, and logs in.
-    ///
-    /// # Errors
-    /// See [`SecurityError`].
-    pub async fn build(self) -> Result<Client, SecurityError> {
-        #[cfg(feature = "tls")]
-        let connectors = self.0.connectors();
-        let result = self.0.build().await.map_err(|error| match error {
-            ConnectError::Unreachable { attempts, cause: UnreachableCause::Unauthenticated } => {
-                SecurityError::Authentication(attempts)
-            }
-            ConnectError::Unreachable { attempts, .. } if attempts.contains(TLS_FAILED) => {
-                SecurityError::Tls(attempts)
-            }
-            error => SecurityError::Connect(error),
-        });
-        #[cfg(feature = "tls")]
-        if let Err(SecurityError::Connect(ConnectError::Unreachable { attempts, .. })) = &result {
-            for connector in connectors {
-                if let Some(reason) = connector.certificate_rejection(attempts).await {
-                    return Err(SecurityError::Tls(reason));
-                }
-            }
-        }
-        result
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     clock,
     connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
     response::Answer,
-    retry::{RETRY_BACKOFF, code_name, is_retryable},
+    retry::{RETRY_BACKOFF, is_retryable},
 };
 use cairn_pacing::Backoff;
 use cairn_proto::v1::{
@@ -180,7 +180,7 @@ impl Coordinator {
     pub(crate) fn queue_error(&self, error: RequestError) -> GroupError {
         match error {
             RequestError::Rejected(code @ ErrorCode::GroupOfOtherKind, reason) => {
-                GroupError::Refused { code: code_name(code), reason }
+                GroupError::Rejected { code, reason }
             }
             error => self.group_error(error),
         }
@@ -194,7 +194,7 @@ impl Coordinator {
             ErrorCode::GroupNotEmpty => GroupError::NotEmpty { group },
             ErrorCode::GroupOfOtherKind => GroupError::OtherKind { group },
             ErrorCode::FencedInstance => GroupError::Fenced { group },
-            code => GroupError::Refused { code: code_name(code), reason },
+            code => GroupError::Rejected { code, reason },
         }
     }
 

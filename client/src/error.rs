@@ -1,56 +1,17 @@
 //! One error type per kind of operation. Each error names the problem and the remedy, reports whether a retry may
 //! succeed ([`retryable`](ProduceError::retryable)), and distinguishes an unknown outcome from a definite failure.
 
+mod connect;
+
+use crate::ErrorCode;
 use std::time::Duration;
 
-/// The client could not connect to any broker.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConnectError {
-    /// The list of addresses is empty.
-    #[error("no broker address: specify at least one HOST:PORT")]
-    NoAddress,
-    /// An address is not of the form `HOST:PORT`.
-    #[error("{address:?} is not a broker address ({reason}): expected HOST:PORT, such as 127.0.0.1:9095")]
-    InvalidAddress {
-        /// The invalid address.
-        address: String,
-        /// Why the address is invalid.
-        reason: String,
-    },
-    /// No broker responded.
-    #[error("no broker reachable: {attempts}. Check that a broker is running and that this is its gRPC port")]
-    Unreachable {
-        /// Each address that was tried, with its error.
-        attempts: String,
-        /// The most informative result among the addresses.
-        cause: UnreachableCause,
-    },
-}
-
-/// Why a client could use none of its addresses. A later variant is more informative.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum UnreachableCause {
-    /// No server responded.
-    NoResponse,
-    /// A broker runs, but is starting, has lost the quorum or has reached a limit.
-    Busy,
-    /// A gRPC server responded that has no service for clients, such as a broker's internal listener.
-    NoClientService,
-    /// A broker needs credentials, or rejected them.
-    Unauthenticated,
-}
-
-impl ConnectError {
-    /// Whether the same call may succeed later.
-    #[must_use]
-    pub fn retryable(&self) -> bool {
-        matches!(self, Self::Unreachable { .. })
-    }
-}
+pub(crate) use connect::{CLIENT_CERTIFICATE, TLS_FAILED};
+pub use connect::{ConnectError, UnreachableCause};
 
 /// A record was not produced, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ProduceError {
     /// The producer's options are invalid or conflict.
     #[error("{0}")]
@@ -122,13 +83,19 @@ pub enum ProduceError {
     },
     /// The broker rejected the record and did not append it.
     #[error("rejected by the broker ({code}): {reason}")]
-    Refused {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+    Rejected {
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message.
         reason: String,
         /// Whether the same record may be accepted later.
         retryable: bool,
+    },
+    /// The record's transaction was aborted for a reason that does not lie in the record.
+    #[error("the transaction was aborted: {reason}")]
+    Aborted {
+        /// Why the transaction was aborted.
+        reason: String,
     },
     /// No broker was reachable.
     #[error("{0}")]
@@ -147,8 +114,9 @@ impl ProduceError {
             Self::BufferFull { .. }
             | Self::RoutingUnknown { .. }
             | Self::TimedOut { .. }
+            | Self::Aborted { .. }
             | Self::Unreachable(_) => true,
-            Self::Refused { retryable, .. } => *retryable,
+            Self::Rejected { retryable, .. } => *retryable,
             _ => false,
         }
     }
@@ -162,6 +130,7 @@ impl ProduceError {
 
 /// A consumer cannot continue with one partition, or at all.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConsumeError {
     /// The options are invalid or conflict, or the partition is not assigned.
     #[error("{0}")]
@@ -258,13 +227,13 @@ pub enum ConsumeError {
     },
     /// The broker rejected a request for the partition.
     #[error("{topic}/{partition}: rejected by the broker ({code}): {reason}")]
-    Refused {
+    Rejected {
         /// The topic name.
         topic: String,
         /// The partition number.
         partition: u32,
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message.
         reason: String,
     },
@@ -304,6 +273,7 @@ impl ConsumeError {
 
 /// A consumer group request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum GroupError {
     /// The options are invalid or conflict.
     #[error("{0}")]
@@ -342,9 +312,9 @@ pub enum GroupError {
     },
     /// The broker rejected the request and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
-    Refused {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+    Rejected {
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message, which states the problem and the allowed values.
         reason: String,
     },
@@ -366,6 +336,7 @@ impl GroupError {
 
 /// An admin request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AdminError {
     /// The topic does not exist.
     #[error("topic {topic:?} does not exist")]
@@ -393,9 +364,9 @@ pub enum AdminError {
     },
     /// The broker rejected the request and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
-    Refused {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+    Rejected {
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message, which states the problem and the allowed values.
         reason: String,
         /// Whether the same call may succeed later.
@@ -421,7 +392,7 @@ impl AdminError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unreachable(_) => true,
-            Self::Refused { retryable, .. } => *retryable,
+            Self::Rejected { retryable, .. } => *retryable,
             _ => false,
         }
     }

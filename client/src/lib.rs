@@ -107,10 +107,21 @@ pub use cairn_access::{
 };
 pub use cairn_proto::record::{Compression, Header, Headers};
 pub use cairn_proto::tiering::{TierBroker, TierPartition, TierStatus, TierTopic};
+/// The kind of a `Rejected` error. A code of a newer broker that this client does not know is [`ErrorCode::Unknown`].
+///
+/// ```
+/// use cairn_client::{AdminError, ErrorCode};
+///
+/// fn is_denial(error: &AdminError) -> bool {
+///     matches!(error, AdminError::Rejected { code: ErrorCode::NotAuthorized, .. })
+/// }
+/// ```
+#[doc(inline)]
+pub use cairn_proto::v1::ErrorCode;
 pub use cairn_proto::v1::{PendingAdoption, StoreCondition, TierMode};
 use channel::BrokerChannel;
 pub use channel::Channel;
-pub use client::{Client, ClientBuilder, SecureClientBuilder};
+pub use client::{Client, ClientBuilder};
 pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};
 pub use consumer::{
     ConsumedRecord, Consumer, ConsumerBuilder, RecordRun,
@@ -121,7 +132,7 @@ pub use payload::PayloadError;
 pub use producer::{Delivered, Delivery, Producer, ProducerBuilder};
 pub use queue::{Ack, AckError, QueueConsumer, QueueConsumerBuilder, QueueMessage};
 pub use record::Record;
-pub use security::{Security, SecurityError};
+pub use security::Security;
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use transaction::{Transaction, TransactionError, TransactionalProducer, TransactionalProducerBuilder};

@@ -76,6 +76,8 @@ pub(crate) fn produce_outcome(code: ErrorCode) -> ProduceOutcome {
         | ErrorCode::FencedInstance
         | ErrorCode::StaleMemberEpoch
         | ErrorCode::NotAssigned => ProduceOutcome::Rejected,
+        // A code that is not classified here may have appended the batch.
+        _ => ProduceOutcome::Unknown,
     }
 }
 
@@ -95,12 +97,6 @@ pub(crate) fn is_retryable(code: ErrorCode) -> bool {
             | ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorNotReady
     )
-}
-
-/// Returns the code's protobuf name without the `ERROR_CODE_` prefix.
-pub(crate) fn code_name(code: ErrorCode) -> &'static str {
-    let name = code.as_str_name();
-    name.strip_prefix("ERROR_CODE_").unwrap_or(name)
 }
 
 /// Decodes an error code. Numbers that this client does not know become [`ErrorCode::Unknown`].
@@ -126,11 +122,19 @@ mod tests {
     }
 
     #[test]
+    fn only_ambiguous_codes_have_an_unknown_outcome() {
+        let codes = (0..1_000).filter_map(|number| ErrorCode::try_from(number).ok());
+        let unknown: Vec<_> =
+            codes.filter(|code| produce_outcome(*code) == ProduceOutcome::Unknown).collect();
+        assert_eq!(unknown.len(), 5, "classify each new code in `produce_outcome`: {unknown:?}");
+    }
+
+    #[test]
     fn denial_is_a_final_rejection_with_its_documented_name() {
         assert_eq!(produce_outcome(ErrorCode::NotAuthorized), ProduceOutcome::Rejected);
         assert!(!is_retryable(ErrorCode::NotAuthorized));
         assert_eq!(
-            [ErrorCode::NotAuthorized, ErrorCode::Unauthenticated].map(code_name),
+            [ErrorCode::NotAuthorized, ErrorCode::Unauthenticated].map(|code| code.to_string()),
             ["NOT_AUTHORIZED", "UNAUTHENTICATED"]
         );
     }
@@ -139,6 +143,6 @@ mod tests {
     fn unknown_error_number_is_not_success() {
         assert_eq!(produce_outcome(code_of(9_999)), ProduceOutcome::Unknown);
         assert_eq!(produce_outcome(code_of(-1)), ProduceOutcome::Unknown);
-        assert_eq!(code_name(ErrorCode::StorageFull), "STORAGE_FULL");
+        assert_eq!(code_of(9_999), ErrorCode::Unknown);
     }
 }

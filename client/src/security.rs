@@ -1,16 +1,10 @@
 //! How a client secures its connections and identifies itself.
 
-use crate::ConnectError;
 #[cfg(feature = "tls")]
 use crate::Tls;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use std::{fmt, io, sync::Arc};
 use tonic::codegen::http::HeaderValue;
-
-/// Starts the reason of a failed TLS handshake.
-pub(crate) const TLS_FAILED: &str = "the TLS handshake failed: ";
-/// Occurs in that reason if the broker did not accept the client's certificate, or its absence.
-pub(crate) const CLIENT_CERTIFICATE: &str = "client certificate";
 
 /// Returns the value of the `authorization` header for the next call.
 pub(crate) type Credentials = Arc<dyn Fn() -> io::Result<HeaderValue> + Send + Sync>;
@@ -23,6 +17,10 @@ pub(crate) type Credentials = Arc<dyn Fn() -> io::Result<HeaderValue> + Send + S
 /// # async fn example() -> Result<(), cairn_client::Error> {
 /// let security = Security::default().password("billing", "its password");
 /// let client = Client::builder("127.0.0.1:9095").security(security).build().await?;
+///
+/// // The client reads the file before each request, so it picks up a renewed token.
+/// let security = Security::default().token(|| std::fs::read_to_string("billing.jwt"));
+/// let client = Client::builder("127.0.0.1:9095").security(security).client_id("billing").build().await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -76,34 +74,5 @@ impl Security {
             Ok(value)
         }));
         self
-    }
-}
-
-/// The client could not connect with its [`Security`] settings.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum SecurityError {
-    /// No broker responded, or an address is invalid.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// A certificate or key cannot be used, or the TLS handshake failed.
-    #[error("{0}")]
-    Tls(String),
-    /// The broker needs credentials, or rejected them.
-    #[error("{0}")]
-    Authentication(String),
-}
-
-impl SecurityError {
-    /// Whether the same call may succeed later.
-    #[must_use]
-    pub fn retryable(&self) -> bool {
-        matches!(self, Self::Connect(error) if error.retryable())
-    }
-
-    /// Whether the broker requires a client certificate, or rejected the one that the client presented.
-    #[must_use]
-    pub fn is_client_certificate_rejection(&self) -> bool {
-        matches!(self, Self::Tls(reason) if reason.contains(CLIENT_CERTIFICATE))
     }
 }

@@ -1,8 +1,8 @@
 //! The client's TLS settings and handshake.
 
 use crate::{
-    SecurityError,
-    security::{CLIENT_CERTIFICATE, TLS_FAILED},
+    ConnectError,
+    error::{CLIENT_CERTIFICATE, TLS_FAILED},
     socket::Socket,
 };
 use cairn_tls::{Authorities, certificate_problem, pem};
@@ -49,7 +49,7 @@ impl Tls {
     ///
     /// # Errors
     /// `pem` has no certificate, or a block that cannot be read.
-    pub fn trusting(pem: &[u8]) -> Result<Self, SecurityError> {
+    pub fn trusting(pem: &[u8]) -> Result<Self, ConnectError> {
         Self::with_authorities(
             &Authorities::parse(pem).map_err(|error| invalid(format!("the CA file {error}")))?,
         )
@@ -59,7 +59,7 @@ impl Tls {
     ///
     /// # Errors
     /// The system has none, or `SSL_CERT_FILE` has a block that cannot be read.
-    pub fn trusting_system() -> Result<Self, SecurityError> {
+    pub fn trusting_system() -> Result<Self, ConnectError> {
         let authorities =
             Authorities::system().map_err(|error| invalid(format!("the file in SSL_CERT_FILE {error}")))?;
         if authorities.certificates().is_empty() {
@@ -72,7 +72,7 @@ impl Tls {
     ///
     /// # Errors
     /// The chain or the key is invalid, or they do not belong together.
-    pub fn identity(self, chain: &[u8], key: &[u8]) -> Result<Self, SecurityError> {
+    pub fn identity(self, chain: &[u8], key: &[u8]) -> Result<Self, ConnectError> {
         let chain =
             pem::certificates(chain).map_err(|error| invalid(format!("the certificate file {error}")))?;
         let key = pem::private_key(key).map_err(|error| invalid(format!("the key file {error}")))?;
@@ -90,7 +90,7 @@ impl Tls {
     #[must_use]
     pub fn reloading(
         self,
-        changed: impl FnMut() -> Result<Option<Self>, SecurityError> + Send + 'static,
+        changed: impl FnMut() -> Result<Option<Self>, ConnectError> + Send + 'static,
     ) -> Self {
         let shared = Mutex::new((changed, self.connector.clone()));
         let reload = move || {
@@ -105,7 +105,7 @@ impl Tls {
         Self { reload: Some(Arc::new(reload)), ..self }
     }
 
-    fn with_authorities(authorities: &Authorities) -> Result<Self, SecurityError> {
+    fn with_authorities(authorities: &Authorities) -> Result<Self, ConnectError> {
         let builder = authorities.client_builder().map_err(invalid)?;
         Ok(Self { connector: connector(builder.clone().with_no_client_auth()), builder, reload: None })
     }
@@ -159,8 +159,8 @@ fn connector(mut config: ClientConfig) -> TlsConnector {
     Arc::new(config).into()
 }
 
-fn invalid(problem: impl fmt::Display) -> SecurityError {
-    SecurityError::Tls(problem.to_string())
+fn invalid(problem: impl fmt::Display) -> ConnectError {
+    ConnectError::Tls(problem.to_string())
 }
 
 #[cfg(test)]
@@ -177,7 +177,7 @@ mod tests {
         ] {
             let reason =
                 certificate_rejection(&io::Error::other(rustls::Error::AlertReceived(alert))).unwrap();
-            assert!(SecurityError::Tls(reason).is_client_certificate_rejection(), "{alert:?}");
+            assert!(ConnectError::Tls(reason).is_client_certificate_rejection(), "{alert:?}");
         }
         assert!(!Tls::trusting(b"").unwrap_err().is_client_certificate_rejection());
     }

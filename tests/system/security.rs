@@ -140,7 +140,7 @@ impl Secured {
         Ok(Self { broker, client, admin, files, fixture })
     }
 
-    async fn connect(&self, security: Security) -> Result<Client, cairn_client::SecurityError> {
+    async fn connect(&self, security: Security) -> Result<Client, cairn_client::ConnectError> {
         Client::builder(self.broker.grpc_address()).security(security).build().await
     }
 
@@ -228,13 +228,13 @@ fn code<T: std::fmt::Debug>(result: Result<T, impl Into<cairn_client::Error>>) -
     use cairn_client::{AdminError, ConsumeError, Error, GroupError, ProduceError};
     match result.map_err(Into::into) {
         Err(
-            Error::Admin(AdminError::Refused { code, .. })
-            | Error::Produce(ProduceError::Refused { code, .. })
-            | Error::Group(GroupError::Refused { code, .. })
+            Error::Admin(AdminError::Rejected { code, .. })
+            | Error::Produce(ProduceError::Rejected { code, .. })
+            | Error::Group(GroupError::Rejected { code, .. })
             | Error::Consume(
-                ConsumeError::Refused { code, .. } | ConsumeError::Group(GroupError::Refused { code, .. }),
+                ConsumeError::Rejected { code, .. } | ConsumeError::Group(GroupError::Rejected { code, .. }),
             ),
-        ) => code.to_owned(),
+        ) => code.to_string(),
         other => format!("{other:?}"),
     }
 }

@@ -1,6 +1,6 @@
 //! The error of reading or changing a pool.
 
-use cairn_client::{AdminError, ConsumeError, GroupError, ProduceError, TransactionError};
+use cairn_client::{AdminError, ConsumeError, ErrorCode, GroupError, ProduceError, TransactionError};
 use cairn_pool::{Conflict, Invalid, Unreadable};
 use cairn_values::ProbableTime;
 
@@ -113,18 +113,18 @@ pub enum PoolError {
 impl PoolError {
     /// Whether an ACL denied a request.
     pub fn is_denial(&self) -> bool {
-        let (Self::Admin(AdminError::Refused { code, .. })
+        let (Self::Admin(AdminError::Rejected { code, .. })
         | Self::Consume(
-            ConsumeError::Refused { code, .. } | ConsumeError::Group(GroupError::Refused { code, .. }),
+            ConsumeError::Rejected { code, .. } | ConsumeError::Group(GroupError::Rejected { code, .. }),
         )
-        | Self::Group(GroupError::Refused { code, .. })
+        | Self::Group(GroupError::Rejected { code, .. })
         | Self::Transaction(
-            TransactionError::Refused { code, .. }
-            | TransactionError::Produce(ProduceError::Refused { code, .. }),
+            TransactionError::Rejected { code, .. }
+            | TransactionError::Produce(ProduceError::Rejected { code, .. }),
         )) = self
         else {
             return false;
         };
-        *code == "NOT_AUTHORIZED"
+        *code == ErrorCode::NotAuthorized
     }
 }

@@ -1,6 +1,6 @@
 //! The records that a function writes, and the errors with which a topic rejects one. The worker and a redrive share them.
 
-use cairn_client::{ProduceError, Record, TransactionError};
+use cairn_client::{ErrorCode, ProduceError, Record, TransactionError};
 use cairn_sandbox::Output;
 use std::sync::Arc;
 
@@ -17,9 +17,8 @@ impl Rejection {
         let TransactionError::Produce(cause) = error else { return None };
         let is_too_large = match cause {
             ProduceError::InvalidRecord { .. } => false,
-            ProduceError::RecordTooLarge { .. } | ProduceError::Refused { code: "BATCH_TOO_LARGE", .. } => {
-                true
-            }
+            ProduceError::RecordTooLarge { .. }
+            | ProduceError::Rejected { code: ErrorCode::BatchTooLarge, .. } => true,
             _ => return None,
         };
         Some(Self { reason: cause.to_string(), is_too_large })

@@ -1,7 +1,7 @@
 //! Creates the topics that a deployment needs: the pool's two, and the function's dead-letter topic.
 
 use crate::PoolError;
-use cairn_client::{Admin, AdminError, ConfigSource, NewTopic, TopicAlteration, TopicDescription};
+use cairn_client::{Admin, AdminError, ConfigSource, ErrorCode, NewTopic, TopicAlteration, TopicDescription};
 use cairn_pool::{
     NeededTopic, Spec, can_store_definitions, definitions_topic, limits_to_lift, needed_topics,
 };
@@ -30,7 +30,7 @@ pub(crate) async fn keep_letters(
     let alteration =
         limits.iter().fold(TopicAlteration::of(topic), |change, name| change.config(*name, "-1"));
     match admin.alter_topic(alteration).await {
-        Err(AdminError::Refused { code: "NOT_AUTHORIZED", .. }) => Err(PoolError::ExpiringLetters {
+        Err(AdminError::Rejected { code: ErrorCode::NotAuthorized, .. }) => Err(PoolError::ExpiringLetters {
             topic: topic.to_owned(),
             limits: limits.into_iter().map(str::to_owned).collect(),
         }),

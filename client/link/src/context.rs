@@ -9,7 +9,7 @@ use crate::{
     store::Store,
 };
 use cairn_client::{
-    AdminError, Client, TopicDescription,
+    AdminError, Client, ErrorCode, TopicDescription,
     link::{Link, LinkedTopic},
 };
 use cairn_link_state::{Binding, Change, Cutover, Definition, Entry, LINK_SCOPE, Phase, is_fence_acl};
@@ -24,8 +24,8 @@ const DELETION_POLLS_MAX: usize = 50;
 const UNUSED_TOPIC_ID: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 
 /// Whether a check of a permission must count this error code as a failure. A broker of 0.3.0 denies with `INVALID_REQUEST`.
-pub(crate) fn may_be_denial(code: &str) -> bool {
-    matches!(code, "NOT_AUTHORIZED" | "INVALID_REQUEST")
+pub(crate) fn may_be_denial(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NotAuthorized | ErrorCode::InvalidRequest)
 }
 
 /// A topic's name and a partition number.
@@ -169,7 +169,7 @@ impl Context {
         // The broker checks the permissions before it rejects this id.
         match Box::pin(self.link.link_topic(name, UNUSED_TOPIC_ID)).await {
             Err(AdminError::UnknownTopic { .. }) => Ok(()),
-            Err(AdminError::Refused { code, .. }) if !may_be_denial(code) => Ok(()),
+            Err(AdminError::Rejected { code, .. }) if !may_be_denial(code) => Ok(()),
             checked => checked.map(drop).on(self.target.side),
         }
     }

@@ -138,7 +138,7 @@ impl ClientError for AdminError {
     fn is_transient(&self) -> bool {
         matches!(
             self,
-            Self::Unreachable(_) | Self::OutcomeUnknown { .. } | Self::Refused { retryable: true, .. }
+            Self::Unreachable(_) | Self::OutcomeUnknown { .. } | Self::Rejected { retryable: true, .. }
         )
     }
 }

@@ -1,11 +1,11 @@
 //! The errors that end a mirror, and the classification of the client's errors into those and transient ones.
 
 use crate::Loss;
-use cairn_client::{AdminError, ConsumeError, GroupError, ProduceError, TransactionError};
+use cairn_client::{AdminError, ConsumeError, ErrorCode, GroupError, ProduceError, TransactionError};
 use std::{fmt, sync::Arc};
 
 /// A login can fail temporarily, for example while a token is being renewed.
-const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
+const UNAUTHENTICATED: ErrorCode = ErrorCode::Unauthenticated;
 
 /// One of the two clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -196,7 +196,7 @@ impl<T, E: ClientError> OnSide<T> for Result<T, E> {
 impl ClientError for AdminError {
     fn is_permanent(&self) -> bool {
         match self {
-            Self::Refused { code, retryable, .. } => !retryable && *code != UNAUTHENTICATED,
+            Self::Rejected { code, retryable, .. } => !retryable && *code != UNAUTHENTICATED,
             error => *error == Self::Closed,
         }
     }
@@ -205,7 +205,7 @@ impl ClientError for AdminError {
 impl ClientError for ConsumeError {
     fn is_permanent(&self) -> bool {
         match self {
-            Self::Refused { code, .. } => *code != UNAUTHENTICATED,
+            Self::Rejected { code, .. } => *code != UNAUTHENTICATED,
             error => matches!(error, Self::InvalidOptions(_) | Self::Closed),
         }
     }
@@ -213,7 +213,7 @@ impl ClientError for ConsumeError {
 
 impl ClientError for GroupError {
     fn is_permanent(&self) -> bool {
-        matches!(self, Self::Refused { code, .. } if *code != UNAUTHENTICATED)
+        matches!(self, Self::Rejected { code, .. } if *code != UNAUTHENTICATED)
     }
 }
 
@@ -221,7 +221,7 @@ impl ClientError for TransactionError {
     fn is_permanent(&self) -> bool {
         match self {
             Self::Produce(ProduceError::UnknownTopic { .. } | ProduceError::UnknownPartition { .. }) => false,
-            Self::Produce(ProduceError::Refused { code, .. }) | Self::Refused { code, .. } => {
+            Self::Produce(ProduceError::Rejected { code, .. }) | Self::Rejected { code, .. } => {
                 *code != UNAUTHENTICATED
             }
             error => !error.retryable() && !matches!(error, Self::OutcomeUnknown { .. }),

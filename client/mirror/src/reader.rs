@@ -106,7 +106,7 @@ impl Reader {
 /// Classifies an error of the consumer.
 pub(crate) fn interruption(error: &ConsumeError) -> Interruption {
     match error {
-        ConsumeError::Refused { topic, .. } | ConsumeError::Corrupt { topic, .. } => {
+        ConsumeError::Rejected { topic, .. } | ConsumeError::Corrupt { topic, .. } => {
             error.on(Source).in_topic(topic)
         }
         _ => error.on(Source),

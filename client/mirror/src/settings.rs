@@ -1,6 +1,6 @@
 //! Decides which topic settings the mirror applies to the target. `cairn-link` shares the public items.
 
-use cairn_client::{Admin, AdminError, ConfigEntry, ConfigSource, SettingsChange};
+use cairn_client::{Admin, AdminError, ConfigEntry, ConfigSource, ErrorCode, SettingsChange};
 use std::{collections::BTreeMap, str::FromStr};
 
 /// Topic settings by name.
@@ -93,7 +93,7 @@ pub async fn explain_rejected_override(
     change: SettingsChange,
     error: &AdminError,
 ) -> Option<String> {
-    if !matches!(error, AdminError::Refused { code: "INVALID_CONFIG", .. }) {
+    if !matches!(error, AdminError::Rejected { code: ErrorCode::InvalidConfig, .. }) {
         return None;
     }
     let deletion = admin.change_settings(change.dry_run(true).allow_data_loss(true)).await.ok()?.pop()?;

@@ -182,7 +182,7 @@ impl From<SealError> for Interruption {
 impl From<AdminError> for Interruption {
     fn from(error: AdminError) -> Self {
         match error {
-            AdminError::UnknownTopic { .. } | AdminError::Refused { retryable: false, .. } => {
+            AdminError::UnknownTopic { .. } | AdminError::Rejected { retryable: false, .. } => {
                 Self::Rejected(error.into())
             }
             _ => Self::Retry(error.into()),

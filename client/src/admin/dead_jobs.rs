@@ -71,8 +71,8 @@ impl DeadJobSelection {
     /// Returns the topic for a request, which would take an empty name for all topics.
     fn requested_topic(&self) -> Result<String, GroupError> {
         match self.topic.as_deref() {
-            Some("") => Err(GroupError::Refused {
-                code: "INVALID_REQUEST",
+            Some("") => Err(GroupError::Rejected {
+                code: ErrorCode::InvalidRequest,
                 reason: "the topic's name is empty: name a topic, or select all jobs".into(),
             }),
             topic => Ok(topic.unwrap_or_default().to_owned()),
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn empty_topic_does_not_select_all_topics() {
-        assert!(matches!(DeadJobSelection::topic("").request("workers"), Err(GroupError::Refused { .. })));
+        assert!(matches!(DeadJobSelection::topic("").request("workers"), Err(GroupError::Rejected { .. })));
         assert!(matches!(DeadJobSelection::all().request("workers"), Ok(Some(_))));
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     connection::groups_client,
     coordinator::{AttemptError, Coordinator, classify},
     response::Answer,
-    retry::{RETRY_BACKOFF, code_name},
+    retry::RETRY_BACKOFF,
 };
 use cairn_proto::v1::{
     self, CommitOffsetsRequest, CommitOffsetsResponse, DeleteGroupRequest, DeleteGroupResponse,
@@ -151,7 +151,7 @@ impl Admin {
             let reason = match classify(result) {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Rejected(code, reason)) => {
-                    return Err(GroupError::Refused { code: code_name(code), reason });
+                    return Err(GroupError::Rejected { code, reason });
                 }
                 Err(AttemptError::Retry(reason)) => reason,
             };
@@ -198,7 +198,7 @@ impl Admin {
     /// that case the call can succeed for a group that never existed.
     ///
     /// # Errors
-    /// See [`GroupError`]. A queue with dead jobs gives [`Refused`](GroupError::Refused), and stays.
+    /// See [`GroupError`]. A queue with dead jobs gives [`Rejected`](GroupError::Rejected), and stays.
     pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
         self.request_group_deletion(name, false).await
     }
@@ -283,10 +283,9 @@ impl Admin {
             .await?;
         match response.refused.into_iter().next() {
             None => Ok(()),
-            Some(entry) => Err(GroupError::Refused {
-                code: code_name(crate::retry::code_of(entry.error)),
-                reason: entry.message,
-            }),
+            Some(entry) => {
+                Err(GroupError::Rejected { code: crate::retry::code_of(entry.error), reason: entry.message })
+            }
         }
     }
 

@@ -67,7 +67,7 @@ use crate::{
     client_core::Handle,
     connection::{CallError, admin_client},
     response::Answer,
-    retry::{code_name, code_of, is_retryable},
+    retry::{code_of, is_retryable},
     routing::RouteError,
 };
 use cairn_proto::v1::{
@@ -370,7 +370,7 @@ fn count(count: Option<u32>) -> Result<i32, AdminError> {
 }
 
 pub(crate) fn invalid(reason: String) -> AdminError {
-    AdminError::Refused { code: code_name(ErrorCode::InvalidRequest), reason, retryable: false }
+    AdminError::Rejected { code: ErrorCode::InvalidRequest, reason, retryable: false }
 }
 
 fn denied(reason: String) -> AdminError {
@@ -398,6 +398,6 @@ fn rejection(topic: &str, code: ErrorCode, reason: String) -> AdminError {
         ErrorCode::UnknownTopicOrPartition => AdminError::UnknownTopic { topic, reason },
         ErrorCode::TopicExists => AdminError::TopicExists { topic },
         ErrorCode::OutcomeUnknown | ErrorCode::TimedOut => AdminError::OutcomeUnknown { reason },
-        code => AdminError::Refused { code: code_name(code), reason, retryable: is_retryable(code) },
+        code => AdminError::Rejected { code, reason, retryable: is_retryable(code) },
     }
 }

@@ -106,7 +106,7 @@ impl Admin {
     /// Returns a queue's members, and its waiting, unfinished and dead records.
     ///
     /// # Errors
-    /// See [`GroupError`]. A consumer group gives [`Refused`](GroupError::Refused) with the code `GROUP_OF_OTHER_KIND`.
+    /// See [`GroupError`]. A consumer group gives [`Rejected`](GroupError::Rejected) with the code `GroupOfOtherKind`.
     ///
     /// # Examples
     /// ```no_run
@@ -156,7 +156,7 @@ impl Admin {
     /// call it before it joins. The other partitions of such a topic start at their beginning.
     ///
     /// # Errors
-    /// See [`GroupError`]. A broker of the first three releases gives [`Refused`](GroupError::Refused).
+    /// See [`GroupError`]. A broker of the first three releases gives [`Rejected`](GroupError::Rejected).
     pub async fn start_queue(
         &self,
         name: &str,

@@ -4,7 +4,7 @@
 use super::{Admin, check_code, invalid};
 use crate::{
     AdminError,
-    retry::{code_name, code_of, is_retryable},
+    retry::{code_of, is_retryable},
 };
 use cairn_proto::v1::{
     self, AlterReassignmentsRequest, DemoteBrokerRequest, DrainBrokerRequest, ElectLeadersRequest, ErrorCode,
@@ -309,6 +309,6 @@ fn rejection(topic: &str, error: i32, reason: String) -> Option<AdminError> {
         ErrorCode::UnknownTopicOrPartition => {
             Some(AdminError::UnknownTopic { topic: topic.to_owned(), reason })
         }
-        code => Some(AdminError::Refused { code: code_name(code), reason, retryable: is_retryable(code) }),
+        code => Some(AdminError::Rejected { code, reason, retryable: is_retryable(code) }),
     }
 }

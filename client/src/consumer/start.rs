@@ -5,7 +5,6 @@ use crate::{
     ConsumeError, Isolation, OffsetAt, StartAt,
     admin::{Lookup, OffsetsError, leader_offsets},
     client_core::Core,
-    retry::code_name,
     routing::RouteError,
 };
 
@@ -64,10 +63,10 @@ pub(super) async fn resolve_start(
 pub(super) fn route_error(topic: &str, error: RouteError) -> ConsumeError {
     match error {
         RouteError::Missing => ConsumeError::UnknownTopic { topic: topic.to_owned() },
-        RouteError::Denied(reason) => ConsumeError::Refused {
+        RouteError::Denied(reason) => ConsumeError::Rejected {
             topic: topic.to_owned(),
             partition: 0,
-            code: code_name(cairn_proto::v1::ErrorCode::NotAuthorized),
+            code: cairn_proto::v1::ErrorCode::NotAuthorized,
             reason,
         },
         RouteError::Unreachable(reason) => ConsumeError::Unreachable(reason),
@@ -82,10 +81,10 @@ pub(crate) fn offsets_error(topic: &str, partitions: &[u32], error: OffsetsError
             ConsumeError::UnknownPartition { topic: topic.to_owned(), partition, partitions }
         }
         OffsetsError::Unreachable(reason) => ConsumeError::Unreachable(reason),
-        OffsetsError::Rejected { code, reason } => ConsumeError::Refused {
+        OffsetsError::Rejected { code, reason } => ConsumeError::Rejected {
             topic: topic.to_owned(),
             partition: partitions.first().copied().unwrap_or(0),
-            code: code_name(code),
+            code,
             reason,
         },
     }

@@ -3,7 +3,7 @@
 use crate::{
     client_core::Core,
     connection::{CallError, StreamSlot, Traffic},
-    retry::{code_name, code_of, is_retryable},
+    retry::{code_of, is_retryable},
     routing::{RouteError, TopicRoute},
 };
 use bytes::Bytes;
@@ -70,8 +70,8 @@ pub enum PartitionError {
     /// The broker rejected the request, and would reject it again.
     #[error("rejected by the broker ({code}): {reason}")]
     Rejected {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message.
         reason: String,
     },
@@ -88,7 +88,7 @@ impl PartitionError {
     }
 
     pub(super) fn rejected(code: ErrorCode, reason: String) -> Self {
-        Self::Rejected { code: code_name(code), reason }
+        Self::Rejected { code, reason }
     }
 
     /// Converts the failure of a whole call. A broker that does not respond may have lost its leaderships.

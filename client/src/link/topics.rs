@@ -64,7 +64,7 @@ impl Link {
     /// for both. Imports continue at those ends, so check first that the source has the same records before them.
     ///
     /// # Errors
-    /// `UnknownTopic` if the topic has another id. `Refused` if it is internal, or another link has it. See [`AdminError`].
+    /// `UnknownTopic` if the topic has another id. `Rejected` if it is internal, or another link has it. See [`AdminError`].
     pub async fn link_topic(&self, topic: &str, topic_id: &str) -> Result<LinkedTopic, AdminError> {
         self.change(topic, topic_id, false).await
     }
@@ -79,7 +79,7 @@ impl Link {
     /// then promotes the topic anyway.
     ///
     /// # Errors
-    /// `UnknownTopic` if the topic has another id. `Refused` if its last link is not this one. See [`AdminError`].
+    /// `UnknownTopic` if the topic has another id. `Rejected` if its last link is not this one. See [`AdminError`].
     pub async fn promote(&self, topic: &str, topic_id: &str) -> Result<LinkedTopic, AdminError> {
         let promoted = self.change(topic, topic_id, true).await?;
         // A leader that has not applied the promotion fails a producer permanently. It rejects these queries, which have the

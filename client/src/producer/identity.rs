@@ -6,7 +6,7 @@ use crate::{
     client_core::Core,
     clock,
     connection::{CallError, log_client},
-    retry::{RETRY_BACKOFF, code_name, code_of, is_retryable},
+    retry::{RETRY_BACKOFF, code_of, is_retryable},
 };
 use cairn_proto::v1::{ErrorCode, InitProducerIdRequest};
 
@@ -84,5 +84,5 @@ async fn init_producer_id(
 fn rejection(code: ErrorCode, reason: String) -> ProduceError {
     // An unknown outcome is retryable, because allocating an unused id is harmless.
     let retryable = is_retryable(code) || code == ErrorCode::OutcomeUnknown;
-    ProduceError::Refused { code: code_name(code), reason, retryable }
+    ProduceError::Rejected { code, reason, retryable }
 }

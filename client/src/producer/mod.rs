@@ -336,9 +336,5 @@ impl Shared {
 }
 
 fn denied(reason: String) -> ProduceError {
-    ProduceError::Refused {
-        code: crate::retry::code_name(cairn_proto::v1::ErrorCode::NotAuthorized),
-        reason,
-        retryable: false,
-    }
+    ProduceError::Rejected { code: cairn_proto::v1::ErrorCode::NotAuthorized, reason, retryable: false }
 }

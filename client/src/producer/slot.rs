@@ -10,7 +10,7 @@ use crate::{
     ProduceError,
     batcher::{BatchLimits, Batcher, PendingBatch},
     config::IN_FLIGHT_BATCHES_MAX,
-    retry::{ProduceOutcome, RETRY_BACKOFF, code_name, code_of, produce_outcome},
+    retry::{ProduceOutcome, RETRY_BACKOFF, code_of, produce_outcome},
     routing::{PartitionRoute, TopicRoute},
 };
 use bytes::Bytes;
@@ -164,7 +164,7 @@ impl Slot {
         let code = code_of(response.error);
         let request = response.request_id;
         let outcome = produce_outcome(code);
-        let last_error = || format!("{}: {}", code_name(code), response.message);
+        let last_error = || format!("{code}: {}", response.message);
         if !matches!(outcome, ProduceOutcome::Appended | ProduceOutcome::OutOfOrder) {
             self.last_error = last_error();
         }
@@ -227,7 +227,7 @@ impl Slot {
         self.backoff.reset();
         batch.omit_records(records.clone());
         let wakers = batch.outcome.reject(records.clone(), rejection(code, &response.message));
-        self.last_error = format!("{}: {}", code_name(code), response.message);
+        self.last_error = format!("{code}: {}", response.message);
         Some(wakers)
     }
 
@@ -349,6 +349,6 @@ fn rejection(code: ErrorCode, message: &str) -> ProduceError {
         ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => {
             ProduceError::InvalidRecord { reason: message.to_owned() }
         }
-        code => ProduceError::Refused { code: code_name(code), reason: message.to_owned(), retryable: false },
+        code => ProduceError::Rejected { code, reason: message.to_owned(), retryable: false },
     }
 }

@@ -4,10 +4,7 @@ use super::{
     Shared,
     state::{Delivery, LockId},
 };
-use crate::{
-    ConsumedRecord, clock,
-    retry::{code_name, code_of},
-};
+use crate::{ConsumedRecord, clock, retry::code_of};
 use cairn_proto::v1::{AcknowledgementResult, AcknowledgementType, ErrorCode};
 use std::{
     pin::Pin,
@@ -123,7 +120,7 @@ impl Future for Ack {
                 ErrorCode::None => Ok(()),
                 ErrorCode::NotAssigned => Err(AckError::LockLost),
                 ErrorCode::OutcomeUnknown | ErrorCode::Unknown => Err(AckError::OutcomeUnknown { reason }),
-                code => Err(AckError::Rejected { code: code_name(code), reason }),
+                code => Err(AckError::Rejected { code, reason }),
             }
         })
     }
@@ -145,8 +142,8 @@ pub enum AckError {
     /// The broker rejected the acknowledgement and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
     Rejected {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message.
         reason: String,
     },

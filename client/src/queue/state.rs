@@ -12,7 +12,7 @@ mod tests;
 
 use crate::{
     ConsumeError, ConsumedRecord, Header,
-    retry::{CONNECT_BACKOFF, code_name, code_of, is_retryable},
+    retry::{CONNECT_BACKOFF, code_of, is_retryable},
 };
 use cairn_pacing::Backoff;
 use cairn_proto::v1::{self, AcknowledgementResult, AcknowledgementType, ErrorCode};
@@ -325,5 +325,5 @@ fn permanent_error(removed: v1::RemovedPartition) -> Option<ConsumeError> {
             code,
             ErrorCode::UnknownTopicOrPartition | ErrorCode::OutcomeUnknown | ErrorCode::StorageFailed
         );
-    (!is_transient).then(|| ConsumeError::Refused { topic, partition, code: code_name(code), reason })
+    (!is_transient).then(|| ConsumeError::Rejected { topic, partition, code, reason })
 }

@@ -1,6 +1,6 @@
 //! [`TransactionError`], and the conversion of other errors into it.
 
-use crate::{ProduceError, coordinator::RequestError, retry::code_name};
+use crate::{ErrorCode, ProduceError, coordinator::RequestError};
 
 /// A transaction did not commit, or its outcome is unknown.
 ///
@@ -37,9 +37,9 @@ pub enum TransactionError {
     Produce(ProduceError),
     /// A coordinator rejected a request, and would reject it again.
     #[error("rejected by the broker ({code}): {reason}")]
-    Refused {
-        /// The name of the protocol's error code, such as `NOT_AUTHORIZED` or `UNAUTHENTICATED`.
-        code: &'static str,
+    Rejected {
+        /// The kind of rejection.
+        code: ErrorCode,
         /// The broker's error message.
         reason: String,
     },
@@ -74,7 +74,8 @@ impl TransactionError {
             ProduceError::Closed => Self::Closed,
             // The abort makes it irrelevant whether the record was appended.
             ProduceError::OutcomeUnknown { reason }
-            | ProduceError::Refused { reason, retryable: true, .. } => Self::Aborted { reason },
+            | ProduceError::Aborted { reason }
+            | ProduceError::Rejected { reason, retryable: true, .. } => Self::Aborted { reason },
             error if error.retryable() => Self::Aborted { reason: error.to_string() },
             error => Self::Produce(error),
         }
@@ -84,7 +85,7 @@ impl TransactionError {
     pub(super) fn of_request(error: RequestError) -> Self {
         match error {
             RequestError::Unreachable(reason) => Self::Unreachable(reason),
-            RequestError::Rejected(code, reason) => Self::Refused { code: code_name(code), reason },
+            RequestError::Rejected(code, reason) => Self::Rejected { code, reason },
             RequestError::Closed => Self::Closed,
         }
     }

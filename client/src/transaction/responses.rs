@@ -76,8 +76,8 @@ pub(super) fn identity_of(response: &TransactionResponse) -> Result<Identity, Tr
         let epoch = i16::try_from(producer_epoch).ok()?;
         (producer_id >= 0 && epoch >= 0).then_some(Identity { producer_id, epoch, generation: 1 })
     };
-    response.producer.and_then(valid).ok_or_else(|| TransactionError::Refused {
-        code: "UNKNOWN",
+    response.producer.and_then(valid).ok_or_else(|| TransactionError::Rejected {
+        code: ErrorCode::Unknown,
         reason: format!("the coordinator returned no valid producer identity: {response:?}"),
     })
 }

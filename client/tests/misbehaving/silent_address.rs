@@ -81,5 +81,5 @@ async fn request_follows_a_coordinator_that_moved() {
     let admin = patient_client(vec![broker.address()]).await.admin();
     let commit = timeout(TIMEOUT, admin.set_group_offsets("g", [("t".to_owned(), 0, 0)])).await.unwrap();
     // The fake coordinator accepts commits only from its member, so this error proves that it was reached.
-    assert!(matches!(commit, Err(GroupError::Refused { .. })), "{commit:?}");
+    assert!(matches!(commit, Err(GroupError::Rejected { .. })), "{commit:?}");
 }

@@ -75,7 +75,7 @@ async fn group_lifecycle_from_first_record_to_deletion() -> Result<()> {
     reset("--partition 0 --to beginning", 0)?;
     let partly = [(TOPIC.to_owned(), 0, 5), (TOPIC.to_owned(), 99, 5)];
     let rejected = client.admin().set_group_offsets(GROUP, partly).await;
-    ensure!(matches!(rejected, Err(GroupError::Refused { .. })), "the reset must be atomic: {rejected:?}");
+    ensure!(matches!(rejected, Err(GroupError::Rejected { .. })), "the reset must be atomic: {rejected:?}");
     let at_five = field(&json(&cairn, &format!("group describe {GROUP}"))?.remove(0), "lag_records");
     ensure!(at_five == [10, 5, 5, 5, 5, 5].map(Some), "{at_five:?}");
 

@@ -2,7 +2,7 @@
 
 use super::{GROUP, TOPIC, configure, expect_counts, join, next, produce, start};
 use anyhow::Result;
-use cairn_client::{AckError, ConsumeError, GroupError, Header, QueueMessage, Record};
+use cairn_client::{AckError, ConsumeError, ErrorCode, GroupError, Header, QueueMessage, Record};
 use std::time::{Duration, Instant};
 use tokio::{task::block_in_place, time::timeout};
 
@@ -74,7 +74,10 @@ async fn messages_are_renewed_released_returned_and_accepted_durably() -> Result
     client.admin().set_group_offsets("readers", [(TOPIC.to_owned(), 0, 0)]).await?;
     let member = client.queue("readers").topics([TOPIC]).build().await;
     assert!(
-        matches!(member, Err(ConsumeError::Group(GroupError::Refused { code: "GROUP_OF_OTHER_KIND", .. }))),
+        matches!(
+            member,
+            Err(ConsumeError::Group(GroupError::Rejected { code: ErrorCode::GroupOfOtherKind, .. }))
+        ),
         "{member:?}"
     );
     Ok(())

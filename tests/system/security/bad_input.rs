@@ -2,7 +2,7 @@
 
 use super::{Directory, PASSWORD, Secured, TOPIC, USER, cairn, sasl};
 use anyhow::{Result, ensure};
-use cairn_client::{Client, Record, Security, SecurityError};
+use cairn_client::{Client, ConnectError, Record, Security};
 use cairn_proto::kafka::ErrorCode;
 use cairn_security::authority::{Authority, Purpose};
 use cairn_tests::{
@@ -34,7 +34,7 @@ async fn wrong_certificates_and_plain_text_are_explained() -> Result<()> {
     )?;
     let untrusted = secured.connect(foreign.login(USER, PASSWORD)?).await;
     assert!(
-        matches!(&untrusted, Err(SecurityError::Tls(reason)) if reason.contains("CA that issued")),
+        matches!(&untrusted, Err(ConnectError::Tls(reason)) if reason.contains("CA that issued")),
         "{untrusted:?}"
     );
     let expired = Security::default()
@@ -47,7 +47,7 @@ async fn wrong_certificates_and_plain_text_are_explained() -> Result<()> {
         (secured.files.login(USER, PASSWORD)?, "requires a client certificate"),
     ] {
         let result = Client::builder(secured.listener("grpc/machines")?).security(security).build().await;
-        assert!(matches!(&result, Err(SecurityError::Tls(reason)) if reason.contains(problem)), "{result:?}");
+        assert!(matches!(&result, Err(ConnectError::Tls(reason)) if reason.contains(problem)), "{result:?}");
     }
     let plain = cairn(secured.broker.grpc_address()).run(["topic", "list"])?;
     assert!(plain.errors.contains("this listener uses TLS"), "{plain:?}");

@@ -3,7 +3,7 @@
 use super::{PASSWORD, Secured, TOPIC, USER, basic, code, sasl};
 use anyhow::{Result, ensure};
 use cairn_access::Mechanism;
-use cairn_client::{Acl, Client, Operation, Pattern, QuotaEntity, QuotaKey, SecurityError};
+use cairn_client::{Acl, Client, ConnectError, Operation, Pattern, QuotaEntity, QuotaKey};
 use cairn_proto::kafka::ErrorCode;
 use cairn_tests::kafka::{KafkaConnection, metadata_request};
 use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
@@ -34,7 +34,7 @@ async fn each_mechanism_accepts_only_the_password_and_no_secret_is_recorded() ->
     );
     let rejected =
         secured.connect(secured.files.login(USER, "a-wrong-secret")?).await.expect_err("a wrong password");
-    assert!(matches!(rejected, SecurityError::Authentication(_)), "{rejected}");
+    assert!(matches!(rejected, ConnectError::Authentication(_)), "{rejected}");
 
     let admin_password = secured.files.admin_password()?;
     let header = basic("admin", &admin_password);
@@ -145,7 +145,7 @@ async fn certificate_names_the_principal_only_on_a_listener_that_asks_for_one() 
     let secured = Secured::start(&["--listeners", "grpc://0?name=machines&auth=mtls"]).await?;
     let security = secured.files.certificate(&secured.files, "clients/machine")?;
     let address = secured.listener("grpc/machines")?;
-    assert!(matches!(secured.connect(security.clone()).await, Err(SecurityError::Authentication(_))));
+    assert!(matches!(secured.connect(security.clone()).await, Err(ConnectError::Authentication(_))));
     assert!(Client::builder(&address).security(secured.files.login(USER, PASSWORD)?).build().await.is_err());
     let client = Client::builder(&address).security(security).build().await?;
     assert_eq!(code(client.admin().describe_topic(TOPIC).await), "NOT_AUTHORIZED");

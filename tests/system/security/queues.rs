@@ -40,10 +40,16 @@ async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
     // `grant` would also revoke the group for a moment, which ends the membership.
     let deny = Acl::deny(format!("User:{USER}"), Operation::Read, Pattern::topic(TOPIC));
     secured.admin.create_acls(&[deny]).await?;
-    assert!(matches!(held.accept().await, Err(AckError::Rejected { code: "NOT_AUTHORIZED", .. })));
+    assert!(matches!(
+        held.accept().await,
+        Err(AckError::Rejected { code: cairn_client::ErrorCode::NotAuthorized, .. })
+    ));
     producer.send_and_wait(Record::to(TOPIC).value("secret")).await?;
     let denied = timeout(Duration::from_secs(60), queue.next_message()).await?.context("the queue ended")?;
-    assert!(matches!(denied, Err(ConsumeError::Refused { code: "NOT_AUTHORIZED", .. })), "{denied:?}");
+    assert!(
+        matches!(denied, Err(ConsumeError::Rejected { code: cairn_client::ErrorCode::NotAuthorized, .. })),
+        "{denied:?}"
+    );
     Ok(())
 }
 

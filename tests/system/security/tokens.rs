@@ -6,7 +6,7 @@ use super::{
     sasl,
 };
 use anyhow::{Context as _, Result};
-use cairn_client::{Record, Security, SecurityError, StartAt};
+use cairn_client::{ConnectError, Record, Security, StartAt};
 use cairn_proto::kafka::ErrorCode;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<(
         let connected = secured
             .connect(Security::default().tls(secured.files.tls()?).token(move || Ok(token.clone())))
             .await;
-        assert!(matches!(connected, Err(SecurityError::Authentication(_))), "{connected:?}");
+        assert!(matches!(connected, Err(ConnectError::Authentication(_))), "{connected:?}");
         Ok(())
     };
     futures_util::future::try_join_all(invalid.iter().map(check)).await?;

@@ -146,6 +146,6 @@ async fn invalid_options_are_rejected() -> Result<()> {
         assert!(matches!(builder.build().await, Err(TransactionError::InvalidOptions(_))));
     }
     let too_long = producer().transactional("p").transaction_timeout(Duration::from_secs(3601)).build().await;
-    assert!(matches!(too_long, Err(TransactionError::Refused { .. })), "{too_long:?}");
+    assert!(matches!(too_long, Err(TransactionError::Rejected { .. })), "{too_long:?}");
     Ok(())
 }

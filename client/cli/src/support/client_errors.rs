@@ -2,8 +2,8 @@
 
 use crate::support::{exit::Exit, failure::Failure};
 use cairn_client::{
-    AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SchemaError, SecurityError,
-    UnreachableCause, single_record::ReadError,
+    AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SchemaError, UnreachableCause,
+    single_record::ReadError,
 };
 use cairn_values::text::{operand, operand_with};
 
@@ -46,22 +46,14 @@ impl From<ConnectError> for Failure {
                     _ => failure,
                 }
             }
-            _ => Failure::usage(error.to_string()),
-        }
-    }
-}
-
-impl From<SecurityError> for Failure {
-    fn from(error: SecurityError) -> Self {
-        match error {
-            SecurityError::Connect(error) => error.into(),
             error if error.is_client_certificate_rejection() => {
                 Failure::failed(error.to_string()).advise("check --cert-file and --key-file")
             }
-            SecurityError::Tls(reason) => Failure::failed(reason)
+            ConnectError::Tls(reason) => Failure::failed(reason)
                 .advise("check --ca-file, and that the broker's certificate names this host"),
-            error => Failure::failed(error.to_string())
+            ConnectError::Authentication(reason) => Failure::failed(reason)
                 .advise("log in with --username, --token-file or --cert-file, or use a profile that does"),
+            _ => Failure::usage(error.to_string()),
         }
     }
 }

@@ -112,8 +112,8 @@ mod tests {
 
     #[test]
     fn text_repeats_neither_a_denial_nor_advice() {
-        let denial = cairn_client::AdminError::Refused {
-            code: "NOT_AUTHORIZED",
+        let denial = cairn_client::AdminError::Rejected {
+            code: cairn_client::ErrorCode::NotAuthorized,
             reason: "not authorized: no ACL".into(),
             retryable: false,
         };

@@ -202,17 +202,23 @@ async fn ends_of(admin: &Admin, deliveries: Vec<Delivery>) -> Result<Ends, Trans
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_client::ProduceError;
+    use cairn_client::{ErrorCode, ProduceError};
 
     #[test]
     fn only_a_records_content_counts_as_a_rejection() {
         let is_rejection =
             |error| matches!(TransactionError::Produce(error).into(), WriteError::Rejected { .. });
-        let refused = |code| ProduceError::Refused { code, reason: String::new(), retryable: false };
-        assert!(is_rejection(refused("BATCH_TOO_LARGE")));
+        let rejected = |code| ProduceError::Rejected { code, reason: String::new(), retryable: false };
+        assert!(is_rejection(rejected(ErrorCode::BatchTooLarge)));
         assert!(is_rejection(ProduceError::InvalidRecord { reason: String::new() }));
-        for code in ["NOT_AUTHORIZED", "UNAUTHENTICATED", "STORAGE_FULL", "CORRUPT_BATCH", "UNKNOWN"] {
-            assert!(!is_rejection(refused(code)), "{code}");
+        for code in [
+            ErrorCode::NotAuthorized,
+            ErrorCode::Unauthenticated,
+            ErrorCode::StorageFull,
+            ErrorCode::CorruptBatch,
+            ErrorCode::Unknown,
+        ] {
+            assert!(!is_rejection(rejected(code)), "{code}");
         }
         assert!(!is_rejection(ProduceError::UnknownTopic { topic: String::new() }));
     }

@@ -77,7 +77,7 @@ async fn validate(admin: &Admin, topic: &Topic) -> Result<Outcome, AdminError> {
     match admin.create_topic(copy.validate_only()).await {
         Ok(created) => Ok(Outcome::Created(created.replication_factor)),
         Err(AdminError::TopicExists { .. }) => Ok(Outcome::Taken),
-        Err(AdminError::Refused { reason, retryable: false, .. }) => Ok(Outcome::Rejected(reason)),
+        Err(AdminError::Rejected { reason, retryable: false, .. }) => Ok(Outcome::Rejected(reason)),
         Err(error) => Err(error),
     }
 }

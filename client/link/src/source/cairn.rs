@@ -201,7 +201,7 @@ impl Source for CairnSource {
             // The broker checks the permissions before it rejects this partition.
             let probe = [(topic.to_owned(), i32::MAX.cast_unsigned(), 0, String::new())];
             match Box::pin(self.client.admin().set_group_offsets_with_metadata(group, probe)).await {
-                Err(GroupError::Refused { code, .. }) if !crate::context::may_be_denial(code) => Ok(()),
+                Err(GroupError::Rejected { code, .. }) if !crate::context::may_be_denial(code) => Ok(()),
                 checked => checked.on(self.side),
             }
         })

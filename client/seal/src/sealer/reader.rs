@@ -221,7 +221,7 @@ impl<'a> Reader<'a> {
                 );
                 self.fail(partition, Interruption::retry(reason))
             }
-            ConsumeError::Corrupt { partition, .. } | ConsumeError::Refused { partition, .. } => {
+            ConsumeError::Corrupt { partition, .. } | ConsumeError::Rejected { partition, .. } => {
                 self.fail(partition, error.into())
             }
             _ => {

@@ -98,7 +98,7 @@ impl Sealer {
                 Box::pin(self.bind_to_cluster(client, &status.cluster_id, &description.summary.topic_id))
                     .await?
             }
-            Err(AdminError::Refused { retryable: false, .. }) => {}
+            Err(AdminError::Rejected { retryable: false, .. }) => {}
             Err(error) => return Err(error.into()),
         }
         let name = self.appender.store.group();

@@ -10,7 +10,9 @@ use super::{
     membership::{AssignmentId, PartitionKey},
 };
 use crate::{GroupError, clock, consumer::position::Position};
-use cairn_proto::v1::{CommitOffsetsRequest, CommitOffsetsResponse, OffsetToCommit, RefusedOffset};
+use cairn_proto::v1::{
+    CommitOffsetsRequest, CommitOffsetsResponse, ErrorCode, OffsetToCommit, RefusedOffset,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
@@ -190,9 +192,9 @@ async fn send(
             Ok(stale.chain(response.refused.into_iter().map(name)).collect())
         }
         // The membership has ended, so all partitions now belong to other members.
-        Err(GroupError::Refused { code: "UNKNOWN_MEMBER" | "STALE_MEMBER_EPOCH", .. }) => {
-            Ok(offsets.iter().map(|(key, _)| key.partition.to_string()).collect())
-        }
+        Err(GroupError::Rejected {
+            code: ErrorCode::UnknownMember | ErrorCode::StaleMemberEpoch, ..
+        }) => Ok(offsets.iter().map(|(key, _)| key.partition.to_string()).collect()),
         Err(error) => Err(error),
     }
 }

@@ -4,7 +4,7 @@ use super::stall::Stall;
 use crate::{
     ConsumeError,
     consumer::position::{EpochHistory, LogEnd, Position},
-    retry::{RETRY_BACKOFF, code_name},
+    retry::RETRY_BACKOFF,
     routing::{PartitionRoute, TopicRoute},
 };
 use bytes::Bytes;
@@ -159,7 +159,7 @@ impl AssignedPartition {
                 // The broker identifies the topic by its id if the client may no longer describe it.
                 let id = uuid::Uuid::from_slice(&self.topic_id).unwrap_or_default();
                 let reason = reason.replace(&format!("\"{id}\""), &format!("{topic:?}"));
-                ConsumeError::Refused { topic, partition, code: code_name(code), reason }
+                ConsumeError::Rejected { topic, partition, code, reason }
             }
         }
     }

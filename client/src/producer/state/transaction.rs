@@ -6,7 +6,7 @@ use crate::{ProduceError, producer::window::Identity};
 
 /// The error of a record whose transaction cannot commit for a reason that does not lie in the record.
 pub(super) fn aborted(reason: String) -> ProduceError {
-    ProduceError::Refused { code: "TRANSACTION_ABORTED", reason, retryable: true }
+    ProduceError::Aborted { reason }
 }
 
 impl State {
@@ -20,7 +20,9 @@ impl State {
             return;
         }
         let for_others = match &error {
-            ProduceError::Closed | ProduceError::Refused { retryable: true, .. } => error.clone(),
+            ProduceError::Closed
+            | ProduceError::Aborted { .. }
+            | ProduceError::Rejected { retryable: true, .. } => error.clone(),
             error => aborted(format!("another record of the transaction failed: {error}")),
         };
         self.transaction_failure = Some(error);

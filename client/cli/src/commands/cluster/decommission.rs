@@ -3,7 +3,7 @@
 
 use super::{drain, voters};
 use crate::support::{exit::Exit, failure::Failure, reassignment::with_retries, session::Session, table};
-use cairn_client::{AdminError, BrokerStatus, ClusterStatus};
+use cairn_client::{AdminError, BrokerStatus, ClusterStatus, ErrorCode};
 use serde_json::json;
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ pub(super) async fn run(broker: u32, if_exists: bool, session: &Session) -> Resu
             }
             Step::Remove => match admin.decommission_broker(broker).await {
                 Ok(()) => return print_result(broker, &status, session),
-                Err(AdminError::Refused { code: "INVALID_REQUEST", .. }) if !is_known => {
+                Err(AdminError::Rejected { code: ErrorCode::InvalidRequest, .. }) if !is_known => {
                     return report_unknown(broker, if_exists, session);
                 }
                 Err(error) => Err(error),
@@ -95,7 +95,8 @@ pub(super) async fn run(broker: u32, if_exists: bool, session: &Session) -> Resu
         };
         if let Err(error) = result {
             failures += 1;
-            if failures == FAILURES_MAX || matches!(error, AdminError::Refused { code: "NOT_AUTHORIZED", .. })
+            if failures == FAILURES_MAX
+                || matches!(error, AdminError::Rejected { code: ErrorCode::NotAuthorized, .. })
             {
                 let mut failure = Failure::from(error);
                 failure

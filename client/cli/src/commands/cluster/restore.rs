@@ -7,7 +7,7 @@ use crate::support::{
     table::{Align, Table, counted},
 };
 use cairn_client::{
-    AdminError, BackupSummary, ExpiredTopic, RestoreOptions, RestoreReport, RestoredPartition,
+    AdminError, BackupSummary, ErrorCode, ExpiredTopic, RestoreOptions, RestoreReport, RestoredPartition,
 };
 use cairn_values::format::{duration, timestamp};
 use clap::Args;
@@ -41,8 +41,8 @@ pub(super) async fn run(args: &RestoreArgs, session: &Session) -> Result<(), Fai
         session.client.admin().restore_cluster(source, options, show_progress(session.output)).await;
     let report = restored.map_err(|error| match error {
         AdminError::OutcomeUnknown { .. }
-        | AdminError::Refused { retryable: true, .. }
-        | AdminError::Refused { code: "STORAGE_FAILED", .. } => {
+        | AdminError::Rejected { retryable: true, .. }
+        | AdminError::Rejected { code: ErrorCode::StorageFailed, .. } => {
             Failure::from(error).advise("repeat the command: it resumes the restore")
         }
         error => error.into(),

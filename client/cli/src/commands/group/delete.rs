@@ -2,7 +2,7 @@
 //! and prints the cost and the commands that restore the offsets. A queue with dead jobs always needs a confirmation.
 
 use crate::support::{failure::Failure, prompt, session::Session};
-use cairn_client::{GroupError, GroupOffset};
+use cairn_client::{ErrorCode, GroupError, GroupOffset};
 use cairn_doctor::GroupRole;
 use cairn_values::text::{operand_with, printable, shell_word};
 use serde_json::json;
@@ -41,7 +41,7 @@ pub(super) async fn run(name: &str, is_confirmed: bool, session: &Session) -> Re
 async fn delete_or_ask(name: &str, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     match admin.delete_group(name).await {
-        Err(GroupError::Refused { code: "QUEUE_HAS_DEAD_JOBS", .. }) => {}
+        Err(GroupError::Rejected { code: ErrorCode::QueueHasDeadJobs, .. }) => {}
         result => return Ok(result?),
     }
     let question =

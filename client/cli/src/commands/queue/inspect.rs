@@ -9,7 +9,7 @@ use crate::{
         table::{Align, Table},
     },
 };
-use cairn_client::GroupError;
+use cairn_client::{ErrorCode, GroupError};
 use cairn_values::text::operand;
 
 pub(super) async fn list(session: &Session) -> Result<(), Failure> {
@@ -51,7 +51,7 @@ pub(super) fn explain(name: &str, error: GroupError) -> Failure {
         GroupError::Unknown { .. } => Failure::new(Exit::NotFound, format!("queue '{name}' does not exist"))
             .advise("list queues with: cairn queue list")
             .detail("group", name),
-        GroupError::Refused { code: "GROUP_OF_OTHER_KIND", .. } => {
+        GroupError::Rejected { code: ErrorCode::GroupOfOtherKind, .. } => {
             Failure::failed(format!("'{name}' is a consumer group, not a queue"))
                 .advise(format!("describe it with: cairn group describe {}", operand(name)))
                 .detail("group", name)

@@ -6,7 +6,7 @@ use super::{
     letters,
 };
 use crate::support::{exit::Exit, failure::Failure, session::Session, table::counted, values::DurationArg};
-use cairn_client::{DeadJobSelection, GroupError, QueueDescription};
+use cairn_client::{DeadJobSelection, ErrorCode, GroupError, QueueDescription};
 use cairn_values::text::{operand, operand_with, shell_word};
 
 /// Arguments of `queue redrive`.
@@ -148,7 +148,7 @@ async fn send(
 /// Points to the function's command if `group` has the name of a function's group.
 fn not_a_queue(group: &str, error: GroupError) -> Failure {
     let exit = match error {
-        GroupError::Refused { code: "GROUP_OF_OTHER_KIND", .. } => Exit::Failed,
+        GroupError::Rejected { code: ErrorCode::GroupOfOtherKind, .. } => Exit::Failed,
         GroupError::Unknown { .. } => Exit::NotFound,
         _ => return error.into(),
     };
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn consumer_group_gets_no_advice_to_delete_it() {
-        let error = || GroupError::Refused { code: "GROUP_OF_OTHER_KIND", reason: "delete it".into() };
+        let error = || GroupError::Rejected { code: ErrorCode::GroupOfOtherKind, reason: "delete it".into() };
         let text = |group| not_a_queue(group, error()).text();
         assert!(text("cairn-function-price").ends_with("cairn function redrive price\n"));
         let in_pool = text("cairn-function-eu:price");

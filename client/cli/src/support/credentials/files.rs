@@ -1,7 +1,7 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
 use crate::support::failure::Failure;
-use cairn_client::{SecurityError, Tls};
+use cairn_client::{ConnectError, Tls};
 use parking_lot::Mutex;
 use std::{
     fs::File,
@@ -44,7 +44,7 @@ pub(super) fn tls(
         for file in files.iter_mut().flatten() {
             has_changed |= file.reread();
         }
-        has_changed.then(|| parse(&files).map_err(|failure| SecurityError::Tls(failure.message))).transpose()
+        has_changed.then(|| parse(&files).map_err(|failure| ConnectError::Tls(failure.message))).transpose()
     }))
 }
 

@@ -63,7 +63,7 @@ impl Imports {
 async fn is_copy(task: &Task<'_>, input: &Input) -> Result<bool, Failure> {
     match task.shared.client.admin().linked_topics().await {
         Ok(topics) => Ok(topics.iter().any(|topic| topic.topic_id == input.topic_id && !topic.is_promoted)),
-        Err(AdminError::Refused { retryable: false, .. }) => Ok(false),
+        Err(AdminError::Rejected { retryable: false, .. }) => Ok(false),
         Err(error) => Err(Failure::cannot("list the linked topics", &error)),
     }
 }

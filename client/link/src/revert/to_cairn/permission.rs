@@ -10,7 +10,7 @@ use crate::{
     source::Source as _,
 };
 use cairn_client::{
-    Acl, Operation, ResourceType,
+    Acl, ErrorCode, Operation, ResourceType,
     link::{Import, Partition, PartitionError, SourceBatches},
 };
 use cairn_link_state::state_topic;
@@ -63,9 +63,9 @@ impl Reversal<'_> {
         let probe = [Import::new(partition, -1, 0, SourceBatches::default())];
         Ok(match Box::pin(self.back.link.import(&probe)).await.pop() {
             Some(Ok(_) | Err(PartitionError::Conflict { .. } | PartitionError::NotLinked(_))) => Some(true),
-            Some(Err(PartitionError::Rejected { code: "NOT_AUTHORIZED", .. })) => Some(false),
+            Some(Err(PartitionError::Rejected { code: ErrorCode::NotAuthorized, .. })) => Some(false),
             // A broker of 0.3.0 denies with this code, which an internal topic also causes.
-            Some(Err(PartitionError::Rejected { code: "INVALID_REQUEST", .. }))
+            Some(Err(PartitionError::Rejected { code: ErrorCode::InvalidRequest, .. }))
                 if !topic.summary.internal =>
             {
                 Some(false)
