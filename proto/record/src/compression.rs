@@ -3,7 +3,7 @@
 
 use crate::{
     BatchError, HEADER_BYTES,
-    bounded::{CodecError, next_capacity, reserve},
+    bounded::{CodecError, reserve},
     lz4,
 };
 use bytes::Bytes;

@@ -68,7 +68,7 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     if matches!(file, [SEQUENCE, 0x80..=0x84, ..]) || is_one_sequence(file) {
         return Err(PemError::Binary);
     }
-    let text = normalize(&decode(file));
+    let text = normalize(&to_text(file));
     let mut pieces = text.split(BEGIN);
     let preamble = pieces.next().unwrap_or_default();
     check_between_blocks(preamble, 1)?;
@@ -88,7 +88,7 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. Malformed characters are replaced, because text between blocks may be in any
 /// encoding, such as a subject in Latin-1.
-fn decode(file: &[u8]) -> String {
+fn to_text(file: &[u8]) -> String {
     match file {
         [0xff, 0xfe, rest @ ..] => String::from_utf16le_lossy(rest),
         [0xfe, 0xff, rest @ ..] => String::from_utf16be_lossy(rest),
