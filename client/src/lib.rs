@@ -124,7 +124,7 @@ pub use channel::Channel;
 pub use client::{Client, ClientBuilder};
 pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};
 pub use consumer::{
-    ConsumedRecord, Consumer, ConsumerBuilder, RecordRun,
+    ConsumedRecord, Consumer, ConsumerBuilder, ConsumerStatistics, PartitionStatistics, RecordRun,
     group::{Commit, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition},
 };
 pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, UnreachableCause};

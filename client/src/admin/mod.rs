@@ -77,7 +77,7 @@ use cairn_proto::v1::{
 use std::sync::{Arc, OnceLock};
 use tonic::{Response, Status};
 
-pub(crate) use offsets::{Lookup, OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
+pub(crate) use offsets::{Lookup, OffsetsError, leader_offsets, offsets_with_timeout, query_topics};
 
 /// The admin client. Cheap to clone.
 ///

@@ -107,15 +107,24 @@ pub(crate) async fn offsets_with_timeout(
 
 /// Queries all leaders concurrently, without retries. Returns the results in query order. A missing or unreachable
 /// leader does not affect the results for other partitions.
-pub(crate) async fn query_offsets(
+async fn query_offsets(
     core: &Core,
     route: &TopicRoute,
     queries: &[(u32, impl Into<Lookup> + Copy)],
 ) -> Vec<Result<PartitionOffset, LookupError>> {
+    let queries: Vec<_> = queries.iter().map(|(partition, at)| (route, *partition, (*at).into())).collect();
+    query_topics(core, &queries).await
+}
+
+/// Like [`query_offsets`], for partitions of any topics.
+pub(crate) async fn query_topics(
+    core: &Core,
+    queries: &[(&TopicRoute, u32, Lookup)],
+) -> Vec<Result<PartitionOffset, LookupError>> {
     let mut by_leader: BTreeMap<u32, Vec<(usize, OffsetQuery)>> = BTreeMap::new();
     let mut results = BTreeMap::new();
-    for (index, (partition, at)) in queries.iter().enumerate() {
-        match query(route, *partition, (*at).into()) {
+    for (index, (route, partition, lookup)) in queries.iter().enumerate() {
+        match query(route, *partition, *lookup) {
             Ok((leader, query)) => by_leader.entry(leader).or_default().push((index, query)),
             Err(error) => drop(results.insert(index, Err(error))),
         }

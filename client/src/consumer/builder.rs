@@ -3,7 +3,7 @@
 use super::{
     Consumer, LogEnd, ReadOptions,
     group::GroupConsumerBuilder,
-    start::{negative_offset, resolve_start, route_error},
+    start::{Selection, negative_offset, resolve_start, route_error, routes},
     state::AssignedPartition,
 };
 use crate::{
@@ -41,7 +41,8 @@ pub struct ConsumerBuilder {
     topics: BTreeMap<String, Option<BTreeSet<u32>>>,
     /// The partitions that have their own start offset, with the leader epoch of the preceding record.
     resumed: BTreeMap<(String, u32), (i64, Option<i32>)>,
-    start: StartAt,
+    start: Option<StartAt>,
+    out_of_range: Option<OutOfRange>,
     read_options: ReadOptions,
 }
 
@@ -51,7 +52,8 @@ impl ConsumerBuilder {
             client,
             topics: BTreeMap::new(),
             resumed: BTreeMap::new(),
-            start: StartAt::default(),
+            start: None,
+            out_of_range: None,
             read_options: ReadOptions {
                 buffer_bytes: FETCH_BUFFER_BYTES_DEFAULT,
                 policy: OutOfRange::default(),
@@ -61,10 +63,15 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Switches to building a member of the named consumer group, whose coordinator assigns the partitions. Of the
-    /// options set so far, only the buffer size, the isolation level and the rack carry over.
+    /// Switches to building a member of the named consumer group, whose coordinator assigns the partitions.
+    ///
+    /// The options set so far carry over. [`from`](Self::from) sets where the group starts in a partition without a
+    /// committed offset, and must be `Beginning` (a group's default) or `End`. `build` fails for any other start, and if
+    /// partitions were assigned.
     pub fn group(self, name: impl Into<String>) -> GroupConsumerBuilder {
-        GroupConsumerBuilder::new(self.client, name.into(), self.read_options)
+        let has_partitions = !self.topics.is_empty() || !self.resumed.is_empty();
+        let Self { client, start, out_of_range, read_options, .. } = self;
+        GroupConsumerBuilder::new(client, name.into(), read_options, start, out_of_range, has_partitions)
     }
 
     /// Assigns these partitions of a topic to the consumer.
@@ -100,12 +107,13 @@ impl ConsumerBuilder {
 
     /// Sets where to start in every partition. Default [`StartAt::End`].
     pub fn from(mut self, start: StartAt) -> Self {
-        self.start = start;
+        self.start = Some(start);
         self
     }
 
     /// Sets the policy for an offset that is outside the log. Default [`OutOfRange::Error`].
     pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
+        self.out_of_range = Some(policy);
         self.read_options.policy = policy;
         self
     }
@@ -142,26 +150,36 @@ impl ConsumerBuilder {
             return Err(ConsumeError::InvalidOptions("buffer_bytes must be at least 1".to_owned()));
         }
         let core = &self.client.core;
-        let mut partitions = Vec::new();
-        for (topic, chosen) in &self.topics {
-            let route = core.route(topic).await.map_err(|error| route_error(topic, error))?;
+        let resumed = self.resumed.keys().map(|(topic, _)| topic);
+        let mut names: Vec<&str> = self.topics.keys().chain(resumed).map(String::as_str).collect();
+        names.dedup();
+        let routes = Box::pin(routes(core, &names)).await?;
+        let mut numbers = Vec::with_capacity(self.topics.len());
+        for ((topic, chosen), route) in self.topics.iter().zip(&routes) {
             let mut chosen: Vec<u32> = match chosen {
                 Some(chosen) => chosen.iter().copied().collect(),
                 None => (0..route.partition_count()).collect(),
             };
             chosen.retain(|partition| !self.resumed.contains_key(&(topic.clone(), *partition)));
-            let proved = resolve_start(core, topic, &chosen, self.start, self.read_options.isolation);
-            let (starts, started_without_quorum) = tokio::select! {
-                biased;
-                starts = Box::pin(proved) => (starts?, false),
-                starts = Box::pin(self.wait_for_unproved_start(topic, &chosen)) => (starts, true),
-            };
-            let assigned = chosen.iter().zip(starts);
-            partitions.extend(assigned.map(|(partition, (offset, end))| {
-                let mut entry = AssignedPartition::new(&route, *partition, offset, end);
+            numbers.push(chosen);
+        }
+        let selected: Vec<Selection<'_>> =
+            self.topics.keys().map(String::as_str).zip(numbers.iter().map(Vec::as_slice)).collect();
+        let proved =
+            resolve_start(core, &selected, self.start.unwrap_or_default(), self.read_options.isolation);
+        let (starts, started_without_quorum) = tokio::select! {
+            biased;
+            starts = Box::pin(proved) => (starts?, false),
+            starts = Box::pin(self.wait_for_unproved_start(&selected)) => (starts, true),
+        };
+        let mut partitions = Vec::with_capacity(starts.len());
+        let mut starts = starts.into_iter();
+        for (route, chosen) in routes.iter().zip(&numbers) {
+            for (partition, (offset, end)) in chosen.iter().zip(&mut starts) {
+                let mut entry = AssignedPartition::new(route, *partition, offset, end);
                 entry.started_without_quorum = started_without_quorum;
-                entry
-            }));
+                partitions.push(entry);
+            }
         }
         for ((topic, partition), (offset, leader_epoch)) in &self.resumed {
             partitions.push(resume_at(core, topic, *partition, *offset, *leader_epoch).await?);
@@ -174,8 +192,8 @@ impl ConsumerBuilder {
     }
 
     /// Completes only if the start does not depend on the log end, and no reachable broker has a quorum.
-    async fn wait_for_unproved_start(&self, topic: &str, partitions: &[u32]) -> Vec<(i64, LogEnd)> {
-        let offset = match self.start {
+    async fn wait_for_unproved_start(&self, selected: &[Selection<'_>]) -> Vec<(i64, LogEnd)> {
+        let offset = match self.start.unwrap_or_default() {
             StartAt::Beginning => None,
             StartAt::Offset(offset) => Some(offset),
             _ => return std::future::pending().await,
@@ -183,12 +201,18 @@ impl ConsumerBuilder {
         let admin = Admin::new(Arc::clone(&self.client));
         let timeout = self.client.core.options.request_timeout;
         let interval = QUORUM_CHECK_INTERVAL.min(timeout / 4);
-        loop {
+        'check: loop {
             tokio::time::sleep(interval).await;
-            let has_quorum = admin.sync_routes(topic).await.unwrap_or(true);
-            if !has_quorum && let Some(starts) = unproved_start(&admin, topic, partitions, offset).await {
-                return starts;
+            let mut starts = Vec::new();
+            for (topic, partitions) in selected {
+                let has_quorum = admin.sync_routes(topic).await.unwrap_or(true);
+                if !has_quorum && let Some(found) = unproved_start(&admin, topic, partitions, offset).await {
+                    starts.extend(found);
+                } else {
+                    continue 'check;
+                }
             }
+            return starts;
         }
     }
 }

@@ -18,6 +18,7 @@ mod seeking;
 mod session;
 mod start;
 mod state;
+mod statistics;
 mod truncation;
 mod yielding;
 
@@ -25,6 +26,7 @@ pub use builder::ConsumerBuilder;
 pub(crate) use peek::{Peeked, UnreadRange, peek};
 pub use run::{ConsumedRecord, RecordRun};
 pub(crate) use start::offsets_error;
+pub use statistics::{ConsumerStatistics, PartitionStatistics};
 
 use crate::{
     ConsumeError, Isolation, OutOfRange,
@@ -36,6 +38,7 @@ use parking_lot::Mutex;
 use position::{LogEnd, Position, Progress};
 use state::{AssignedPartition, Event, State};
 use std::{
+    collections::HashMap,
     future::poll_fn,
     pin::Pin,
     sync::{
@@ -61,6 +64,8 @@ use yielding::poll_cooperatively;
 pub struct Consumer {
     shared: Arc<Shared>,
     _client: Arc<Handle>,
+    /// The index of each assigned partition, by topic and partition number.
+    indexes: HashMap<Arc<str>, HashMap<u32, usize>>,
     /// Indexed like the state's partitions.
     positions: Vec<Progress>,
     /// The run that `next_record` is reading from.
@@ -230,23 +235,19 @@ impl Consumer {
             if self.shared.is_closed() {
                 return Poll::Ready(None);
             }
-            let Some((event, credit)) = state.pop() else {
+            let Some((index, event, broker)) = state.pop() else {
                 state.waker = Some(context.waker().clone());
                 return Poll::Pending;
             };
-            let name_of = |index: usize| {
-                state.partitions.get(index).map(|entry| (Arc::clone(&entry.topic), entry.partition))
-            };
+            let name = state.partitions.get(index).map(|entry| (Arc::clone(&entry.topic), entry.partition));
+            drop(state);
+            broker.into_iter().for_each(|broker| self.shared.notify(broker));
             match event {
-                Event::Reset { index, offset } => {
-                    drop(state);
-                    self.reset_progress(index, Position { offset, last_epoch: -1 });
-                }
-                Event::Failed { error, .. } => return Poll::Ready(Some(Err(error))),
-                Event::Records { index, batches, aborted, offsets, subscription, .. } => {
-                    let Some((topic, partition)) = name_of(index) else { continue };
-                    drop(state);
-                    credit.into_iter().for_each(|broker| self.shared.notify(broker));
+                Event::Reset(offset) => self.reset_progress(index, Position { offset, last_epoch: -1 }),
+                Event::Failed(error) => return Poll::Ready(Some(Err(error))),
+                Event::Rest(run) => return Poll::Ready(Some(Ok(*run))),
+                Event::Records { batches, aborted, offsets, subscription, .. } => {
+                    let Some((topic, partition)) = name else { continue };
                     if let Some(progress) = self.positions.get_mut(index) {
                         let headers = batches.iter().map(Batch::header);
                         headers.for_each(|header| {
@@ -275,11 +276,7 @@ impl Consumer {
     }
 
     fn find(&self, topic: &str, partition: u32) -> Option<usize> {
-        let state = self.shared.state.lock();
-        let is_match = |entry: &AssignedPartition| {
-            !entry.removed && &*entry.topic == topic && entry.partition == partition
-        };
-        state.partitions.iter().position(is_match)
+        self.indexes.get(topic)?.get(&partition).copied()
     }
 
     /// Starts reading these partitions, each from its own position.
@@ -287,15 +284,22 @@ impl Consumer {
         let core = &client.core;
         // Copy the start positions before the session task can advance them.
         let positions = partitions.iter().map(|entry| Progress::starting_at(entry.position())).collect();
+        let mut indexes: HashMap<Arc<str>, HashMap<u32, usize>> = HashMap::new();
+        for (index, entry) in partitions.iter().enumerate() {
+            indexes.entry(Arc::clone(&entry.topic)).or_default().insert(entry.partition, index);
+        }
         let shared = Arc::new(Shared::new(Arc::clone(core), partitions, options));
         core.spawn(session::run(Arc::clone(&shared)));
-        Self { shared, _client: client, positions, current: None }
+        Self { shared, _client: client, indexes, positions, current: None }
     }
 
     /// Adds a partition to the assignment.
     fn install(&mut self, assigned: AssignedPartition) {
         let position = assigned.position();
+        let of_topic = self.indexes.entry(Arc::clone(&assigned.topic)).or_default();
+        let partition = assigned.partition;
         let index = self.shared.state.lock().install(assigned);
+        of_topic.insert(partition, index);
         self.positions.resize(self.positions.len().max(index + 1), Progress::default());
         self.reset_progress(index, position);
         self.shared.installed.notify_one();
@@ -310,7 +314,11 @@ impl Consumer {
 
     /// Removes a partition and discards its buffered records. Returns its position if it was assigned.
     fn uninstall(&mut self, topic: &str, partition: u32) -> Option<Position> {
-        let index = self.find(topic, partition)?;
+        let of_topic = self.indexes.get_mut(topic)?;
+        let index = of_topic.remove(&partition)?;
+        if of_topic.is_empty() {
+            self.indexes.remove(topic);
+        }
         self.drop_current_run(index);
         self.shared.state.lock().remove(index);
         self.shared.notify_all();

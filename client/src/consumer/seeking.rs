@@ -31,12 +31,14 @@ impl Consumer {
         let index = self.assigned_index(topic, partition)?;
         let starts = self.resolve_start(topic, partition, at).await?;
         let Some((offset, end)) = starts.first().copied() else { return Ok(()) };
-        if let Some(route) = self.shared.core.routing.table().topic(topic) {
-            self.shared.state.lock().adopt(index, route);
-        }
+        let table = self.shared.core.routing.table();
+        let is_recreated =
+            table.topic(topic).is_some_and(|route| self.shared.state.lock().adopt(index, route));
         self.seek_to(index, Position { offset, last_epoch: -1 }, Some(end));
-        // A recreated topic may be on a broker that has no fetch task yet.
-        self.shared.installed.notify_one();
+        if is_recreated {
+            // Its broker may have no fetch task yet.
+            self.shared.installed.notify_one();
+        }
         Ok(())
     }
 
@@ -47,7 +49,7 @@ impl Consumer {
         at: StartAt,
     ) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
         let isolation = self.shared.state.lock().isolation;
-        start::resolve_start(&self.shared.core, topic, &[partition], at, isolation).await
+        start::resolve_start(&self.shared.core, &[(topic, &[partition])], at, isolation).await
     }
 
     pub(super) fn seek_to(&mut self, index: usize, position: Position, end: Option<LogEnd>) {
@@ -65,13 +67,17 @@ impl Consumer {
 
     /// Stops returning records from this partition until [`resume`](Self::resume) is called. The position is unchanged.
     ///
+    /// Buffered records are kept for the resumption, and do not block other partitions. All paused partitions together
+    /// keep up to twice the [buffer size](crate::ConsumerBuilder::buffer_bytes); the excess is fetched again.
+    ///
     /// # Errors
     /// Fails if the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         let index = self.assigned_index(topic, partition)?;
-        self.drop_current_run(index);
+        let run = self.current.take_if(|run| run.index == index);
+        let rest = run.filter(|run| run.next_position() < run.next_offset());
         let position = self.positions.get(index).and_then(Progress::position);
-        self.shared.state.lock().pause(index, position.unwrap_or(Position::UNSET));
+        self.shared.state.lock().pause(index, position.unwrap_or(Position::UNSET), rest);
         self.shared.notify_all();
         Ok(())
     }

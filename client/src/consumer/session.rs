@@ -21,6 +21,7 @@ use tokio::{
     sync::{Notify, mpsc},
     time::{MissedTickBehavior, interval_at},
 };
+use tracing::Instrument as _;
 
 /// An empty request is sent this often. On a slow link the broker's ping waits behind batches, and a consumer that only receives
 /// would look dead to the broker.
@@ -60,7 +61,8 @@ async fn drive(shared: &Arc<Shared>) {
             if !started {
                 let changed = Arc::new(Notify::new());
                 shared.wakers.lock().insert(broker, Arc::clone(&changed));
-                shared.core.spawn(fetch_task(Arc::clone(shared), broker, changed));
+                let task = fetch_task(Arc::clone(shared), broker, changed);
+                shared.core.spawn(task.instrument(tracing::debug_span!("fetch", broker)));
             }
         }
         shared.notify_all();
@@ -89,6 +91,8 @@ async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
             changed.notified().await;
         }
         let reason = connect(shared, broker, changed, &mut backoff, &mut log).await;
+        shared.state.lock().reconnects += 1;
+        tracing::debug!(%reason, "fetch stream ended");
         log.failed("fetch", &reason);
         let update = shared.core.routing.refresh_and_wait();
         // A routing update may show that the broker is back or is no longer needed.
@@ -112,6 +116,7 @@ impl Shared {
         }
         match action {
             FetchAction::Continue => {}
+            FetchAction::NotifyAll => self.notify_all(),
             FetchAction::RefreshRouting => drop(self.core.routing.refresh(None)),
             // The leader may not have a fetch task yet.
             FetchAction::ReadFromLeader => self.installed.notify_one(),
@@ -148,6 +153,7 @@ async fn connect(
         Ok(responses) => responses,
         Err(status) => return describe(&address, &status),
     };
+    tracing::debug!(%address, "fetch stream opened");
     let mut keepalive = interval_at(clock::after(KEEPALIVE_INTERVAL).into(), KEEPALIVE_INTERVAL);
     keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

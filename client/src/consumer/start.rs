@@ -3,32 +3,80 @@
 use super::LogEnd;
 use crate::{
     ConsumeError, Isolation, OffsetAt, StartAt,
-    admin::{Lookup, OffsetsError, leader_offsets},
+    admin::{Lookup, OffsetsError, leader_offsets, query_topics},
     client_core::Core,
-    routing::RouteError,
+    routing::{RouteError, TopicRoute},
 };
+use futures_util::future::join_all;
+use std::{sync::Arc, time::Duration};
+
+/// How long a lookup for several topics may take. After that, each topic is looked up separately, with retries.
+pub(super) const COMBINED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A topic's name and some of its partitions.
+pub(super) type Selection<'a> = (&'a str, &'a [u32]);
 
 pub(super) fn negative_offset(offset: i64) -> ConsumeError {
     ConsumeError::InvalidOptions(format!("offset {offset} is negative: it must be 0 or greater"))
 }
 
-/// Returns the offset to start at and the log end of each partition.
-pub(super) async fn resolve_start(
+/// Returns the routes of the topics, in order. Requesting them together opens one watch instead of one for each.
+pub(super) async fn routes(core: &Core, topics: &[&str]) -> Result<Vec<Arc<TopicRoute>>, ConsumeError> {
+    let requests: Vec<_> = topics.iter().map(|topic| core.route(topic)).collect();
+    let results = join_all(requests).await.into_iter().zip(topics);
+    results.map(|(route, topic)| route.map_err(|error| route_error(topic, error))).collect()
+}
+
+/// Returns the result of each lookup in each partition, ordered by partition.
+async fn look_up(
     core: &Core,
-    topic: &str,
-    partitions: &[u32],
-    start: StartAt,
-    isolation: Isolation,
-) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
-    let lookup = async |lookups: Vec<Lookup>| {
+    selected: &[Selection<'_>],
+    lookups: &[Lookup],
+) -> Result<Vec<Option<i64>>, ConsumeError> {
+    if selected.len() > 1
+        && let Some(offsets) = look_up_together(core, selected, lookups).await
+    {
+        return Ok(offsets);
+    }
+    let mut offsets = Vec::new();
+    for (topic, partitions) in selected {
         let mut queries = Vec::with_capacity(partitions.len() * lookups.len());
-        for partition in partitions {
+        for partition in *partitions {
             queries.extend(lookups.iter().map(|lookup| (*partition, *lookup)));
         }
         let results = leader_offsets(core, topic, &queries).await;
         let results = results.map_err(|error| offsets_error(topic, partitions, error))?;
-        Ok::<Vec<Option<i64>>, ConsumeError>(results.into_iter().map(|result| result.offset).collect())
-    };
+        offsets.extend(results.into_iter().map(|result| result.offset));
+    }
+    Ok(offsets)
+}
+
+/// Makes one attempt for all topics, with one request per leader. Returns `None` if any lookup fails.
+async fn look_up_together(
+    core: &Core,
+    selected: &[Selection<'_>],
+    lookups: &[Lookup],
+) -> Option<Vec<Option<i64>>> {
+    let table = core.routing.table();
+    let mut queries = Vec::new();
+    for (topic, partitions) in selected {
+        let route: &TopicRoute = table.topic(topic)?;
+        for partition in *partitions {
+            queries.extend(lookups.iter().map(|lookup| (route, *partition, *lookup)));
+        }
+    }
+    let results = tokio::time::timeout(COMBINED_LOOKUP_TIMEOUT, query_topics(core, &queries)).await.ok()?;
+    results.into_iter().map(|result| Some(result.ok()?.offset)).collect()
+}
+
+/// Returns the offset to start at and the log end of each partition.
+pub(super) async fn resolve_start(
+    core: &Core,
+    selected: &[Selection<'_>],
+    start: StartAt,
+    isolation: Isolation,
+) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
+    let lookup = async |lookups: Vec<Lookup>| look_up(core, selected, &lookups).await;
     let ends = lookup(vec![Lookup::LastStable, OffsetAt::Latest.into()]).await?;
     let log_end = |[last_stable, high_watermark]: &[Option<i64>; 2]| LogEnd {
         high_watermark: high_watermark.unwrap_or(0),

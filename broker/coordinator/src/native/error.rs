@@ -16,8 +16,8 @@ pub enum NativeError {
         /// The longest allowed timeout.
         max: Duration,
     },
-    /// The subscription is empty or has too many topics.
-    #[error("a member must subscribe to 1 to {TOPICS_MAX} topics, got {given}")]
+    /// The subscription has too many topics.
+    #[error("a member can subscribe to at most {TOPICS_MAX} topics, got {given}")]
     InvalidTopics {
         /// Number of topics in the subscription.
         given: usize,

@@ -86,7 +86,8 @@ impl NativeGroup {
         if profile.session_timeout < min || profile.session_timeout > max {
             return Err(NativeError::InvalidSessionTimeout { min, max });
         }
-        if given == 0 || given > TOPICS_MAX {
+        // A member has no topics while its pattern matches none.
+        if given > TOPICS_MAX {
             return Err(NativeError::InvalidTopics { given });
         }
         let member = self.members.get(member_id);

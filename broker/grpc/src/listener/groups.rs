@@ -220,8 +220,9 @@ impl Services {
         origin: Origin,
     ) -> Result<AssignmentUpdate, Failure> {
         let group = request.group.clone();
+        let pattern = Some(request.pattern.clone()).filter(|pattern| !pattern.is_empty());
         let heartbeat = requests::heartbeat(request, origin)?;
-        Ok(self.broker.groups().native_heartbeat(context, &group, heartbeat).await?)
+        Ok(self.broker.groups().native_heartbeat(context, &group, heartbeat, pattern.as_deref()).await?)
     }
 
     async fn commit(

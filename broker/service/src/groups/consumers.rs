@@ -40,7 +40,7 @@ impl Groups {
     }
 
     /// Returns the names of the topics that match the pattern and that the caller may describe.
-    async fn matching_topics(
+    pub(super) async fn matching_topics(
         &self,
         context: &Context,
         pattern: &str,

@@ -201,6 +201,7 @@ impl Groups {
     }
 
     /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
+    /// The member also subscribes to the topics that now match `pattern` and that the caller may describe.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -208,11 +209,17 @@ impl Groups {
         &self,
         context: &Context,
         group: &str,
-        heartbeat: NativeHeartbeat,
+        mut heartbeat: NativeHeartbeat,
+        pattern: Option<&str>,
     ) -> Result<AssignmentUpdate, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
         self.base.admission.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
         self.coordinator.prove(group).await?;
+        if let Some(pattern) = pattern {
+            let mut topics = self.matching_topics(context, pattern).await?;
+            topics.extend(heartbeat.profile.topics.iter().cloned());
+            heartbeat.profile.topics = topics.into();
+        }
         let client = context.client();
         Ok(self.coordinator.native_heartbeat(&client, group, heartbeat).await?)
     }

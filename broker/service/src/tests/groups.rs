@@ -103,7 +103,8 @@ async fn calls_of_classic_members_need_their_permissions() {
 async fn calls_of_other_members_need_their_permissions() {
     let broker = Fixture::start().await;
     let groups = broker.groups();
-    let epoch = groups.native_heartbeat(&broker.root, "native", native_join(&[OPEN])).await.unwrap().epoch;
+    let epoch =
+        groups.native_heartbeat(&broker.root, "native", native_join(&[OPEN]), None).await.unwrap().epoch;
     let commit = NativeCommit { member_id: "m".into(), epoch, number: 1, offsets: broker.offsets(&[OPEN]) };
     let update =
         groups.consumer_heartbeat(&broker.root, "kafka", consumer_join(&[OPEN, SECRET])).await.unwrap();
@@ -115,7 +116,7 @@ async fn calls_of_other_members_need_their_permissions() {
         }),
         call(&[group(Read, "native")], async |user| groups.native_leave(user, "native", "m")),
         call(&with_topics(group(Read, "native")), async |user| {
-            groups.native_heartbeat(user, "native", native_join(&[OPEN, SECRET])).await
+            groups.native_heartbeat(user, "native", native_join(&[OPEN, SECRET]), None).await
         }),
         call(&[group(Describe, "kafka")], async |user| groups.check_offset_fetch(user, "kafka", &member)),
         call(&with_topics(group(Describe, "kafka")), async |user| groups.describe_consumers(user, "kafka")),
@@ -209,7 +210,7 @@ async fn commit_and_deletion_report_the_partitions_that_they_skip() {
     let committed = || Vec::from_iter(groups.committed_offsets(root, "g", None).unwrap().into_keys());
     broker.admin().create_topic(root, new_topic("unused")).await.unwrap();
     groups.set_offsets(root, "g", broker.offsets(&["unused"])).await.unwrap();
-    let epoch = groups.native_heartbeat(root, "g", native_join(&[OPEN])).await.unwrap().epoch;
+    let epoch = groups.native_heartbeat(root, "g", native_join(&[OPEN]), None).await.unwrap().epoch;
 
     let commit =
         NativeCommit { member_id: "m".into(), epoch, number: 1, offsets: broker.offsets(&[OPEN, SECRET]) };

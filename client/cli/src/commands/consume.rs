@@ -19,7 +19,7 @@ use cairn_values::{Position, ProbableTime};
 use group_end::note_open_transaction;
 use limit::ReadLimit;
 use render::Renderer;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Without a quorum, a read up to an end offset fails after this long without records, because open transactions cannot end.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,12 +66,13 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
 
 /// Resolves the topic names and the pattern. Fails if a topic or partition does not exist, or if nothing is selected.
 async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Failure> {
-    let mut names: BTreeSet<String> = args.topics.iter().cloned().collect();
+    // Each topic with its partition count, if the listing has provided it.
+    let mut names: BTreeMap<String, Option<u32>> =
+        args.topics.iter().map(|name| (name.clone(), None)).collect();
     if let Some(pattern) = &args.regex {
         let topics = session.client.admin().list_topics().await?.into_iter();
-        names.extend(
-            topics.filter(|topic| !topic.internal && pattern.is_match(&topic.name)).map(|topic| topic.name),
-        );
+        let matching = topics.filter(|topic| !topic.internal && pattern.is_match(&topic.name));
+        names.extend(matching.map(|topic| (topic.name, Some(topic.partitions))));
     }
     if names.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no topic matches --regex").advise(
@@ -79,8 +80,11 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
         ));
     }
     let mut selection = Selection::new();
-    for name in names {
-        let count = session.describe(&name, args.partition).await?.summary.partitions;
+    for (name, listed) in names {
+        let count = match listed.filter(|count| args.partition.is_none_or(|only| only < *count)) {
+            Some(count) => count,
+            None => session.describe(&name, args.partition).await?.summary.partitions,
+        };
         selection.insert(name.into(), args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]));
     }
     Ok(selection)

@@ -1,8 +1,11 @@
 //! [`GroupConsumerBuilder`]: the options of a group consumer.
 
-use super::{GroupConsumer, Options, session};
-use crate::{ConsumeError, GroupError, Isolation, OffsetReset, client_core::Handle, consumer::ReadOptions};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use super::{GroupConsumer, Options, session, subscription::Subscription};
+use crate::{
+    ConsumeError, GroupError, Isolation, OffsetReset, OutOfRange, StartAt, client_core::Handle,
+    consumer::ReadOptions,
+};
+use std::{sync::Arc, time::Duration};
 
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(45);
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
@@ -28,25 +31,69 @@ pub struct GroupConsumerBuilder {
     group: String,
     read_options: ReadOptions,
     options: Options,
+    subscription: Subscription,
+    /// The policy that the application chose before it called `group`. It overrides that of `offset_reset`.
+    out_of_range: Option<OutOfRange>,
+    /// Why an option from before the call of `group` does not apply to a group.
+    conflict: Option<&'static str>,
 }
 
 impl GroupConsumerBuilder {
-    pub(crate) fn new(client: Arc<Handle>, group: String, read_options: ReadOptions) -> Self {
+    /// Continues with the options of a [`ConsumerBuilder`](crate::ConsumerBuilder).
+    pub(crate) fn new(
+        client: Arc<Handle>,
+        group: String,
+        read_options: ReadOptions,
+        start: Option<StartAt>,
+        out_of_range: Option<OutOfRange>,
+        has_partitions: bool,
+    ) -> Self {
+        let conflict = match start {
+            _ if has_partitions => Some(
+                "a group assigns the partitions itself: call `topics` instead of `assign`, `assign_all` or `assign_at`",
+            ),
+            None | Some(StartAt::Beginning | StartAt::End) => None,
+            Some(StartAt::Offset(_) | StartAt::FromEnd(_) | StartAt::Timestamp(_)) => Some(
+                "`from` takes only `Beginning` or `End` in a group: to start elsewhere, set the group's offsets, or \
+                 call `seek` when partitions are assigned",
+            ),
+        };
         let options = Options {
-            topics: BTreeSet::new(),
             instance_id: None,
             session_timeout: SESSION_TIMEOUT_DEFAULT,
             rebalance_timeout: REBALANCE_TIMEOUT_DEFAULT,
             processing_timeout: PROCESSING_TIMEOUT_DEFAULT,
             auto_commit: Some(AUTO_COMMIT_INTERVAL_DEFAULT),
-            reset: OffsetReset::default(),
+            reset: if start == Some(StartAt::End) { OffsetReset::Latest } else { OffsetReset::default() },
         };
-        Self { client, group, read_options, options }
+        // `from` chooses only the start. It must not skip the retained records after an expired committed offset.
+        let policy = out_of_range.unwrap_or(OffsetReset::default().out_of_range_policy());
+        let read_options = ReadOptions { policy, ..read_options };
+        Self {
+            client,
+            group,
+            read_options,
+            options,
+            subscription: Subscription::default(),
+            out_of_range,
+            conflict,
+        }
     }
 
     /// Subscribes to these topics. A topic that does not exist yet is consumed once it is created.
     pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
-        self.options.topics.extend(topics.into_iter().map(Into::into));
+        self.subscription.topics.extend(topics.into_iter().map(Into::into));
+        self
+    }
+
+    /// Also subscribes to every topic whose whole name matches a regular expression in RE2's syntax, such as
+    /// `orders\..*`. A later call replaces the pattern.
+    ///
+    /// The coordinator matches new topics within about a second. It skips internal topics and those that the client may
+    /// not describe. A new topic starts as [`offset_reset`](Self::offset_reset) says, so by default none of its records
+    /// is skipped. The deletion of a matching topic is not an error. More than 1,000 topics end the membership.
+    pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
+        self.subscription.pattern = Some(pattern.into());
         self
     }
 
@@ -74,7 +121,12 @@ impl GroupConsumerBuilder {
     }
 
     /// Sets how long the application may take to request the next record after it has received one. Default 5 min.
-    /// This is Kafka's `max.poll.interval.ms`.
+    /// This is Kafka's `max.poll.interval.ms`. Waiting inside [`next_record`](GroupConsumer::next_record) does not count.
+    ///
+    /// After the timeout, the member logs a warning and leaves the group without committing, even if it is static. At
+    /// the next request it reports [`GroupEvent::Lost`](super::GroupEvent::Lost) and rejoins. The third timeout in a row
+    /// ends the membership with an error, because the same records would be delivered indefinitely. Handling records
+    /// for as long as the timeout resets that count.
     pub fn processing_timeout(mut self, timeout: Duration) -> Self {
         self.options.processing_timeout = timeout;
         self
@@ -100,6 +152,7 @@ impl GroupConsumerBuilder {
     /// Sets where to start in a partition that has no committed offset. Default [`OffsetReset::Earliest`].
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
         self.options.reset = reset;
+        self.read_options.policy = self.out_of_range.unwrap_or(reset.out_of_range_policy());
         self
     }
 
@@ -129,8 +182,12 @@ impl GroupConsumerBuilder {
     /// timeout.
     pub async fn build(self) -> Result<GroupConsumer, ConsumeError> {
         let invalid = |text: &str| Err(GroupError::InvalidOptions(text.to_owned()).into());
-        if self.options.topics.is_empty() {
-            return invalid("no topic is subscribed: call `topics`");
+        if let Some(conflict) = self.conflict {
+            return invalid(conflict);
+        }
+        self.subscription.check("pattern")?;
+        if self.options.processing_timeout.is_zero() {
+            return invalid("processing_timeout must be greater than 0");
         }
         if self.read_options.buffer_bytes == 0 {
             return invalid("buffer_bytes must be at least 1");
@@ -140,6 +197,6 @@ impl GroupConsumerBuilder {
                 "the auto_commit interval must be greater than 0; call `manual_commit` to disable it",
             );
         }
-        session::join(self.client, self.group, self.read_options, self.options).await
+        session::join(self.client, self.group, self.read_options, self.options, self.subscription).await
     }
 }

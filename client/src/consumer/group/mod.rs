@@ -23,7 +23,9 @@ mod read_tracker;
 mod session;
 mod shared;
 mod start_offsets;
+mod subscription;
 mod transactional;
+mod watchdog;
 
 pub use builder::GroupConsumerBuilder;
 pub use commit_task::Commit;
@@ -182,6 +184,7 @@ impl GroupConsumer {
 
     /// Polls for the next event. Calling this marks all previously returned records as processed.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
+        self.shared.activity.on_poll();
         self.collect_commit_result();
         self.release_revoked();
         self.commit_if_due();
@@ -229,10 +232,10 @@ impl GroupConsumer {
                     return Poll::Pending;
                 }
             }
-            return self
-                .consumer
-                .poll_record(context)
-                .map(|next| next.map(|next| next.map(GroupEvent::Record)));
+            let next = ready!(self.consumer.poll_record(context));
+            if next.as_ref().is_none_or(|next| self.shared.admit(next)) {
+                return Poll::Ready(next.map(|next| next.map(GroupEvent::Record)));
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Reading and changing a group consumer's positions: seek, pause and resume.
 
 use super::{GroupConsumer, GroupPartition, group_partitions, membership::PartitionKey};
-use crate::{ConsumeError, StartAt, consumer::position::Position};
+use crate::{ConsumeError, ConsumerStatistics, StartAt, consumer::position::Position};
 
 impl GroupConsumer {
     /// Moves the position in one partition. Records buffered from the old position are discarded.
@@ -62,6 +62,12 @@ impl GroupConsumer {
     #[must_use]
     pub fn end_offset(&self, topic: &str, partition: u32) -> Option<i64> {
         self.consumer.end_offset(topic, partition)
+    }
+
+    /// Returns a snapshot of the buffer, the connections and the lag. Sends no request.
+    #[must_use]
+    pub fn statistics(&self) -> ConsumerStatistics {
+        self.consumer.statistics()
     }
 
     /// Returns this member's id, as in [`GroupMember`](crate::GroupMember). It changes when the member rejoins.

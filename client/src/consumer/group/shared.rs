@@ -5,9 +5,11 @@ use super::{
     commit_task::Offsets,
     membership::{AssignmentId, Membership, PartitionKey},
     read_tracker::ReadTracker,
+    subscription::{Proposal, Subscription},
+    watchdog::Activity,
 };
 use crate::{
-    GroupError, Isolation, OffsetReset, OutOfRange,
+    ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetReset, OutOfRange,
     client_core::{Core, Handle},
     consumer::{Consumer, state::AssignedPartition},
     coordinator::Coordinator,
@@ -15,7 +17,7 @@ use crate::{
 use cairn_proto::v1::GroupHeartbeatRequest;
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::VecDeque,
     sync::{Arc, atomic::AtomicBool},
     task::Waker,
     time::Duration,
@@ -23,10 +25,12 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+/// The longest wait of a heartbeat with a pattern. The coordinator matches new topics when the next one arrives.
+const PATTERN_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The group consumer's configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Options {
-    pub(super) topics: BTreeSet<String>,
     pub(super) instance_id: Option<String>,
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
@@ -70,12 +74,32 @@ pub(super) enum Inbound {
 #[derive(Debug)]
 pub(super) struct GroupState {
     pub(super) membership: Membership,
+    subscription: Subscription,
+    pub(super) proposal: Option<Proposal>,
     pub(super) inbox: VecDeque<Inbound>,
     /// The final offsets of released partitions, and the epoch to confirm after committing them.
     pub(super) released: Option<(Offsets, AssignmentId)>,
-    /// The group removed this member, and the application has not polled since.
+    /// This member has timed out, and the application has not polled since.
     pub(super) is_evicted: bool,
     pub(super) waker: Option<Waker>,
+}
+
+impl GroupState {
+    /// Adopts the proposed subscription if the coordinator has accepted a `request` that carried it.
+    pub(super) fn on_accepted(&mut self, request: &GroupHeartbeatRequest) {
+        if let Some(mut proposal) = self.take_proposal(request) {
+            proposal.decide(Ok(()));
+            self.subscription = proposal.subscription;
+        }
+    }
+
+    /// Removes the proposal if `request` carried it.
+    pub(super) fn take_proposal(&mut self, request: &GroupHeartbeatRequest) -> Option<Proposal> {
+        self.proposal.take_if(|Proposal { subscription, .. }| {
+            subscription.topics.iter().eq(&request.topics)
+                && subscription.pattern.as_deref().unwrap_or_default() == request.pattern
+        })
+    }
 }
 
 /// State shared by the consumer and its tasks.
@@ -86,6 +110,7 @@ pub(super) struct Shared {
     pub(super) isolation: Isolation,
     pub(super) state: Mutex<GroupState>,
     pub(super) reads: Mutex<ReadTracker>,
+    pub(super) activity: Activity,
     /// Wakes the heartbeat task when it has an update for the coordinator.
     pub(super) changed: Notify,
     /// Notified when the leave request has completed or failed.
@@ -102,9 +127,16 @@ pub(super) fn new_member_id() -> String {
 }
 
 impl Shared {
-    pub(super) fn new(coordinator: Coordinator, options: Options, consumer: &Consumer) -> Self {
+    pub(super) fn new(
+        coordinator: Coordinator,
+        options: Options,
+        subscription: Subscription,
+        consumer: &Consumer,
+    ) -> Self {
         let state = GroupState {
             membership: Membership::new(new_member_id(), options.session_timeout),
+            subscription,
+            proposal: None,
             inbox: VecDeque::new(),
             released: None,
             is_evicted: false,
@@ -116,6 +148,7 @@ impl Shared {
             isolation: consumer.shared.state.lock().isolation,
             state: Mutex::new(state),
             reads: Mutex::default(),
+            activity: Activity::default(),
             changed: Notify::new(),
             left: Notify::new(),
             commit_is_due: AtomicBool::new(false),
@@ -138,11 +171,46 @@ impl Shared {
         waker.into_iter().for_each(Waker::wake);
     }
 
+    /// Ends this incarnation of the member, which rejoins at the application's next poll.
+    pub(super) fn evict(&self) {
+        {
+            let mut state = self.state.lock();
+            state.released = None;
+            state.is_evicted = true;
+            if let Some(proposal) = &mut state.proposal {
+                proposal.reply = None;
+            }
+            let lost = state.membership.reset(new_member_id());
+            state.inbox.push_back(Inbound::Lost(lost));
+        }
+        self.wake();
+    }
+
+    /// Decides whether the application receives this result. Topics that match a pattern come and go, so the deletion
+    /// of one is not an error.
+    pub(super) fn admit(&self, next: &Result<ConsumedRecord, ConsumeError>) -> bool {
+        match next {
+            Ok(_) => {
+                self.activity.on_record();
+                true
+            }
+            Err(ConsumeError::UnknownTopic { topic }) => !self.state.lock().subscription.is_by_pattern(topic),
+            Err(_) => true,
+        }
+    }
+
     /// Builds the next heartbeat request.
     pub(super) fn heartbeat(&self) -> GroupHeartbeatRequest {
         let milliseconds = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         let state = self.state.lock();
         let (member_epoch, known_epoch) = state.membership.epochs();
+        let wait = self.options.session_timeout / 3;
+        let (subscription, wait) = match &state.proposal {
+            // The caller of `subscribe` waits for the response.
+            Some(proposal) => (&proposal.subscription, Duration::ZERO),
+            None if state.subscription.pattern.is_some() => (&state.subscription, wait.min(PATTERN_WAIT_MAX)),
+            None => (&state.subscription, wait),
+        };
         GroupHeartbeatRequest {
             group: self.coordinator.name.clone(),
             member_id: state.membership.member_id().to_owned(),
@@ -151,8 +219,9 @@ impl Shared {
             instance_id: self.options.instance_id.clone().unwrap_or_default(),
             session_timeout_ms: milliseconds(self.options.session_timeout),
             rebalance_timeout_ms: milliseconds(self.options.rebalance_timeout),
-            topics: self.options.topics.iter().cloned().collect(),
-            wait_ms: milliseconds(self.options.session_timeout / 3),
+            topics: subscription.topics.iter().cloned().collect(),
+            pattern: subscription.pattern.clone().unwrap_or_default(),
+            wait_ms: milliseconds(wait),
         }
     }
 }

@@ -7,16 +7,18 @@ use super::{
 };
 use crate::{
     ConsumeError, GroupError, OffsetAt, OffsetReset,
-    admin::{Lookup, query_offsets},
+    admin::{Lookup, query_topics},
     clock,
     connection::transactions_client,
     consumer::{
         position::{LogEnd, Position},
-        start::route_error,
+        start::{COMBINED_LOOKUP_TIMEOUT, routes},
         state::AssignedPartition,
     },
     retry::RETRY_BACKOFF,
+    routing::TopicRoute,
 };
+use bytes::Bytes;
 use cairn_proto::v1::{FetchOffsetsRequest, FetchedOffset, TopicPartitions};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,15 +26,34 @@ use std::{collections::BTreeMap, sync::Arc};
 pub(super) type Added = Vec<(PartitionKey, AssignmentId)>;
 
 pub(super) async fn run(shared: Arc<Shared>, added: Added) {
+    tokio::select! {
+        () = shared.stop.cancelled() => {}
+        () = resolve(&shared, added) => {}
+    }
+}
+
+async fn resolve(shared: &Shared, mut added: Added) {
+    // Try all topics in the same requests first. If one of them is slow or fails, the others must not wait for it.
+    if topics_of(&added).len() > 1
+        && let Ok(Ok(ready)) =
+            tokio::time::timeout(COMBINED_LOOKUP_TIMEOUT, try_resolve(shared, &mut added)).await
+    {
+        shared.push(Inbound::Assigned(ready));
+    }
     let mut by_topic: BTreeMap<Arc<str>, Added> = BTreeMap::new();
     for (key, assignment) in added {
         by_topic.entry(Arc::clone(&key.partition.topic)).or_default().push((key, assignment));
     }
-    let topics = by_topic.into_iter().map(|(topic, added)| resolve_topic(&shared, topic, added));
-    tokio::select! {
-        () = shared.stop.cancelled() => {}
-        _ = join_all(topics) => {}
+    join_all(by_topic.into_iter().map(|(topic, added)| resolve_topic(shared, topic, added))).await;
+}
+
+/// Returns the partition numbers by topic.
+fn topics_of(added: &Added) -> BTreeMap<&str, Vec<u32>> {
+    let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for (key, _) in added {
+        topics.entry(&key.partition.topic).or_default().push(key.partition.partition);
     }
+    topics
 }
 
 async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
@@ -42,7 +63,7 @@ async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
         if added.is_empty() {
             return;
         }
-        match try_resolve(shared, &topic, &mut added).await {
+        match try_resolve(shared, &mut added).await {
             Ok(ready) if ready.is_empty() => {}
             Ok(ready) => shared.push(Inbound::Assigned(ready)),
             Err(error) => tracing::debug!(%topic, "cannot determine the start offset yet: {error}"),
@@ -57,23 +78,22 @@ async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
 
 /// Removes and returns the partitions in `added` whose start position is known. They do not wait for the others, which
 /// may be leaderless for a long time.
-async fn try_resolve(
-    shared: &Shared,
-    topic: &Arc<str>,
-    added: &mut Added,
-) -> Result<Vec<ResolvedPartition>, ConsumeError> {
+async fn try_resolve(shared: &Shared, added: &mut Added) -> Result<Vec<ResolvedPartition>, ConsumeError> {
     let core = shared.core();
-    let committed = fetch_committed(shared, topic, added).await?;
-    let route = core.route(topic).await.map_err(|error| route_error(topic, error))?;
-    if added.iter().any(|(key, _)| key.topic_id != route.topic_id) {
-        return Err(ConsumeError::Unreachable("the topic was deleted and recreated".to_owned()));
+    let committed = fetch_positions(shared, added).await?;
+    let names: Vec<&str> = topics_of(added).into_keys().collect();
+    let routes = routes(core, &names).await?;
+    let routes: BTreeMap<&Bytes, &TopicRoute> =
+        routes.iter().map(|route| (&route.topic_id, &**route)).collect();
+    let mut queries = Vec::new();
+    for (key, _) in &*added {
+        let Some(route) = routes.get(&key.topic_id) else {
+            return Err(ConsumeError::Unreachable("the topic was deleted and recreated".to_owned()));
+        };
+        let bounds = [OffsetAt::Earliest.into(), Lookup::LastStable, OffsetAt::Latest.into()];
+        queries.extend(bounds.map(|lookup| (*route, key.partition.partition, lookup)));
     }
-    let bounds = |(key, _): &(PartitionKey, AssignmentId)| {
-        [OffsetAt::Earliest.into(), Lookup::LastStable, OffsetAt::Latest.into()]
-            .map(|at| (key.partition.partition, at))
-    };
-    let queries: Vec<(u32, Lookup)> = added.iter().flat_map(bounds).collect();
-    let mut results = query_offsets(core, &route, &queries).await.into_iter();
+    let mut results = query_topics(core, &queries).await.into_iter();
     let mut ready = Vec::with_capacity(added.len());
     added.retain(|(key, assignment)| {
         let (start, end) = match (results.next(), results.next(), results.next()) {
@@ -87,7 +107,8 @@ async fn try_resolve(
             }
         };
         let number = key.partition.partition;
-        let known = committed.get(&number).copied();
+        let Some(route) = routes.get(&key.topic_id) else { return true };
+        let known = committed.get(&(key.topic_id.clone(), number)).copied();
         let position = known.unwrap_or(match shared.options.reset {
             OffsetReset::Earliest => Position { offset: start, last_epoch: -1 },
             OffsetReset::Latest => Position { offset: end.readable(shared.isolation), last_epoch: -1 },
@@ -97,7 +118,7 @@ async fn try_resolve(
         ready.push(ResolvedPartition {
             key: key.clone(),
             assignment: *assignment,
-            assigned: AssignedPartition::new(&route, number, position.offset, end).with_last_epoch(position.last_epoch),
+            assigned: AssignedPartition::new(route, number, position.offset, end).with_last_epoch(position.last_epoch),
             is_committed: known.is_some(),
             needs_seek: position == Position::UNSET,
         });
@@ -106,16 +127,18 @@ async fn try_resolve(
     Ok(ready)
 }
 
-/// Fetches the group's committed positions, by partition. Waits while a transaction may still change one of them.
-pub(super) async fn fetch_committed(
+/// Fetches the group's committed positions, by topic id and partition. Waits while a transaction may still change one of
+/// them.
+pub(super) async fn fetch_positions(
     shared: &Shared,
-    topic: &Arc<str>,
     added: &Added,
-) -> Result<BTreeMap<u32, Position>, GroupError> {
-    let partitions = added.iter().map(|(key, _)| key.partition.partition).collect();
+) -> Result<BTreeMap<(Bytes, u32), Position>, GroupError> {
+    let topics = topics_of(added).into_iter();
     let request = FetchOffsetsRequest {
         group: shared.coordinator.name.clone(),
-        topics: vec![TopicPartitions { topic: topic.to_string(), partitions }],
+        topics: topics
+            .map(|(topic, partitions)| TopicPartitions { topic: topic.to_owned(), partitions })
+            .collect(),
     };
     let deadline = clock::after(shared.core().options.request_timeout);
     let call = shared.coordinator.call(deadline, |channel| {
@@ -123,8 +146,21 @@ pub(super) async fn fetch_committed(
         async move { transactions_client(channel).fetch_stable_offsets(request).await }
     });
     let response = call.await.map_err(|error| shared.coordinator.group_error(error))?;
-    let is_added = |topic_id: &bytes::Bytes| added.iter().any(|(key, _)| key.topic_id == *topic_id);
-    let offsets = response.offsets.into_iter().filter(|entry| is_added(&entry.topic_id));
-    let position = |entry: &FetchedOffset| Position { offset: entry.offset, last_epoch: entry.leader_epoch };
-    Ok(offsets.map(|entry| (entry.partition, position(&entry))).collect())
+    let position = |entry: FetchedOffset| {
+        ((entry.topic_id, entry.partition), Position { offset: entry.offset, last_epoch: entry.leader_epoch })
+    };
+    Ok(response.offsets.into_iter().map(position).collect())
+}
+
+/// Like [`fetch_positions`] for partitions of one topic, by partition.
+pub(super) async fn fetch_committed(
+    shared: &Shared,
+    _topic: &Arc<str>,
+    added: &Added,
+) -> Result<BTreeMap<u32, Position>, GroupError> {
+    let positions = fetch_positions(shared, added).await?;
+    let position = |(key, _): &(PartitionKey, AssignmentId)| {
+        Some((key.partition.partition, *positions.get(&(key.topic_id.clone(), key.partition.partition))?))
+    };
+    Ok(added.iter().filter_map(position).collect())
 }

@@ -34,7 +34,6 @@ pub(in crate::consumer) struct AssignedPartition {
     pub(in crate::consumer) started_without_quorum: bool,
     /// The current subscription id, or 0 for none.
     pub(super) subscription: u32,
-    pub(super) paused: bool,
     /// An error was returned or is queued. The application must seek to continue.
     pub(super) stopped: bool,
     /// The log was truncated below the position, and the lookup of the divergence point is in progress.
@@ -62,7 +61,6 @@ impl AssignedPartition {
             end,
             started_without_quorum: false,
             subscription: 0,
-            paused: false,
             stopped: offset == Position::UNSET.offset,
             diverged: false,
             removed: false,
@@ -83,8 +81,7 @@ impl AssignedPartition {
     }
 
     pub(super) fn needs_subscription(&self, broker: u32, now: Instant) -> bool {
-        !self.paused
-            && !self.stopped
+        !self.stopped
             && !self.diverged
             && self.source == Some(broker)
             && self.subscription == 0

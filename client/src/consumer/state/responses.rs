@@ -23,6 +23,8 @@ pub(in crate::consumer) enum FetchAction {
     Continue,
     /// The leader may have changed, and the response did not name the new one.
     RefreshRouting,
+    /// Kept records were evicted, so other brokers may need a request.
+    NotifyAll,
     /// A follower stopped serving the partition, so the consumer falls back to the leader.
     ReadFromLeader,
     /// The log was truncated, so the consumer asks the leader for the divergence point.
@@ -50,6 +52,7 @@ impl State {
         received: Received,
         now: Instant,
     ) -> FetchAction {
+        self.received_bytes += response.batches.len() as u64;
         let stream = self.streams.entry(broker).or_default();
         stream.credit_bytes -= signed(response.batches.len());
         let Some(index) = stream.subscriptions.get(&response.subscription_id).copied() else {
@@ -68,7 +71,10 @@ impl State {
         match code_of(response.error) {
             ErrorCode::None => {
                 self.take_batches(index, broker, received, &response.aborted);
-                FetchAction::Continue
+                if self.buffer.is_keeping(index) {
+                    self.mark_stale(index);
+                }
+                if self.evict_excess() { FetchAction::NotifyAll } else { FetchAction::Continue }
             }
             _ => self.on_rejection(index, broker, response, now),
         }
@@ -93,14 +99,12 @@ impl State {
                     entry.epochs.record_batch(header.base_offset, header.leader_epoch);
                 }
                 entry.backoff.reset();
-                let bytes: usize = batches.iter().map(Batch::total_bytes).sum();
-                self.streams.entry(broker).or_default().buffered_bytes += bytes;
                 let aborted = match self.isolation {
                     Isolation::ReadCommitted => aborted.to_vec(),
                     Isolation::ReadUncommitted => Vec::new(),
                 };
                 let subscription = entry.subscription;
-                self.push(Event::Records { index, batches, aborted, offsets, broker, subscription });
+                self.push(index, Event::Records { batches, aborted, offsets, broker, subscription });
             }
             Err(reason) => {
                 let error = ConsumeError::Corrupt {
@@ -124,9 +128,14 @@ impl State {
         let code = code_of(response.error);
         let stream = self.streams.entry(broker).or_default();
         stream.subscriptions.remove(&response.subscription_id);
-        stream.stale = true;
+        stream.by_partition.remove(&index);
+        stream.stale.insert(index);
         let Some(entry) = self.partitions.get_mut(index) else { return FetchAction::Continue };
         entry.subscription = 0;
+        // If the error lasts, the subscription after the kept records receives it again.
+        if self.buffer.is_keeping(index) {
+            return FetchAction::Continue;
+        }
         // After any error from a follower, retry at the leader, whose response is authoritative.
         if entry.fall_back_to_leader() {
             self.mark_stale(index);
@@ -148,9 +157,9 @@ impl State {
                 } else {
                     entry.fetch_offset = target;
                     entry.epochs = EpochHistory::default();
-                    self.retrying = true;
+                    self.retrying.insert(index);
                     entry.retry_at = Some(now + entry.backoff.next_jittered(rand::random()));
-                    self.push(Event::Reset { index, offset: target });
+                    self.push(index, Event::Reset(target));
                 }
                 FetchAction::Continue
             }
@@ -174,7 +183,7 @@ impl State {
             | ErrorCode::Throttled
             | ErrorCode::TimedOut
             | ErrorCode::Unknown => {
-                self.retrying = true;
+                self.retrying.insert(index);
                 entry.retry_at = (!is_rerouted).then(|| now + entry.backoff.next_jittered(rand::random()));
                 match is_rerouted || response.current_leader.is_some() {
                     true => FetchAction::Continue,
@@ -197,11 +206,15 @@ impl State {
             entry.retry_at = None;
             self.mark_stale(index);
         }
-        self.push(Event::Failed { index, error });
+        // The error must not wait behind kept records until the partition is resumed.
+        if self.buffer.is_paused(index) {
+            self.buffer.discard(index, false);
+        }
+        self.push(index, Event::Failed(error));
     }
 
-    pub(super) fn push(&mut self, event: Event) {
-        self.events.push_back(event);
+    pub(super) fn push(&mut self, index: usize, event: Event) {
+        self.buffer.push(index, event);
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }

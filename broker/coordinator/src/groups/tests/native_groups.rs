@@ -173,7 +173,7 @@ fn conversion_writes_the_classic_tombstone_until_it_is_durable() {
     let (mut groups, mut records) = with_classic();
     let kind = |groups: &Groups| groups.describe("g").map(|group| (group.kind, group.members.len()));
     let mut invalid = heartbeat(4, 0);
-    invalid.profile.topics = Default::default();
+    invalid.profile.session_timeout = std::time::Duration::MAX;
     assert!(responses(groups.native_heartbeat("g", invalid, &cluster(&lookup), at(4)))[0].is_err());
     assert_eq!(kind(&groups), Some((GroupKind::Classic, 1)), "a rejected member converts nothing");
 

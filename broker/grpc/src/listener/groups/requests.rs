@@ -36,6 +36,9 @@ pub(super) fn heartbeat(
 ) -> Result<NativeHeartbeat, InvalidField> {
     let instance_id = Some(request.instance_id).filter(|instance| !instance.is_empty());
     let instance_id = instance_id.map(|instance| name("instance_id", instance)).transpose()?;
+    if request.topics.is_empty() && request.pattern.is_empty() {
+        return Err(invalid("topics", "empty", "at least one name, unless there is a pattern"));
+    }
     let topics = request.topics.into_iter().map(|topic| name("topics", topic)).collect::<Result<_, _>>()?;
     for (field, epoch) in [("member_epoch", request.member_epoch), ("known_epoch", request.known_epoch)] {
         if epoch < 0 {

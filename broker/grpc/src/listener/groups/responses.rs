@@ -27,6 +27,7 @@ pub(super) fn directive(directive: AssignmentUpdate) -> v1::GroupHeartbeatRespon
         member_epoch: directive.epoch,
         changed,
         assigned: topics.into_iter().map(topic).collect(),
+        supports_pattern: true,
         ..v1::GroupHeartbeatResponse::default()
     }
 }

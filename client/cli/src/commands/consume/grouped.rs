@@ -35,6 +35,8 @@ pub(super) async fn run(
     let topics = selection.keys().map(|topic| &**topic);
     let mut consumer =
         session.client.consumer().group(group).topics(topics).manual_commit().isolation(args.isolation());
+    // A slow reader of the output can block a flush for any time. Leaving the group would print the same records again.
+    consumer = consumer.processing_timeout(Duration::MAX);
     consumer = consumer.offset_reset(match args.from {
         Position::End => OffsetReset::Latest,
         _ => OffsetReset::Earliest,

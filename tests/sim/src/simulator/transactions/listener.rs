@@ -87,9 +87,9 @@ impl CoordinationListener {
             Request::ClassicHeartbeat(member) => {
                 Response::ClassicHeartbeat(converted(groups.heartbeat(context, GROUP, &member).await))
             }
-            Request::NativeHeartbeat(heartbeat) => {
-                Response::NativeHeartbeat(converted(groups.native_heartbeat(context, GROUP, heartbeat).await))
-            }
+            Request::NativeHeartbeat(heartbeat) => Response::NativeHeartbeat(converted(
+                groups.native_heartbeat(context, GROUP, heartbeat, None).await,
+            )),
             Request::ConsumerHeartbeat(heartbeat) => Response::ConsumerHeartbeat(converted(
                 groups.consumer_heartbeat(context, GROUP, heartbeat).await,
             )),
