@@ -80,7 +80,8 @@ async fn send(
             break;
         }
     }
-    producer.flush().await;
+    // The collector counts the failures.
+    let _ = producer.flush().await;
 }
 
 async fn collect(

@@ -100,6 +100,14 @@ pub enum ProduceError {
     /// No broker was reachable.
     #[error("{0}")]
     Unreachable(String),
+    /// Records failed, and their deliveries have not returned the errors; returned only by `flush` and `close`.
+    #[error("{records} of the producer's records failed; the first error: {first}")]
+    Undelivered {
+        /// The number of records, including those whose outcome is unknown.
+        records: u64,
+        /// The error of the first of them.
+        first: Box<Self>,
+    },
 }
 
 impl ProduceError {
@@ -124,7 +132,7 @@ impl ProduceError {
     /// Whether the record is definitely not in the log.
     #[must_use]
     pub fn nothing_appended(&self) -> bool {
-        !matches!(self, Self::OutcomeUnknown { .. })
+        !matches!(self, Self::OutcomeUnknown { .. } | Self::Undelivered { .. })
     }
 }
 

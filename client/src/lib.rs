@@ -128,8 +128,9 @@ pub use consumer::{
     group::{Commit, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition},
 };
 pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, UnreachableCause};
+pub use partitioner::Partitioner;
 pub use payload::PayloadError;
-pub use producer::{Delivered, Delivery, Producer, ProducerBuilder};
+pub use producer::{Delivered, Delivery, Producer, ProducerBuilder, ProducerStatistics};
 pub use queue::{Ack, AckError, QueueConsumer, QueueConsumerBuilder, QueueMessage};
 pub use record::Record;
 pub use security::Security;

@@ -52,7 +52,8 @@ impl Record {
         }
     }
 
-    /// Sets the key. Records with the same key go to the same partition, the one that Kafka's clients would choose.
+    /// Sets the key. Records with the same key go to the same partition, which the producer's
+    /// [`Partitioner`](crate::Partitioner) chooses.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());

@@ -239,7 +239,7 @@ async fn a_consumer_of_cold_segments_gets_every_byte() -> Result<()> {
     for value in &values {
         let _delivery = producer.send(Record::to("cold").value(value.clone())).await?;
     }
-    producer.flush().await;
+    producer.flush().await?;
     producer.close(Duration::from_secs(30)).await?;
     tokio::task::block_in_place(|| stop_cleanly(broker))?;
     evict(&data)?;

@@ -130,7 +130,7 @@ async fn large_record_is_replicated_compacted_scrubbed_and_repaired() -> Result<
     let _superseded = producer.send(record("small", &value(1))).await?;
     for (key, value) in [("large", &large), ("small", &small), ("last", &small)] {
         let delivery = producer.send(record(key, value)).await?;
-        producer.flush().await;
+        producer.flush().await?;
         delivery.await?;
     }
     eventually("compaction", async || expect_values(&client, &[&large]).await.map(Some)).await?;

@@ -1,6 +1,41 @@
-//! The behavior of the sticky partitioner.
+//! The behavior of the partitioners.
 
 use super::*;
+
+/// The partitions are the results of `consistent_random` and `murmur2` in librdkafka 2.17.0, for 7 and 1,000 partitions.
+#[test]
+fn keys_hash_to_the_same_partitions_as_in_librdkafka() {
+    let vectors: [(&[u8], [u32; 2], [u32; 2]); 7] = [
+        (b"a", [4, 907], [5, 524]),
+        (b"7", [4, 346], [1, 99]),
+        (b"alice", [5, 735], [1, 749]),
+        (b"customer-42", [5, 405], [1, 153]),
+        (b"123456789", [5, 262], [1, 566]),
+        (b"\x00", [2, 757], [0, 588]),
+        (b"\xff\xfe\xfd", [4, 61], [5, 92]),
+    ];
+    for (key, crc32, murmur2) in vectors {
+        for (partitioner, expected) in [(Partitioner::crc32(), crc32), (Partitioner::murmur2(), murmur2)] {
+            let found = [7, 1000].map(|partitions| partitioner.hash(key, partitions));
+            assert_eq!(found, expected.map(Some), "{partitioner:?} of {key:?}");
+        }
+    }
+}
+
+#[test]
+fn empty_key_is_hashed_only_by_murmur2() {
+    assert_eq!(Partitioner::crc32().hash(b"", 7), None);
+    assert!(Partitioner::murmur2().hash(b"", 7).is_some());
+}
+
+#[test]
+fn custom_partition_must_exist() {
+    let partitioner = Partitioner::custom(|_, key, _| key?.first().map(|byte| u32::from(*byte)));
+    let choose = |record: Record| partitioner.call_custom(&record, 4);
+    assert_eq!(choose(Record::to("t").key("\x03")), Ok(Some(3)));
+    assert_eq!(choose(Record::to("t")), Ok(None));
+    assert!(matches!(choose(Record::to("t").key("\x04")), Err(ProduceError::InvalidOptions(_))));
+}
 
 #[test]
 fn sticky_partition_changes_after_one_batch_of_bytes() {

@@ -2,7 +2,7 @@
 
 use super::{Identity, Producer, ProducerOptions, Shared, check, driver, identity};
 use crate::{
-    Acks, Compression, ProduceError,
+    Acks, Compression, Partitioner, ProduceError,
     client_core::Handle,
     config::{BATCH_BYTES_DEFAULT, BUFFER_BYTES_DEFAULT, DELIVERY_TIMEOUT_DEFAULT},
 };
@@ -37,6 +37,7 @@ impl ProducerBuilder {
             linger: None,
             batch_bytes: BATCH_BYTES_DEFAULT,
             compression: Compression::None,
+            partitioner: Partitioner::default(),
             buffer_bytes: BUFFER_BYTES_DEFAULT,
             delivery_timeout: DELIVERY_TIMEOUT_DEFAULT,
         };
@@ -76,6 +77,12 @@ impl ProducerBuilder {
     /// Sets the compression codec for batches. Default [`Compression::None`].
     pub fn compression(mut self, compression: Compression) -> Self {
         self.options.compression = compression;
+        self
+    }
+
+    /// Sets how a record without a partition gets one. Default [`Partitioner::murmur2`].
+    pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
+        self.options.partitioner = partitioner;
         self
     }
 

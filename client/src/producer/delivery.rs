@@ -4,6 +4,7 @@
 //! Invariants: an outcome is set once, and setting it wakes all waiters. If some records of a batch are rejected and
 //! the rest are resent, the rejections are recorded before the outcome of the rest.
 
+use super::failures::Failure;
 use crate::ProduceError;
 use parking_lot::Mutex;
 use std::{
@@ -39,7 +40,7 @@ pub(crate) struct Appended {
 /// The outcome of one batch, shared by its records' deliveries and by `flush` calls.
 #[derive(Debug)]
 pub(crate) struct BatchOutcome {
-    topic: Arc<str>,
+    pub(super) topic: Arc<str>,
     partition: u32,
     state: Mutex<State>,
 }
@@ -47,21 +48,29 @@ pub(crate) struct BatchOutcome {
 #[derive(Debug, Default)]
 struct State {
     /// One entry per partial rejection, with the indexes of the rejected records in the batch as it was sent that time.
-    rejected: Vec<(Vec<i32>, ProduceError)>,
+    rejected: Vec<(Vec<i32>, ProduceError, Failure)>,
     outcome: Option<Result<Appended, ProduceError>>,
+    /// Registers a failed `outcome` as unseen. `None` in a transaction, whose commit reports the error.
+    failure: Option<Failure>,
     waiters: Vec<Waiter>,
 }
 
 impl State {
-    /// Returns the result for the record originally at `index`, with its index among the appended records.
-    fn result_at(&self, mut index: i32) -> Option<Result<(Appended, i32), ProduceError>> {
-        for (rejected, error) in &self.rejected {
+    /// Returns the result for the record originally at `index`, with its index among the appended records. An error then
+    /// counts as seen.
+    fn read(&self, mut index: i32) -> Option<Result<(Appended, i32), ProduceError>> {
+        for (rejected, error, failure) in &self.rejected {
             match rejected.binary_search(&index) {
-                Ok(_) => return Some(Err(error.clone())),
+                Ok(_) => {
+                    failure.on_read();
+                    return Some(Err(error.clone()));
+                }
                 Err(before) => index = index.saturating_sub(i32::try_from(before).unwrap_or(i32::MAX)),
             }
         }
-        self.outcome.clone().map(|outcome| outcome.map(|appended| (appended, index)))
+        let outcome = self.outcome.clone()?;
+        self.failure.iter().for_each(Failure::on_read);
+        Some(outcome.map(|appended| (appended, index)))
     }
 }
 
@@ -78,6 +87,11 @@ impl BatchOutcome {
         Self { topic, partition, state: Mutex::new(State::default()) }
     }
 
+    /// Attaches the registration of the error that [`resolve`](Self::resolve) is about to set.
+    pub(super) fn set_failure(&self, failure: Failure) {
+        self.state.lock().failure = Some(failure);
+    }
+
     /// Sets the outcome and wakes all waiters. Later calls are ignored.
     pub(crate) fn resolve(&self, result: Result<Appended, ProduceError>) {
         let waiters = {
@@ -92,9 +106,9 @@ impl BatchOutcome {
     }
 
     /// Fails the records at these indexes of the last sent batch; the others are resent. Returns the wakers to wake.
-    pub(crate) fn reject(&self, records: Vec<i32>, error: ProduceError) -> Vec<Waker> {
+    pub(super) fn reject(&self, records: Vec<i32>, error: ProduceError, failure: Failure) -> Vec<Waker> {
         let mut state = self.state.lock();
-        state.rejected.push((records, error));
+        state.rejected.push((records, error, failure));
         // Keep all waiters, because each delivery refers to its waker by index.
         state.waiters.iter().map(|waiter| waiter.waker.clone()).collect()
     }
@@ -144,7 +158,8 @@ impl BatchOutcome {
 /// A future for the result of one record.
 ///
 /// It resolves when the record is acknowledged, has definitely failed, or has an unknown outcome, and at the latest
-/// when the delivery timeout expires. Dropping it does not cancel the send.
+/// when the delivery timeout expires. Dropping it does not cancel the send. If the record then fails, the producer logs a
+/// warning, and the next [`flush`](crate::Producer::flush) or [`close`](crate::Producer::close) fails.
 #[derive(Debug)]
 #[must_use = "await this to get the record's result, or drop it explicitly"]
 pub struct Delivery {
@@ -175,7 +190,7 @@ impl Future for Delivery {
         let this = &mut *self;
         let outcome = &this.outcome;
         let index = this.index;
-        let result = ready!(outcome.poll(&mut this.waker_slot, context, |state| state.result_at(index)));
+        let result = ready!(outcome.poll(&mut this.waker_slot, context, |state| state.read(index)));
         Poll::Ready(result.map(|(appended, position)| Delivered {
             topic: Arc::clone(&outcome.topic),
             partition: outcome.partition,
@@ -191,6 +206,7 @@ impl Future for Delivery {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::producer::failures::Failures;
 
     fn outcome() -> Arc<BatchOutcome> {
         Arc::new(BatchOutcome::new("t".into(), 3))
@@ -220,9 +236,11 @@ mod tests {
     async fn partial_rejection_fails_only_the_rejected_records() {
         let outcome = outcome();
         let deliveries: Vec<_> = (0..6).map(|index| Delivery::new(Arc::clone(&outcome), index, 0)).collect();
-        let reject = |records| {
+        let failures = Arc::new(Failures::default());
+        let reject = |records: Vec<i32>| {
             let error = ProduceError::InvalidRecord { reason: "rejected".to_owned() };
-            assert!(outcome.reject(records, error).is_empty(), "there are no waiters yet");
+            let failure = failures.add(records.len() as u64, error.clone());
+            assert!(outcome.reject(records, error, failure).is_empty(), "there are no waiters yet");
         };
         reject(vec![1, 4]);
         // Index 2 of the remaining records 0, 2, 3 and 5.
@@ -233,6 +251,7 @@ mod tests {
             offsets.push(delivery.await.ok().map(|delivered| delivered.offset));
         }
         assert_eq!(offsets, [Some(40), None, Some(41), None, None, Some(42)]);
+        assert_eq!(failures.report(&failures.cursor()), Ok(()), "all errors were read");
     }
 
     #[test]

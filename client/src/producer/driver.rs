@@ -4,6 +4,7 @@
 use super::{Shared, identity, session, window::Identity};
 use crate::clock;
 use std::{future::pending, sync::Arc};
+use tracing::Instrument as _;
 
 /// Runs until the producer stops. However it stops, all pending deliveries are resolved.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -20,7 +21,7 @@ struct StopGuard(Arc<Shared>);
 
 impl Drop for StopGuard {
     fn drop(&mut self) {
-        self.0.abort();
+        self.0.abort_with_warning();
     }
 }
 
@@ -36,8 +37,9 @@ async fn drive(shared: &Arc<Shared>) {
             (state.run_timers(clock::now(), effects), state.exhausted_identity)
         });
         for broker in brokers {
-            let session = shared.sessions.track_future(session::run(Arc::clone(shared), broker));
-            shared.core.spawn(session);
+            let span = tracing::debug_span!("produce", broker);
+            let session = session::run(Arc::clone(shared), broker).instrument(span);
+            shared.core.spawn(shared.sessions.track_future(session));
         }
         if !is_renewing && exhausted.is_some() {
             identity.set(renewal(shared, exhausted));

@@ -24,6 +24,8 @@ pub(crate) struct InFlight {
     pub(crate) opened_at: Instant,
     pub(crate) reserved_bytes: usize,
     pub(crate) number: u64,
+    /// The number of times that the batch was sent.
+    pub(crate) attempts: u32,
     encoding: Encoding,
 }
 
@@ -60,6 +62,7 @@ impl InFlight {
             opened_at: batch.opened_at,
             reserved_bytes: batch.reserved_bytes,
             number: batch.number,
+            attempts: 0,
             encoding: Encoding::Builder(Box::new(batch.builder)),
         }
     }

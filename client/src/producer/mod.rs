@@ -13,11 +13,14 @@ mod builder;
 mod delivery;
 mod driver;
 mod encode;
+mod failures;
+mod flushing;
 mod identity;
 mod options;
 mod session;
 mod slot;
 mod state;
+mod statistics;
 mod window;
 
 pub use builder::ProducerBuilder;
@@ -25,6 +28,7 @@ pub(crate) use builder::start;
 pub(crate) use delivery::{Appended, BatchOutcome};
 pub use delivery::{Delivered, Delivery};
 pub(crate) use options::{ProducerOptions, check};
+pub use statistics::ProducerStatistics;
 pub(crate) use window::Identity;
 
 use crate::{
@@ -34,9 +38,14 @@ use crate::{
     config::RECORD_OVERHEAD_BYTES,
     routing::RouteError,
 };
+use failures::Failures;
 use parking_lot::Mutex;
+use slot::Retry;
 use state::{Effects, State};
-use std::{sync::Arc, task::Waker, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    task::Waker,
+};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, TryAcquireError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -44,10 +53,19 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 ///
 /// Dropping the last clone never blocks. Pending records then fail with
 /// [`OutcomeUnknown`](ProduceError::OutcomeUnknown) if they may have been sent, and with
-/// [`Closed`](ProduceError::Closed) otherwise. Call [`close`](Self::close) to wait for them instead.
-#[derive(Clone, Debug)]
+/// [`Closed`](ProduceError::Closed) otherwise, and the producer logs a warning. Call [`close`](Self::close) to wait for
+/// them instead.
+#[derive(Debug)]
 pub struct Producer {
     guard: Arc<Guard>,
+    /// How far this handle has followed the reports of unseen failures.
+    report_cursor: AtomicU64,
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Self {
+        Self { guard: Arc::clone(&self.guard), report_cursor: self.guard.shared.failures.cursor() }
+    }
 }
 
 /// Stops the producer when its last handle is dropped. No task holds it.
@@ -59,7 +77,7 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.shared.abort();
+        self.shared.abort_with_warning();
     }
 }
 
@@ -71,6 +89,7 @@ pub(crate) struct Shared {
     /// One permit for each byte of the buffer.
     buffer: Semaphore,
     state: Mutex<State>,
+    failures: Arc<Failures>,
     driver: Notify,
     /// The tasks that send batches to brokers.
     sessions: TaskTracker,
@@ -79,9 +98,11 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn new(core: Arc<Core>, options: ProducerOptions, identity: Option<Identity>) -> Self {
+        let state = State::new(options.clone(), identity);
         Self {
             buffer: Semaphore::new(options.buffer_bytes),
-            state: Mutex::new(State::new(options.clone(), identity)),
+            failures: Arc::clone(&state.failures),
+            state: Mutex::new(state),
             driver: Notify::new(),
             sessions: TaskTracker::new(),
             stop: core.stop.child_token(),
@@ -116,19 +137,40 @@ impl Shared {
         if effects.reroute {
             self.core.routing.refresh(None);
         }
+        if let Some(Retry { topic, partition, attempt, last_error }) = effects.retry {
+            tracing::debug!(%topic, partition, attempt, last_error, "sending a batch again");
+        }
     }
 
-    /// Stops the producer immediately and fails all pending records.
-    fn abort(&self) {
+    /// Stops the producer immediately and fails all pending records. Returns their number.
+    fn abort(&self) -> u64 {
         self.buffer.close();
-        self.change(State::abandon);
+        let pending = self.change(|state, effects| {
+            let pending = state.statistics.buffered_records;
+            state.abandon(effects);
+            pending
+        });
         self.stop.cancel();
+        pending
+    }
+
+    /// Stops the producer where no caller receives an error.
+    fn abort_with_warning(&self) {
+        let records = self.abort();
+        if records > 0 {
+            tracing::warn!(
+                records,
+                "a producer was dropped, or its client was closed, before all records were acknowledged: call `close` on \
+                 the producer first"
+            );
+        }
     }
 }
 
 impl Producer {
     fn new(shared: Arc<Shared>, client: Arc<Handle>) -> Self {
-        Self { guard: Arc::new(Guard { shared, _client: client }) }
+        let report_cursor = shared.failures.cursor();
+        Self { guard: Arc::new(Guard { shared, _client: client }), report_cursor }
     }
 
     /// Queues a record for sending.
@@ -249,41 +291,10 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// Sends all buffered records immediately, and waits until every record queued before this call has succeeded or
-    /// failed. The deliveries report the individual results.
-    pub async fn flush(&self) {
-        let outcomes = self.guard.shared.change(|state, effects| {
-            state.end_linger(effects);
-            state.outcomes()
-        });
-        for outcome in outcomes {
-            outcome.wait().await;
-        }
-    }
-
-    /// Rejects further records and flushes. Records still pending at the deadline fail as they do when the producer is
-    /// dropped.
-    ///
-    /// # Errors
-    /// Returns [`TimedOut`](ProduceError::TimedOut) if the deadline passes before the flush completes.
-    pub async fn close(&self, deadline: Duration) -> Result<(), ProduceError> {
-        let shared = &self.guard.shared;
-        shared.state.lock().close();
-        shared.buffer.close();
-        let flushed = tokio::time::timeout(deadline, async {
-            self.flush().await;
-            if shared.options.acks == Acks::None {
-                // There are no acknowledgements. A broker has received everything once it closes its side of the
-                // stream.
-                shared.change(State::abandon);
-                shared.sessions.close();
-                shared.sessions.wait().await;
-            }
-        })
-        .await;
-        shared.abort();
-        let reason = "some records were still pending at the deadline; check their deliveries".to_owned();
-        flushed.map_err(|_elapsed| ProduceError::TimedOut { timeout: deadline, reason })
+    /// Returns the use of the buffer, and the totals of records and retries.
+    #[must_use]
+    pub fn statistics(&self) -> ProducerStatistics {
+        self.guard.shared.state.lock().statistics
     }
 }
 
@@ -331,7 +342,15 @@ impl Shared {
         permit: &SemaphorePermit<'_>,
     ) -> Result<Option<Delivery>, ProduceError> {
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(clock::wall_ms);
-        self.change(|state, effects| state.append(record, timestamp_ms, permit.num_permits(), effects))
+        let mut partition = record.partition;
+        if partition.is_none() && self.options.partitioner.is_custom() {
+            // The application's function runs without the lock, because it may block or use the producer.
+            let Some(partitions) = self.state.lock().partition_count(&record.topic) else { return Ok(None) };
+            partition = self.options.partitioner.call_custom(record, partitions)?;
+        }
+        self.change(|state, effects| {
+            state.append(record, partition, timestamp_ms, permit.num_permits(), effects)
+        })
     }
 }
 

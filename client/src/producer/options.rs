@@ -1,6 +1,6 @@
 //! A producer's options and their validation.
 
-use crate::{Acks, Compression, ProduceError, config::LINGER_DEFAULT};
+use crate::{Acks, Compression, Partitioner, ProduceError, config::LINGER_DEFAULT};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -14,6 +14,7 @@ pub(crate) struct ProducerOptions {
     pub(crate) linger: Option<Duration>,
     pub(crate) batch_bytes: usize,
     pub(crate) compression: Compression,
+    pub(crate) partitioner: Partitioner,
     pub(crate) buffer_bytes: usize,
     pub(crate) delivery_timeout: Duration,
 }

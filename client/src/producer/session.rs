@@ -43,6 +43,7 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
         })
         .await;
         let session = shared.state.lock().begin_session(broker);
+        tracing::debug!(session, "opening a produce stream");
         let reason = connect(shared, broker, session, &mut backoff, &mut log).await;
         let closed = shared.change(|state, effects| {
             state.end_session(broker, session, &reason, effects);

@@ -4,6 +4,7 @@
 use super::{
     Appended, BatchOutcome,
     encode::{EncodeJob, InFlight, Prepared, Stamp},
+    failures::Failures,
     window::{Entry, Identity, OutOfOrder, Window},
 };
 use crate::{
@@ -25,8 +26,18 @@ const PRODUCER_EXPIRY_IDLE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) outcome: Arc<BatchOutcome>,
+    pub(crate) records: u64,
     pub(crate) reserved_bytes: usize,
     pub(crate) result: Result<Appended, ProduceError>,
+}
+
+/// A batch that is being sent again.
+#[derive(Debug)]
+pub(crate) struct Retry {
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: u32,
+    pub(crate) attempt: u32,
+    pub(crate) last_error: String,
 }
 
 /// A partition's next action on a connection.
@@ -119,11 +130,20 @@ impl Slot {
         }
     }
 
-    /// Records that the batch from the last step was sent as `request`.
-    pub(crate) fn sent(&mut self, session: u64, request: u64) {
+    /// Records that the batch from the last step was sent as `request`. Returns the retry if it was sent before.
+    pub(crate) fn sent(&mut self, session: u64, request: u64) -> Option<Retry> {
+        let batch = &mut self.window.next_to_send()?.batch;
+        batch.attempts = batch.attempts.saturating_add(1);
+        let retry = (batch.attempts > 1).then(|| Retry {
+            topic: Arc::clone(&batch.outcome.topic),
+            partition: self.partition,
+            attempt: batch.attempts,
+            last_error: self.last_error.clone(),
+        });
         self.window.sent(request);
         self.session = session;
         self.sent_to = self.route;
+        retry
     }
 
     /// Completes a batch as soon as it is sent, for producers without acknowledgements.
@@ -217,7 +237,11 @@ impl Slot {
 
     /// Handles a rejection of individual records: fails those records and resends the rest of the batch. Returns the
     /// wakers to wake, or `None` if the response is not a partial rejection.
-    pub(crate) fn on_partial_rejection(&mut self, response: &ProduceResponse) -> Option<Vec<Waker>> {
+    pub(crate) fn on_partial_rejection(
+        &mut self,
+        response: &ProduceResponse,
+        failures: &Arc<Failures>,
+    ) -> Option<Vec<Waker>> {
         let code = code_of(response.error);
         if produce_outcome(code) != ProduceOutcome::Rejected {
             return None;
@@ -226,7 +250,9 @@ impl Slot {
         let batch = self.window.on_partial_rejection(response.request_id, records)?;
         self.backoff.reset();
         batch.omit_records(records.clone());
-        let wakers = batch.outcome.reject(records.clone(), rejection(code, &response.message));
+        let error = rejection(code, &response.message);
+        let failure = failures.add(records.len() as u64, error.clone());
+        let wakers = batch.outcome.reject(records.clone(), error, failure);
         self.last_error = format!("{code}: {}", response.message);
         Some(wakers)
     }
@@ -323,12 +349,14 @@ impl Slot {
 }
 
 fn finished(entry: Entry<InFlight>, result: Result<Appended, ProduceError>) -> Finished {
+    let records = entry.records().unsigned_abs().into();
     let InFlight { outcome, reserved_bytes, .. } = entry.batch;
-    Finished { outcome, reserved_bytes, result }
+    Finished { outcome, records, reserved_bytes, result }
 }
 
 fn never_sent(batch: PendingBatch, error: ProduceError) -> Finished {
-    Finished { outcome: batch.outcome, reserved_bytes: batch.reserved_bytes, result: Err(error) }
+    let records = batch.builder.record_count().unsigned_abs().into();
+    Finished { outcome: batch.outcome, records, reserved_bytes: batch.reserved_bytes, result: Err(error) }
 }
 
 /// Returns `error`, or `OutcomeUnknown` if the batch may have been appended.

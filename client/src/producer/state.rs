@@ -12,8 +12,9 @@ mod transaction;
 pub(crate) use sessions::Job;
 
 use super::{
-    BatchOutcome, Delivery, ProducerOptions,
-    slot::{Finished, Slot},
+    BatchOutcome, Delivery, ProducerOptions, ProducerStatistics,
+    failures::Failures,
+    slot::{Finished, Retry, Slot},
     window::Identity,
 };
 use crate::{ProduceError, Record, clock};
@@ -38,6 +39,8 @@ pub(crate) struct Effects {
     pub(crate) reroute: bool,
     /// Leader hints from rejections, by topic id and partition.
     pub(crate) leaders: Vec<(Bytes, u32, CurrentLeader)>,
+    /// A retry to log.
+    pub(crate) retry: Option<Retry>,
 }
 
 /// The mutable state of a producer.
@@ -63,6 +66,8 @@ pub(crate) struct State {
     pub(crate) exhausted_identity: Option<Identity>,
     /// The first error of a batch in the current transaction. Always `None` without a transactional id.
     pub(crate) transaction_failure: Option<ProduceError>,
+    pub(super) failures: Arc<Failures>,
+    pub(super) statistics: ProducerStatistics,
     /// The driver's next wakeup.
     next_wakeup: Option<Instant>,
     /// The next check of the delivery timeout.
@@ -92,6 +97,8 @@ impl State {
             retired_generation: 0,
             exhausted_identity: None,
             transaction_failure: None,
+            failures: Arc::default(),
+            statistics: ProducerStatistics::default(),
             next_wakeup: None,
             expire_at: None,
             next_number: 0,
@@ -103,11 +110,17 @@ impl State {
         }
     }
 
-    /// Appends a record to its partition's batch. Returns `None` if [`load_route`](Self::load_route) must add the topic
-    /// first.
+    /// Returns a topic's number of partitions, or `None` if [`load_route`](Self::load_route) must add the topic first.
+    pub(crate) fn partition_count(&self, topic: &str) -> Option<u32> {
+        self.topics.get(topic).map(|topic| topic.route.partition_count())
+    }
+
+    /// Appends a record to the batch of `partition`, or of the one that a built-in partitioner chooses. Returns `None` if
+    /// [`load_route`](Self::load_route) must add the topic first.
     pub(crate) fn append(
         &mut self,
         record: &Record,
+        partition: Option<u32>,
         timestamp_ms: i64,
         reserved_bytes: usize,
         effects: &mut Effects,
@@ -119,7 +132,8 @@ impl State {
             return Err(error.clone());
         }
         let Some(topic) = self.topics.get_mut(&record.topic) else { return Ok(None) };
-        let partition = choose_partition(topic, record, reserved_bytes, self.options.batch_bytes);
+        let partition =
+            partition.unwrap_or_else(|| choose_partition(topic, record, reserved_bytes, &self.options));
         let Some(index) =
             usize::try_from(partition).ok().and_then(|position| topic.slots.get(position).copied())
         else {
@@ -137,6 +151,7 @@ impl State {
             *next_number += 1;
             (*next_number, *now.insert(clock::now()))
         })?;
+        self.statistics.on_queued(reserved_bytes);
         if let (Some(number), Some(now)) = (placed.opened, *now) {
             self.on_batch_opened(index, number, now, effects);
         }
@@ -148,6 +163,15 @@ impl State {
         let before = effects.finished.len();
         effects.finished.extend(finished);
         self.pending_batches = self.pending_batches.saturating_sub(effects.finished.len() - before);
+        for batch in effects.finished.iter().skip(before) {
+            self.statistics.on_finished(batch.records, batch.reserved_bytes, batch.result.is_ok());
+            // Register under the lock: from now on, a flush does not wait for this batch.
+            if let Err(error) = &batch.result
+                && !self.is_transactional()
+            {
+                batch.outcome.set_failure(self.failures.add(batch.records, error.clone()));
+            }
+        }
         if self.is_transactional()
             && let Some(error) =
                 effects.finished.iter().skip(before).find_map(|batch| batch.result.clone().err())

@@ -49,6 +49,11 @@ pub(crate) struct Entry<B> {
 }
 
 impl<B> Entry<B> {
+    /// Returns the number of records, without those that the broker has rejected individually.
+    pub(crate) fn records(&self) -> i32 {
+        self.records
+    }
+
     /// Whether the batch may be in the log if the producer stops waiting for it now.
     pub(crate) fn may_be_appended(&self) -> bool {
         self.ambiguous || self.sent.is_some()

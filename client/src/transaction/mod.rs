@@ -74,7 +74,7 @@ impl<'a> Transaction<'a> {
     /// Fails if one of the transaction's records failed.
     pub async fn flush(&mut self) -> Result<(), TransactionError> {
         self.check().await?;
-        self.owner.producer.flush().await;
+        self.owner.producer.wait_for_pending().await;
         match self.owner.producer.transaction_failure() {
             None => Ok(()),
             Some(error) => Err(self.fail(TransactionError::of_record(error)).await),

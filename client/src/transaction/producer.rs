@@ -15,7 +15,7 @@ use super::{
     responses::{self, Ending},
 };
 use crate::{
-    Producer,
+    Producer, ProducerStatistics,
     client_core::Handle,
     clock,
     connection::transactions_client,
@@ -100,6 +100,12 @@ impl TransactionalProducer {
     #[must_use]
     pub fn transactional_id(&self) -> &str {
         &self.coordinator.name
+    }
+
+    /// Returns the use of the buffer, and the totals of records and retries in all transactions.
+    #[must_use]
+    pub fn statistics(&self) -> ProducerStatistics {
+        self.producer.statistics()
     }
 
     /// Begins a transaction. This sends no request: the coordinator opens the transaction with its first record or offset.

@@ -49,7 +49,7 @@ async fn maximum_durations_do_not_overflow() {
     let client = builder.build().await.unwrap();
     let producer = client.producer().delivery_timeout(forever).linger(forever / 2).build().await.unwrap();
     let delivery = producer.send(Record::to("t").value("v")).await.unwrap();
-    producer.flush().await;
+    producer.flush().await.unwrap();
     assert_eq!(delivery.await.unwrap().offset, 0);
     client.consumer().assign_all("t").build().await.unwrap();
 }

@@ -194,7 +194,10 @@ async fn invalid_record_does_not_fail_rest_of_its_batch() {
             deliveries.push(producer.send(record).await.unwrap());
         }
         // All records stay in one batch until the flush.
-        timeout(TIMEOUT, producer.flush()).await.unwrap();
+        let flushed = timeout(TIMEOUT, producer.flush()).await.unwrap();
+        assert!(matches!(flushed, Err(ProduceError::Undelivered { records: 10, .. })), "{flushed:?}");
+        let statistics = producer.statistics();
+        assert_eq!((statistics.delivered_records, statistics.failed_records), (90, 10));
         let mut next_offset = 0;
         for (number, result) in await_all(deliveries).await.into_iter().enumerate() {
             if number % 10 == 3 {

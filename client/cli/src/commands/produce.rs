@@ -259,7 +259,8 @@ impl Run {
         let mut on_done = |line, outcome| tally.record(line, outcome);
         if !matches!(stop, StopReason::Interrupted) {
             tokio::select! {
-                () = in_flight.drive(producer.flush(), &mut on_done) => {}
+                // The deliveries report each failure.
+                _ = in_flight.drive(producer.flush(), &mut on_done) => {}
                 () = interrupt.pressed() => stop = StopReason::Interrupted,
             }
         }

@@ -182,7 +182,10 @@ impl State {
         let mut request =
             ProduceRequest { request_id, acks: acks.into(), batch, ..ProduceRequest::default() };
         if let Some(slot) = self.slots.get_mut(index) {
-            slot.sent(session, request_id);
+            if let Some(retry) = slot.sent(session, request_id) {
+                self.statistics.retries += 1;
+                effects.retry = Some(retry);
+            }
             request.topic_id = slot.topic_id.clone();
             request.partition = slot.partition;
             request.leader_epoch = slot.route.leader_epoch;
@@ -254,8 +257,10 @@ impl State {
         let Some(slot) = self.slots.get_mut(index) else { return };
         // A transaction cannot commit without the rejected records, so the rest of its batch is not resent.
         if !slot.limits.transactional
-            && let Some(wakers) = slot.on_partial_rejection(&response)
+            && let Some(wakers) = slot.on_partial_rejection(&response, &self.failures)
         {
+            // The batch keeps its buffer space until the rest completes.
+            self.statistics.on_finished(response.refused_records.len() as u64, 0, false);
             effects.wake.extend(wakers);
             return self.advance(index, effects);
         }

@@ -1,7 +1,9 @@
 //! Tests for stale responses after a slot is reused, and for sending after a long idle time.
 
 use super::*;
-use crate::{Acks, Compression, batcher::BatchLimits, producer::slot::Step, routing::RoutingTable};
+use crate::{
+    Acks, Compression, Partitioner, batcher::BatchLimits, producer::slot::Step, routing::RoutingTable,
+};
 use cairn_proto::v1::{ErrorCode, PartitionRouting, ProduceResponse, TopicRouting, WatchResponse};
 use std::time::Duration;
 
@@ -42,13 +44,14 @@ fn stale_leader_hint_is_ignored_after_slot_reuse() {
             batch_bytes: 1,
             compression: Compression::None,
             buffer_bytes: 1_000,
+            partitioner: Partitioner::default(),
             delivery_timeout: Duration::from_secs(60),
         },
         None,
     );
     let mut effects = Effects::default();
     assert!(state.load_route("a", &table("a", "b"), &mut effects));
-    let delivery = state.append(&Record::to("a").value("v"), 0, 1, &mut effects).unwrap();
+    let delivery = state.append(&Record::to("a").value("v"), None, 0, 1, &mut effects).unwrap();
     assert!(delivery.is_some());
     let session = state.begin_session(1);
     let request = loop {
@@ -123,6 +126,7 @@ fn transactional_state() -> (State, u64) {
         batch_bytes: 1,
         compression: Compression::None,
         buffer_bytes: 1_000,
+        partitioner: Partitioner::default(),
         delivery_timeout: Duration::from_secs(60),
     };
     let mut state = State::new(options, Some(identity(0)));
@@ -134,7 +138,7 @@ fn transactional_state() -> (State, u64) {
 /// Sends one record and delivers a response with `code`. Returns the epoch and the sequence of its batch.
 fn exchange(state: &mut State, session: u64, code: ErrorCode) -> (i16, i32) {
     let effects = &mut Effects::default();
-    assert!(state.append(&Record::to("a").value("v"), 0, 1, effects).unwrap().is_some());
+    assert!(state.append(&Record::to("a").value("v"), None, 0, 1, effects).unwrap().is_some());
     let request = loop {
         match state.next_job(1, session, Waker::noop(), effects) {
             Ok(Some(Job::Work(index, number, work))) => state.on_encoded(index, number, work.run(), effects),
@@ -158,12 +162,27 @@ fn transaction_fails_instead_of_renewing_its_identity() {
         assert_eq!(exchange(&mut state, session, ErrorCode::None), (0, 0));
         assert_eq!(exchange(&mut state, session, code), (0, 1));
         assert_eq!((state.exhausted_identity, state.pending_batches), (None, 0), "{code:?}");
-        let failure = state.append(&Record::to("a"), 0, 1, effects).unwrap_err();
+        let failure = state.append(&Record::to("a"), None, 0, 1, effects).unwrap_err();
         assert_eq!(failure.retryable(), code != ErrorCode::InvalidRecord, "{failure}");
         state.restart_sequences(identity(1), effects);
         assert_eq!(exchange(&mut state, session, ErrorCode::None), (1, 0));
         assert_eq!(state.transaction_failure, None);
     }
+}
+
+#[test]
+fn statistics_follow_a_record_through_a_retry() {
+    let (mut state, session) = transactional_state();
+    let effects = &mut Effects::default();
+    exchange(&mut state, session, ErrorCode::None);
+    exchange(&mut state, session, ErrorCode::NotLeader);
+    state.run_timers(clock::now() + Duration::from_secs(5), effects);
+    assert!(matches!(state.next_job(1, session, Waker::noop(), effects), Ok(Some(Job::Send(_)))));
+    assert_eq!(effects.retry.as_ref().map(|retry| retry.attempt), Some(2));
+    let done = ProducerStatistics { delivered_records: 1, retries: 1, ..ProducerStatistics::default() };
+    assert_eq!(state.statistics, ProducerStatistics { buffered_records: 1, buffered_bytes: 1, ..done });
+    state.discard_transaction(effects);
+    assert_eq!(state.statistics, ProducerStatistics { failed_records: 1, ..done });
 }
 
 #[test]

@@ -5,10 +5,9 @@ use crate::{
     ProduceError, Record,
     batcher::BatchLimits,
     partitioner::StickyPartitioner,
-    producer::slot::Slot,
+    producer::{ProducerOptions, slot::Slot},
     routing::{RoutingTable, TopicRoute},
 };
-use cairn_proto::partitioning::partition_for_key;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -18,24 +17,20 @@ pub(super) struct Topic {
     pub(super) sticky: StickyPartitioner,
 }
 
-/// Chooses the partition for a record.
+/// Chooses the partition for a record that has none. Runs no code of the application.
 pub(super) fn choose_partition(
     topic: &mut Topic,
     record: &Record,
     record_bytes: usize,
-    switch_bytes: usize,
+    options: &ProducerOptions,
 ) -> u32 {
-    let partitions = topic.route.partition_count();
-    match (record.partition, &record.key) {
-        (Some(partition), _) => partition,
-        (None, Some(key)) => partition_for_key(key, partitions),
-        (None, None) => {
-            let route = &topic.route;
-            let available =
-                |partition| route.partition(partition).is_some_and(|known| known.leader.is_some());
-            topic.sticky.next(record_bytes, switch_bytes, partitions, available, rand::random)
-        }
-    }
+    let route = &topic.route;
+    let partitions = route.partition_count();
+    let hashed = record.key.as_ref().and_then(|key| options.partitioner.hash(key, partitions));
+    hashed.unwrap_or_else(|| {
+        let available = |partition| route.partition(partition).is_some_and(|known| known.leader.is_some());
+        topic.sticky.next(record_bytes, options.batch_bytes, partitions, available, rand::random)
+    })
 }
 
 impl State {

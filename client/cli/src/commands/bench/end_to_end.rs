@@ -121,7 +121,8 @@ impl Sender {
                 tokio::task::yield_now().await;
             }
         }
-        in_flight.drive(self.producer.flush(), &mut on_done).await;
+        // The deliveries report each failure.
+        let _ = in_flight.drive(self.producer.flush(), &mut on_done).await;
         in_flight.complete_down_to(0, &mut on_done).await;
         first_error.map_or(Ok(()), |error| Err(error.into()))
     }

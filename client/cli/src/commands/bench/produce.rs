@@ -189,7 +189,8 @@ impl Sender {
             }
         }
         let mut on_done = |since, outcome| outcomes.record(since, outcome, stopwatch);
-        in_flight.drive(self.producer.flush(), &mut on_done).await;
+        // The deliveries report each failure.
+        let _ = in_flight.drive(self.producer.flush(), &mut on_done).await;
         in_flight.complete_down_to(0, &mut on_done).await;
         outcomes
     }
