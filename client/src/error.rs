@@ -318,6 +318,11 @@ pub enum GroupError {
         /// The partitions, each as `TOPIC/PARTITION`.
         partitions: Vec<String>,
     },
+    /// A transaction ended without a commit after the consumer had returned records, so no offset was committed.
+    #[error(
+        "the consumer's offsets would pass the input of a transaction that did not commit: call `rewind` to read it again"
+    )]
+    RewindRequired,
     /// The broker rejected the request and changed nothing.
     #[error("rejected by the broker ({code}): {reason}")]
     Rejected {

@@ -35,6 +35,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aborts;
 mod admin;
 mod any_error;
 mod append;

@@ -74,6 +74,7 @@ impl TransactionalProducer {
         // that has just accepted an offset, which the abort discards.
         let coordinator = self.group_coordinator(group);
         let mut transaction = self.begin();
+        transaction.owner.aborts.exempt();
         transaction.set_offsets_at(&coordinator, vec![(topic.to_owned(), 0, 0, String::new())]).await?;
         transaction.abort().await?;
         let request = FetchOffsetsRequest { group: group.to_owned(), topics: Vec::new() };

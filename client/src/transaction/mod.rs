@@ -14,14 +14,15 @@ pub use error::TransactionError;
 pub use producer::TransactionalProducer;
 
 use crate::{
-    ConsumedRecord, Delivery, GroupConsumer, Record, clock, connection::transactions_client,
-    coordinator::Coordinator,
+    ConsumedRecord, Delivery, GroupConsumer, GroupError, Record, clock, connection::transactions_client,
+    consumer::group::ConsumedOffsets, coordinator::Coordinator,
 };
 use cairn_proto::v1::CommitTransactionOffsetsRequest;
 
 /// Records and consumer offsets that take effect together or not at all. Dropping it aborts it in the background.
 ///
-/// The first error aborts the transaction, and all later calls on it fail too.
+/// The first error aborts the transaction, and all later calls on it fail too. After any end without a commit, a consumer that
+/// had uncommitted records must [`rewind`](GroupConsumer::rewind) before its positions can be committed.
 #[derive(Debug)]
 #[must_use = "a transaction is aborted unless `commit` is called"]
 pub struct Transaction<'a> {
@@ -34,7 +35,7 @@ pub struct Transaction<'a> {
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        self.owner.start_abort();
+        self.owner.on_drop();
     }
 }
 
@@ -88,9 +89,14 @@ impl<'a> Transaction<'a> {
     /// that call releases the partitions.
     ///
     /// # Errors
-    /// Fails with [`Aborted`](TransactionError::Aborted) if the consumer has given up a partition with uncommitted
-    /// records since its last [`rewind`](GroupConsumer::rewind), even if it has regained the partition. Fails with
-    /// [`InvalidOptions`](TransactionError::InvalidOptions) if the consumer commits automatically.
+    /// Fails with [`Aborted`](TransactionError::Aborted) if one of these happened since the consumer's last
+    /// [`rewind`](GroupConsumer::rewind), while it had uncommitted records:
+    ///
+    /// * It gave up their partition, even if it has regained it.
+    /// * A transaction ended without a commit. This counts the transactions of this producer, of others that were given this
+    ///   consumer, and those of this client that ended before this producer was built.
+    ///
+    /// Fails with [`InvalidOptions`](TransactionError::InvalidOptions) if the consumer commits automatically.
     ///
     /// # Examples
     /// ```no_run
@@ -190,6 +196,7 @@ impl<'a> Transaction<'a> {
 
     /// Aborts because of `cause`, and returns the error to report.
     async fn fail(&mut self, cause: TransactionError) -> TransactionError {
+        tracing::debug!(parent: &self.owner.span, %cause, "aborting a transaction");
         // Set first, in case the caller cancels the abort.
         self.failure = Some(cause.clone());
         let failure = self.owner.abort_after(cause).await;
@@ -202,6 +209,12 @@ impl<'a> Transaction<'a> {
         unprocessed: &[&ConsumedRecord],
         metadata: impl Fn(&str, u32) -> String,
     ) -> Result<(), TransactionError> {
+        if consumer.watch_aborts(&self.owner.aborts) {
+            // If this abort counted for all consumers of the producer, two of them could force each other to rewind indefinitely.
+            self.owner.aborts.exempt();
+            self.owner.offsets.iter().for_each(ConsumedOffsets::on_abort);
+            return Err(TransactionError::Aborted { reason: GroupError::RewindRequired.to_string() });
+        }
         let offsets = consumer.consumed_offsets(unprocessed)?;
         let mut requests = offsets.requests();
         for offset in requests.iter_mut().flat_map(|request| &mut request.offsets) {

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     Producer, ProducerStatistics,
+    aborts::AbortLog,
     client_core::Handle,
     clock,
     connection::transactions_client,
@@ -26,6 +27,7 @@ use crate::{
 use cairn_proto::v1::{EndTransactionRequest, ProducerIdentity};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
+use tracing::{Instrument as _, Span};
 
 /// How long a commit or an abort keeps the client running after the application has dropped all its handles.
 const CLIENT_HOLD: Duration = Duration::from_secs(2);
@@ -75,6 +77,9 @@ pub struct TransactionalProducer {
     pub(super) offsets: Vec<ConsumedOffsets>,
     /// Whether the newest transaction is known to have committed.
     has_committed: bool,
+    pub(super) aborts: AbortLog,
+    /// The span of the open transaction.
+    pub(super) span: Span,
 }
 
 impl TransactionalProducer {
@@ -85,6 +90,8 @@ impl TransactionalProducer {
         identity: Identity,
     ) -> Self {
         Self {
+            aborts: AbortLog::new(Arc::clone(&client.core.latest_abort)),
+            span: Span::none(),
             client,
             coordinator: Arc::new(coordinator),
             producer,
@@ -113,7 +120,16 @@ impl TransactionalProducer {
         // A transaction is still open here only if it was leaked.
         self.start_abort();
         self.has_committed = false;
+        self.aborts.on_begin();
+        self.span = tracing::debug_span!("transaction", transactional_id = self.transactional_id());
         Transaction::new(self)
+    }
+
+    /// Handles the drop of a transaction, and aborts it unless its commit was requested.
+    pub(super) fn on_drop(&mut self) {
+        self.start_abort();
+        self.aborts.on_end();
+        self.span = Span::none();
     }
 
     /// Determines the outcome of the newest transaction, after [`Transaction::commit`] returned
@@ -196,8 +212,10 @@ impl TransactionalProducer {
 
     /// Commits the current transaction. All its records must have been acknowledged.
     pub(super) async fn commit(&mut self) -> Result<(), TransactionError> {
+        self.aborts.on_commit_requested();
         if self.phase == Phase::Idle {
             self.has_committed = true;
+            self.aborts.on_committed();
             return Ok(());
         }
         self.phase = Phase::Committing;
@@ -225,6 +243,9 @@ impl TransactionalProducer {
                 self.identity = identity;
                 self.phase = Phase::Idle;
                 self.has_committed = is_commit;
+                if is_commit {
+                    self.aborts.on_committed();
+                }
                 // An abort has already removed its offsets.
                 self.offsets.drain(..).for_each(ConsumedOffsets::on_commit);
                 Ok(())
@@ -250,14 +271,15 @@ impl TransactionalProducer {
         };
         let client = Arc::clone(&self.client);
         let coordinator = Arc::clone(&self.coordinator);
-        self.client.core.spawn(async move {
+        let end = async move {
             let mut end = pin!(end_transaction(&coordinator, &request, is_repeat));
             if let Ok(ending) = tokio::time::timeout(CLIENT_HOLD, &mut end).await {
                 return ending;
             }
             drop(client);
             end.await
-        })
+        };
+        self.client.core.spawn(end.instrument(self.span.clone()))
     }
 }
 
@@ -273,7 +295,10 @@ async fn end_transaction(
         async move { transactions_client(channel).end_transaction(request).await }
     });
     let response = response.await;
-    interpret(request.commit, response, is_repeat || attempts > 1)
+    let ending = interpret(request.commit, response, is_repeat || attempts > 1);
+    let action = if request.commit { "commit" } else { "abort" };
+    tracing::debug!(attempts, result = ?ending, "the request to {action} a transaction has completed");
+    ending
 }
 
 fn interpret(is_commit: bool, response: responses::Response, is_repeat: bool) -> Ending {

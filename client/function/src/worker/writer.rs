@@ -174,6 +174,8 @@ impl<'a> Writer<'a> {
         let metadata = |_: &str, partition: u32| {
             encoded.get(&partition).cloned().unwrap_or_else(|| committed(partition).encode(&cluster))
         };
+        // `inputs` holds every uncommitted record, also after a topic has rejected an earlier transaction.
+        consumer.skip_rewind();
         transaction
             .commit_offsets_with_metadata(consumer, &inputs.first_after(outcomes.len()), metadata)
             .await?;

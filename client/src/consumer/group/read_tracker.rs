@@ -8,7 +8,7 @@ use super::{
     GroupPartition,
     membership::{AssignmentId, PartitionKey},
 };
-use crate::consumer::position::Position;
+use crate::{aborts::AbortWatch, consumer::position::Position};
 use std::collections::BTreeMap;
 
 /// How far the application has read one partition.
@@ -37,6 +37,7 @@ pub(super) struct ReadTracker {
     baselines: BTreeMap<PartitionKey, Baseline>,
     /// A partition that was released with uncommitted records since the last rewind.
     released: Option<GroupPartition>,
+    pub(super) aborts: AbortWatch,
 }
 
 impl ReadTracker {
@@ -110,6 +111,7 @@ impl ReadTracker {
     /// Records that all assigned partitions were rewound.
     pub(super) fn on_rewound(&mut self) {
         self.released = None;
+        self.aborts.on_rewound();
     }
 }
 

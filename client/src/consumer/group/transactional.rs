@@ -7,7 +7,9 @@ use super::{
     read_tracker::ReadPoint,
     start_offsets::{Added, fetch_committed},
 };
-use crate::{ConsumedRecord, GroupError, GroupPartition, TransactionError, coordinator::Coordinator};
+use crate::{
+    ConsumedRecord, GroupError, GroupPartition, TransactionError, aborts::AbortLog, coordinator::Coordinator,
+};
 use cairn_proto::v1::CommitTransactionOffsetsRequest;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,6 +20,8 @@ pub(crate) struct ConsumedOffsets {
     member_id: String,
     member_epoch: i32,
     points: Vec<ReadPoint>,
+    /// The consumer's count of returned records, if the points cover all of them.
+    covered: Option<u64>,
 }
 
 impl ConsumedOffsets {
@@ -40,13 +44,23 @@ impl ConsumedOffsets {
 
     /// Notifies the consumer that the transaction committed.
     pub(crate) fn on_commit(self) {
-        self.shared.reads.lock().on_commit(self.points);
+        let mut reads = self.shared.reads.lock();
+        reads.on_commit(self.points);
+        if let Some(covered) = self.covered {
+            reads.aborts.on_commit(covered);
+        }
+    }
+
+    /// Notifies the consumer of an abort that its producer does not record.
+    pub(crate) fn on_abort(&self) {
+        self.shared.reads.lock().aborts.on_abort();
     }
 }
 
 impl GroupConsumer {
     /// Moves every assigned partition back to the group's committed offset. Call it after a transaction was aborted, so
-    /// that its input records are returned again. Cancel-safe.
+    /// that its input records are returned again. Until then, neither a transaction nor [`commit`](Self::commit) can commit
+    /// the consumer's positions. Cancel-safe.
     ///
     /// A partition without a committed offset returns to where this member started. If a transaction has added offsets
     /// for these partitions, the call waits until it ends.
@@ -81,6 +95,25 @@ impl GroupConsumer {
         Ok(())
     }
 
+    /// Allows commits after an abort without a [`rewind`](Self::rewind).
+    ///
+    /// Call it only if the application still holds the uncommitted records and processes them again, or means to skip them.
+    /// The next commit covers them either way. A revoked partition with uncommitted records still needs a rewind.
+    pub fn skip_rewind(&self) {
+        self.shared.reads.lock().aborts.renew();
+    }
+
+    /// Follows the aborts of this producer from now on. Returns whether an abort has left input that needs a rewind.
+    pub(crate) fn watch_aborts(&self, producer: &AbortLog) -> bool {
+        // `consumed_offsets` rejects a consumer with automatic commits.
+        if self.shared.options.auto_commit.is_some() {
+            return false;
+        }
+        let mut reads = self.shared.reads.lock();
+        reads.aborts.watch(producer);
+        reads.aborts.needs_rewind()
+    }
+
     /// Returns the positions that a transaction must commit, or the reason why it must abort.
     /// No position passes a record in `unprocessed`.
     pub(crate) fn consumed_offsets(
@@ -112,13 +145,14 @@ impl GroupConsumer {
         });
         let points = points.collect();
         let points = self.shared.reads.lock().uncommitted(points).map_err(|partition| revoked(&partition))?;
+        let covered = unprocessed.is_empty().then(|| self.shared.reads.lock().aborts.returned());
         let membership = &self.shared.state.lock().membership;
         if let Some(lost) = points.iter().find(|point| !membership.may_commit(&point.key, point.assignment)) {
             return Err(revoked(&lost.key.partition));
         }
         let member_id = membership.member_id().to_owned();
         let member_epoch = membership.epochs().1;
-        Ok(ConsumedOffsets { shared: Arc::clone(&self.shared), member_id, member_epoch, points })
+        Ok(ConsumedOffsets { shared: Arc::clone(&self.shared), member_id, member_epoch, points, covered })
     }
 
     /// Returns a partition's count of returned records.
