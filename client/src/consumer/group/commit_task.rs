@@ -54,6 +54,13 @@ impl Commit {
         Self { reply: receiver }
     }
 
+    /// Returns a commit that has failed without a request.
+    pub(super) fn failed(error: GroupError) -> Self {
+        let (reply, receiver) = oneshot::channel();
+        let _ = reply.send(Err(error));
+        Self { reply: receiver }
+    }
+
     /// Returns the result if it is available. Must not be called again after it has returned one.
     pub(super) fn outcome(&mut self) -> Option<Result<(), GroupError>> {
         match self.reply.try_recv() {

@@ -64,7 +64,13 @@ impl GroupConsumer {
     /// If the member was removed from the group in the meantime, the commit fails with [`GroupError::NotAssigned`].
     /// This applies even if it has regained its partitions, because other members may have read further. The next event
     /// reports the loss. After any other error, some offsets may have been committed, and the commit can be retried.
+    ///
+    /// If a transactional producer has asked for this consumer's offsets and then aborted, the commit fails with
+    /// [`GroupError::RewindRequired`].
     pub fn commit(&self) -> Commit {
+        if self.shared.reads.lock().aborts.needs_rewind() {
+            return Commit::failed(GroupError::RewindRequired);
+        }
         Commit::new(&self.commit_queue, self.positions())
     }
 

@@ -193,6 +193,8 @@ impl GroupConsumer {
         let next = self.take_event(now, context);
         if next.is_pending() {
             self.yield_timer.reset();
+        } else if let Poll::Ready(Some(Ok(GroupEvent::Record(_)))) = next {
+            self.track_for_transactions();
         }
         next
     }

@@ -103,6 +103,13 @@ impl GroupConsumer {
         self.shared.reads.lock().aborts.renew();
     }
 
+    /// Records that a record is being returned, so that a later abort needs a rewind.
+    pub(super) fn track_for_transactions(&self) {
+        if self.shared.options.auto_commit.is_none() {
+            self.shared.reads.lock().aborts.on_record();
+        }
+    }
+
     /// Follows the aborts of this producer from now on. Returns whether an abort has left input that needs a rewind.
     pub(crate) fn watch_aborts(&self, producer: &AbortLog) -> bool {
         // `consumed_offsets` rejects a consumer with automatic commits.
