@@ -3,6 +3,7 @@
 //! with a fake one.
 
 mod slow_link;
+mod subscriptions;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, bail, ensure};

@@ -310,12 +310,13 @@ fn rejected_heartbeats_change_nothing() {
     fixture.heartbeat("a", 0);
     let before = fixture.group.to_stored();
     let short = Profile { session_timeout: Duration::from_secs(1), ..profile(&["t"]) };
-    let no_topic = NativeHeartbeat { profile: profile(&[]), ..heartbeat(0, "b", 0) };
+    let too_many =
+        Profile { topics: (0..=TOPICS_MAX).map(|number| number.to_string()).collect(), ..profile(&[]) };
     let names: Vec<String> = (0..TOPICS_MAX).map(|number| format!("{number:0>249}")).collect();
     let many = || Profile { topics: names.iter().cloned().collect(), ..profile(&[]) };
     for invalid in [
         NativeHeartbeat { profile: short, ..heartbeat(0, "b", 0) },
-        no_topic,
+        NativeHeartbeat { profile: too_many, ..heartbeat(0, "b", 0) },
         heartbeat(0, "stranger", 7),
         NativeHeartbeat { epoch: 9, ..heartbeat(0, "a", 9) },
     ] {
