@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const GROUP: &str = "readers";
-const PROCESSING_TIMEOUT: Duration = Duration::from_millis(500);
+const PROCESSING_TIMEOUT: Duration = Duration::from_secs(1);
 
 async fn start(fixture: &Fixture) -> Result<(BrokerProcess, Client)> {
     let command = fixture.small_broker().argument("--offsets-topic-partitions").argument("1");
@@ -81,7 +81,7 @@ async fn hung_static_member_gives_up_its_partitions_and_commits_nothing() -> Res
 
     expect(&mut hung, "lost orders/0").await?;
     expect_first_record(&mut hung, "orders").await?;
-    let idle = timeout(4 * PROCESSING_TIMEOUT, hung.next_event()).await;
+    let idle = timeout(2 * PROCESSING_TIMEOUT, hung.next_event()).await;
     ensure!(idle.is_err(), "waiting for a record does not count: {idle:?}");
     Ok(())
 }

@@ -151,16 +151,3 @@ pub(super) async fn fetch_positions(
     };
     Ok(response.offsets.into_iter().map(position).collect())
 }
-
-/// Like [`fetch_positions`] for partitions of one topic, by partition.
-pub(super) async fn fetch_committed(
-    shared: &Shared,
-    _topic: &Arc<str>,
-    added: &Added,
-) -> Result<BTreeMap<u32, Position>, GroupError> {
-    let positions = fetch_positions(shared, added).await?;
-    let position = |(key, _): &(PartitionKey, AssignmentId)| {
-        Some((key.partition.partition, *positions.get(&(key.topic_id.clone(), key.partition.partition))?))
-    };
-    Ok(added.iter().filter_map(position).collect())
-}

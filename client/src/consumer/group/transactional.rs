@@ -5,7 +5,7 @@ use super::{
     commit_task::{OFFSETS_PER_REQUEST_MAX, offset_to_commit},
     membership::PartitionKey,
     read_tracker::ReadPoint,
-    start_offsets::{Added, fetch_committed},
+    start_offsets::{Added, fetch_positions},
 };
 use crate::{
     ConsumedRecord, GroupError, GroupPartition, TransactionError, aborts::AbortLog, coordinator::Coordinator,
@@ -69,19 +69,16 @@ impl GroupConsumer {
     /// Fails if the committed offsets cannot be fetched within the request timeout. No position changes, and the call can
     /// be retried.
     pub async fn rewind(&mut self) -> Result<(), GroupError> {
-        let mut by_topic: BTreeMap<Arc<str>, Added> = BTreeMap::new();
-        for (key, assignment) in &self.installed {
-            by_topic.entry(Arc::clone(&key.partition.topic)).or_default().push((key.clone(), *assignment));
-        }
-        let mut targets = Vec::with_capacity(self.installed.len());
-        for (topic, assigned) in by_topic {
-            let committed = fetch_committed(&self.shared, &topic, &assigned).await?;
-            for (key, _) in assigned {
-                targets.push((committed.get(&key.partition.partition).copied(), key));
-            }
-        }
-        for (committed, key) in targets {
+        let assigned: Added =
+            self.installed.iter().map(|(key, assignment)| (key.clone(), *assignment)).collect();
+        // A request without topics would fetch all offsets of the group.
+        let positions = match assigned.is_empty() {
+            true => BTreeMap::new(),
+            false => fetch_positions(&self.shared, &assigned).await?,
+        };
+        for (key, _) in assigned {
             let GroupPartition { topic, partition } = &key.partition;
+            let committed = positions.get(&(key.topic_id.clone(), *partition)).copied();
             let returned = self.returned(&key);
             let target = self.shared.reads.lock().rewind(&key, committed, returned);
             // A partition that is already there keeps its buffered records.
