@@ -2,6 +2,8 @@
 //! producers whose broker pauses or restarts with batches in flight. The library's own tests cover misbehaving brokers,
 //! with a fake one.
 
+mod dropped_transactions;
+mod producing;
 mod slow_link;
 mod subscriptions;
 
