@@ -233,7 +233,7 @@ fn table_manifest() {
 /// A worker keeps its tables within `--table-memory` by the figure that their writers report.
 #[test]
 fn table_writer_reports_its_memory_and_keeps_little_of_wide_deep_and_huge_records() {
-    use cairn_client::{ConsumedRecord, Headers};
+    use cairn_client::ConsumedRecord;
     use cairn_table::rows::{Format, Options, Writer};
     const SLACK_BYTES: usize = 4 << 20;
     let _serial = SERIAL.lock();
@@ -250,15 +250,9 @@ fn table_writer_reports_its_memory_and_keeps_little_of_wide_deep_and_huge_record
     let options = Options { format: Format::Json, columns: Vec::new() };
     let mut writer = Writer::new(&options, &Default::default(), 0).expect("the table is new");
     for (value, count) in &values {
-        let record = ConsumedRecord {
-            topic: "t".into(),
-            partition: 0,
-            offset: 0,
-            timestamp_ms: 0,
-            key: None,
-            value: Some(value.clone()),
-            headers: Headers::default(),
-        };
+        let mut record = ConsumedRecord::new("t", 0, 0);
+        record.timestamp_ms = 0;
+        record.value = Some(value.clone());
         for _ in 0..*count {
             let _ = writer.append_large(&record).expect("no record stops the writer");
             let change = region.change();

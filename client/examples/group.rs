@@ -30,7 +30,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
             GroupEvent::Lost(partitions) => writeln!(out, "# lost {}", partitions.len())?,
         }
     }
-    // Commits the consumed records and leaves the group, so the other members take over immediately.
+    // `close` alone would not commit the last record, because it cannot know that its handling succeeded.
+    consumer.commit().await?;
+    // Leaves the group, so the other members take over immediately.
     consumer.close().await?;
     client.close().await;
     Ok(())

@@ -55,15 +55,11 @@ mod tests {
 
     fn letter(headers: &[(&'static str, &'static str)]) -> ConsumedRecord {
         let headers = headers.iter().map(|pair| Header { key: pair.0.into(), value: Some(pair.1.into()) });
-        ConsumedRecord {
-            topic: "dead".into(),
-            partition: 0,
-            offset: 0,
-            timestamp_ms: 0,
-            key: None,
-            value: Some("job".into()),
-            headers: headers.collect(),
-        }
+        let mut letter = ConsumedRecord::new("dead", 0, 0);
+        letter.timestamp_ms = 0;
+        letter.value = Some("job".into());
+        letter.headers = headers.collect();
+        letter
     }
 
     #[test]

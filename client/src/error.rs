@@ -259,6 +259,37 @@ pub enum ConsumeError {
         /// The partition number.
         partition: u32,
     },
+    /// The application has not finished a record within the group consumer's `processing_timeout`. The consumer keeps
+    /// returning records, but automatic commits of the partition cannot pass this one.
+    #[error(
+        "offset {offset} of {topic}/{partition} is unfinished after {timeout:?} and blocks automatic commits: drop \
+         each record when its work is done (keep `record.untracked()` instead), call `commit`, or raise \
+         `processing_timeout`"
+    )]
+    RecordUnfinished {
+        /// The topic name.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The record's offset.
+        offset: i64,
+        /// The timeout that expired.
+        timeout: Duration,
+    },
+    /// A panic dropped a record. The group consumer keeps returning records, but automatic commits of the partition
+    /// cannot pass this one.
+    #[error(
+        "the code that held offset {offset} of {topic}/{partition} panicked, so automatic commits stop there: \
+         restart or `seek` to read the record again, or call `commit` to skip it"
+    )]
+    RecordPanicked {
+        /// The topic name.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The record's offset.
+        offset: i64,
+    },
     /// The consumer could not join its group, or its membership has ended.
     #[error(transparent)]
     Group(#[from] GroupError),

@@ -126,7 +126,10 @@ pub use client::{Client, ClientBuilder};
 pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};
 pub use consumer::{
     ConsumedRecord, Consumer, ConsumerBuilder, ConsumerStatistics, PartitionStatistics, RecordRun,
-    group::{Commit, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition},
+    group::{
+        Commit, ErrorPolicy, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition, HandlerError,
+        Order, ProcessError, Processor,
+    },
 };
 pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, UnreachableCause};
 pub use partitioner::Partitioner;

@@ -150,6 +150,12 @@ async fn read(
     outcome.with_context(|| format!("timed out; {reads:?}"))?
 }
 
+/// Commits every returned record, including the last one, and leaves the group.
+async fn commit_and_close(member: GroupConsumer) -> Result<()> {
+    member.commit().await?;
+    Ok(member.close().await?)
+}
+
 /// The number of partitions assigned to each member.
 fn assignment_sizes(members: &[GroupConsumer]) -> Vec<usize> {
     members.iter().map(|member| member.assignment().len()).collect()

@@ -132,17 +132,12 @@ mod tests {
         ];
         let added = added.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value.to_owned()));
         let headers = [("trace".to_owned(), "t".to_owned())].into_iter().chain(added);
-        ConsumedRecord {
-            topic: "dead".into(),
-            partition: 0,
-            offset: 0,
-            timestamp_ms: 100,
-            key: None,
-            value: value.map(Into::into),
-            headers: headers
-                .map(|(key, value)| Header { key: key.into(), value: Some(value.into()) })
-                .collect(),
-        }
+        let mut record = ConsumedRecord::new("dead", 0, 0);
+        record.timestamp_ms = 100;
+        record.value = value.map(Into::into);
+        record.headers =
+            headers.map(|(key, value)| Header { key: key.into(), value: Some(value.into()) }).collect();
+        record
     }
 
     fn letter(value: Option<&'static str>, message: &str) -> Letter {
@@ -179,7 +174,12 @@ mod tests {
     #[test]
     fn later_record_at_the_same_offset_is_not_the_original() {
         let mut letter = letter(None, WITHOUT_COPY);
-        let original = |offset, timestamp_ms| ConsumedRecord { offset, timestamp_ms, ..record(None, "") };
+        let original = |offset, timestamp_ms| {
+            let mut original = record(None, "");
+            original.offset = offset;
+            original.timestamp_ms = timestamp_ms;
+            original
+        };
         assert!(letter.is_about(&original(7, 90)));
         assert!(!letter.is_about(&original(8, 90)) && !letter.is_about(&original(7, 101)));
         letter.timestamp_ms = Some(80);

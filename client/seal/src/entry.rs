@@ -153,15 +153,9 @@ mod tests {
 
     #[test]
     fn encoding_is_fixed_and_distinguishes_null_from_empty() {
-        let record = ConsumedRecord {
-            topic: "t".into(),
-            partition: 0,
-            offset: 7,
-            timestamp_ms: 9,
-            key: None,
-            value: Some(Bytes::new()),
-            headers: cairn_client::Headers::default(),
-        };
+        let mut record = ConsumedRecord::new("t", 0, 7);
+        record.timestamp_ms = 9;
+        record.value = Some(Bytes::new());
         let mut encoder = EntryEncoder::default();
         assert_eq!(
             encoder.record(&record),

@@ -9,6 +9,7 @@
 mod aborted;
 mod builder;
 pub(crate) mod group;
+mod moved;
 mod peek;
 mod position;
 mod received;
@@ -20,6 +21,7 @@ mod start;
 mod state;
 mod statistics;
 mod truncation;
+mod unfinished;
 mod yielding;
 
 pub use builder::ConsumerBuilder;
@@ -34,6 +36,7 @@ use crate::{
 };
 use cairn_proto::record::Batch;
 use futures_core::Stream;
+use moved::Moved;
 use parking_lot::Mutex;
 use position::{LogEnd, Position, Progress};
 use state::{AssignedPartition, Event, State};
@@ -68,6 +71,8 @@ pub struct Consumer {
     indexes: HashMap<Arc<str>, HashMap<u32, usize>>,
     /// Indexed like the state's partitions.
     positions: Vec<Progress>,
+    /// The partitions whose position changed since a group consumer last committed them.
+    moved: Mutex<Moved>,
     /// The run that `next_record` is reading from.
     current: Option<RecordRun>,
 }
@@ -211,6 +216,7 @@ impl Consumer {
                     if let Some(progress) = self.positions.get_mut(index) {
                         progress.offset = position;
                         progress.returned += 1;
+                        self.moved.get_mut().insert(index);
                     }
                     return Poll::Ready(next);
                 }
@@ -263,8 +269,9 @@ impl Consumer {
     }
 
     fn set_offset(&mut self, index: usize, offset: i64) {
-        if let Some(progress) = self.positions.get_mut(index) {
+        if let Some(progress) = self.positions.get_mut(index).filter(|progress| progress.offset != offset) {
             progress.offset = offset;
+            self.moved.get_mut().insert(index);
         }
     }
 
@@ -272,6 +279,7 @@ impl Consumer {
     fn reset_progress(&mut self, index: usize, position: Position) {
         if let Some(progress) = self.positions.get_mut(index) {
             progress.restart_at(position);
+            self.moved.get_mut().insert(index);
         }
     }
 
@@ -290,7 +298,7 @@ impl Consumer {
         }
         let shared = Arc::new(Shared::new(Arc::clone(core), partitions, options));
         core.spawn(session::run(Arc::clone(&shared)));
-        Self { shared, _client: client, indexes, positions, current: None }
+        Self { shared, _client: client, indexes, positions, moved: Mutex::default(), current: None }
     }
 
     /// Adds a partition to the assignment.

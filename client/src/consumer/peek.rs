@@ -61,7 +61,8 @@ async fn peek_chunk(
         let Some(((topic, _), _)) = of_topic.first() else { continue };
         let route = client.core.route(topic).await.map_err(|error| route_error(topic, error))?;
         let numbers: Vec<u32> = of_topic.iter().map(|((_, number), _)| *number).collect();
-        let Ok(ends) = resolve_start(&client.core, topic, &numbers, StartAt::End, isolation).await else {
+        let Ok(ends) = resolve_start(&client.core, &[(topic, &numbers)], StartAt::End, isolation).await
+        else {
             continue;
         };
         for ((partition, range), (_, end)) in of_topic.iter().zip(ends) {

@@ -1,7 +1,7 @@
 //! Consumed records: owned values that are slices of the received batches. The batches' checksums are already verified.
 //! A malformed record ends the run with an error and is never skipped.
 
-use super::aborted::retain_visible;
+use super::{aborted::retain_visible, unfinished::Token};
 use crate::{ConsumeError, Headers, config::DECOMPRESSED_BATCH_BYTES_MAX};
 use bytes::Bytes;
 use cairn_proto::{
@@ -15,6 +15,9 @@ use std::{sync::Arc, vec};
 /// The key, value and headers are slices of the message that the broker pushed, and keep that whole message (about 1
 /// MiB) in memory however small they are. To keep a few records for a long time, copy them with
 /// `Bytes::copy_from_slice`.
+///
+/// A [`GroupConsumer`](crate::GroupConsumer#when-a-record-is-finished) does not commit a record automatically while the
+/// record or a clone of it exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
     /// The topic name.
@@ -31,6 +34,37 @@ pub struct ConsumedRecord {
     pub value: Option<Bytes>,
     /// The headers in order.
     pub headers: Headers,
+    pub(super) token: Token,
+}
+
+impl ConsumedRecord {
+    /// Creates a record without a timestamp, key, value or headers, for example to test a handler. Set the other fields
+    /// directly.
+    #[must_use]
+    pub fn new(topic: impl Into<Arc<str>>, partition: u32, offset: i64) -> Self {
+        Self {
+            topic: topic.into(),
+            partition,
+            offset,
+            timestamp_ms: -1,
+            key: None,
+            value: None,
+            headers: Headers::default(),
+            token: Token::default(),
+        }
+    }
+
+    /// Returns a copy that does not hold back automatic commits, for example to keep in a cache.
+    #[must_use]
+    pub fn untracked(&self) -> Self {
+        Self {
+            timestamp_ms: self.timestamp_ms,
+            key: self.key.clone(),
+            value: self.value.clone(),
+            headers: self.headers.clone(),
+            ..Self::new(Arc::clone(&self.topic), self.partition, self.offset)
+        }
+    }
 }
 
 /// An iterator that lazily decodes consecutive records of one partition. It ends after the first error.
@@ -44,6 +78,8 @@ pub struct RecordRun {
     records: Option<RecordIter>,
     /// The offset of the next record. Earlier records in the first batch are skipped.
     position: i64,
+    /// The value of `position` before the record that was returned last.
+    pub(super) previous_position: i64,
     /// The offset after the last batch that is neither a marker nor aborted.
     visible_end: i64,
     next_offset: i64,
@@ -88,6 +124,7 @@ impl RecordRun {
             batches,
             records: None,
             position,
+            previous_position: position,
             visible_end,
             next_offset,
             batch_bytes,
@@ -163,6 +200,7 @@ impl RecordRun {
     }
 
     fn emit(&mut self, record: Record) -> ConsumedRecord {
+        self.previous_position = self.position;
         self.position = record.offset.saturating_add(1);
         ConsumedRecord {
             topic: Arc::clone(&self.topic),
@@ -172,6 +210,7 @@ impl RecordRun {
             key: record.key,
             value: record.value,
             headers: record.headers,
+            token: Token::default(),
         }
     }
 }

@@ -311,8 +311,12 @@ fn consumed(topic: Arc<str>, partition: u32, record: v1::StoredRecord) -> Consum
         key: if header.raw_key.is_empty() { header.key.into() } else { header.raw_key },
         value: header.value,
     };
-    let headers = headers.into_iter().map(header).collect();
-    ConsumedRecord { topic, partition, offset, timestamp_ms, key, value, headers }
+    let mut record = ConsumedRecord::new(topic, partition, offset);
+    record.timestamp_ms = timestamp_ms;
+    record.key = key;
+    record.value = value;
+    record.headers = headers.into_iter().map(header).collect();
+    record
 }
 
 /// Returns the error for the application, unless a retry is likely to succeed.

@@ -168,6 +168,7 @@ async fn reset_policy_applies_without_a_committed_offset() -> Result<()> {
         }
     };
     ensure!((record.partition, record.offset) == (3, 2), "{record:?}");
+    none.commit().await?;
     none.close().await?;
     let committed = client.admin().describe_group("none").await?.offsets;
     ensure!(committed.len() == 1 && committed[0].offset == 3, "{committed:?}");

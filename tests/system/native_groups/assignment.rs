@@ -52,11 +52,11 @@ async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
     read(&mut members, &mut reads, |reads, _| reads.is_complete(1000)).await?;
     producing.join_next().await.context("the producer")???;
 
-    members.pop().context("the third")?.close().await?;
+    super::commit_and_close(members.pop().context("the third")?).await?;
     read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
     ensure!(reads.revoked.is_empty(), "a member leaving must revoke nothing from the others: {reads:?}");
     for member in members {
-        member.close().await?;
+        super::commit_and_close(member).await?;
     }
     let described = client.admin().describe_group(GROUP).await?;
     let committed: Vec<i64> = described.offsets.iter().map(|entry| entry.offset).collect();
@@ -137,9 +137,8 @@ async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
         "a restart must not move partitions: {:?}",
         assignment_sizes(&members)
     );
-    members[0].commit().await?;
     for member in members {
-        member.close().await?;
+        super::commit_and_close(member).await?;
     }
     let described = client.admin().describe_group(GROUP).await?;
     ensure!(described.offsets.iter().all(|entry| entry.offset == 600), "{described:?}");
@@ -164,7 +163,7 @@ async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
     let mut reads = Reads::default();
     let complete = |reads: &Reads| reads.seen.values().filter(|seen| seen.len() == 100).count();
     read(&mut members, &mut reads, |reads, _| complete(reads) >= 3).await?;
-    members.pop().context("the other one")?.close().await?;
+    super::commit_and_close(members.pop().context("the other one")?).await?;
     let committed = async || -> Result<usize> {
         let offsets = client.admin().describe_group(GROUP).await?.offsets;
         Ok(offsets.iter().filter(|entry| entry.offset == 100).count())

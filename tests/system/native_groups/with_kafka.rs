@@ -91,7 +91,7 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     ensure!(listed["type"] == "native", "{listed}");
     expect_code(commit(&mut kafka, 3).await?, ErrorCode::UNKNOWN_MEMBER_ID, "OffsetCommit")?;
 
-    members.remove(0).close().await?;
+    super::commit_and_close(members.remove(0)).await?;
     ensure!(
         fetch_offsets(&mut kafka).await? == vec![20; PARTITIONS as usize],
         "expected the Rust client's committed offsets"

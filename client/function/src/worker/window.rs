@@ -133,17 +133,7 @@ mod tests {
     fn first_uncommitted_record_of_each_partition_is_found() {
         let mut inputs = Inputs::default();
         for (partition, offset) in [(0, 5), (0, 6), (1, 3), (0, 7), (2, 9), (1, 4)] {
-            let topic = "t".into();
-            let headers = Default::default();
-            inputs.push(ConsumedRecord {
-                topic,
-                partition,
-                offset,
-                timestamp_ms: 0,
-                key: None,
-                value: None,
-                headers,
-            });
+            inputs.push(ConsumedRecord::new("t", partition, offset));
         }
         let offsets =
             |count| inputs.first_after(count).iter().map(|record| record.offset).collect::<Vec<_>>();

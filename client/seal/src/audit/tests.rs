@@ -18,9 +18,10 @@ use proptest::prelude::*;
 use std::{fs, ops::Range, path::PathBuf};
 
 fn record(offset: i64, value: char) -> ConsumedRecord {
-    let value = Some(value.to_string().into());
-    let headers = Default::default();
-    ConsumedRecord { topic: "t".into(), partition: 0, offset, timestamp_ms: 1, key: None, value, headers }
+    let mut record = ConsumedRecord::new("t", 0, offset);
+    record.timestamp_ms = 1;
+    record.value = Some(value.to_string().into());
+    record
 }
 
 /// In a log, `.` is an offset without a record, `-` is a removed one, and a letter is a record's value.

@@ -135,8 +135,7 @@ impl GroupConsumerBuilder {
     /// Commits automatically at this interval, before partitions are released, and on [`close`](GroupConsumer::close).
     /// Default every 5 s.
     ///
-    /// A record is committed only after the application has received it *and requested the next one*, or has called
-    /// `close`.
+    /// These commits cover only [finished](GroupConsumer#when-a-record-is-finished) records.
     pub fn auto_commit(mut self, interval: Duration) -> Self {
         self.options.auto_commit = Some(interval);
         self

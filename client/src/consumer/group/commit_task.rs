@@ -16,7 +16,10 @@ use cairn_proto::v1::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     time::Instant,
 };
@@ -36,6 +39,8 @@ pub(super) type Offsets = BTreeMap<PartitionKey, (AssignmentId, Position)>;
 #[derive(Debug)]
 pub(super) struct CommitRequest {
     offsets: Offsets,
+    /// Set before the reply if all offsets were committed.
+    succeeded: Arc<AtomicBool>,
     reply: oneshot::Sender<Result<(), GroupError>>,
 }
 
@@ -48,9 +53,18 @@ pub struct Commit {
 
 impl Commit {
     pub(super) fn new(queue: &mpsc::UnboundedSender<CommitRequest>, offsets: Offsets) -> Self {
+        Self::observed(queue, offsets, Arc::default())
+    }
+
+    /// Queues a commit that sets `succeeded` if it succeeds, even if the caller has dropped it.
+    pub(super) fn observed(
+        queue: &mpsc::UnboundedSender<CommitRequest>,
+        offsets: Offsets,
+        succeeded: Arc<AtomicBool>,
+    ) -> Self {
         let (reply, receiver) = oneshot::channel();
         // If the task has ended, the sender is dropped and the commit resolves to `Closed`.
-        let _ = queue.send(CommitRequest { offsets, reply });
+        let _ = queue.send(CommitRequest { offsets, succeeded, reply });
         Self { reply: receiver }
     }
 
@@ -92,7 +106,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<
             first = queue.recv() => first,
             _ = ticks.tick() => {
                 // The application's next poll starts the commit, because only then is it known which records are
-                // processed.
+                // finished.
                 shared.commit_is_due.store(true, Ordering::Relaxed);
                 shared.wake();
                 continue;
@@ -113,7 +127,7 @@ async fn commit(shared: &Shared, batch: Vec<CommitRequest>, number: &mut u64) {
         offsets.extend(request.offsets.iter().map(|(key, offset)| (key.clone(), *offset)));
     }
     let outcome = send_all(shared, &offsets, number).await;
-    for CommitRequest { offsets, reply } in batch {
+    for CommitRequest { offsets, succeeded, reply } in batch {
         let rejected = |rejected: &BTreeSet<String>| -> Vec<String> {
             let owned = offsets.keys().map(|key| key.partition.to_string());
             owned.filter(|name| rejected.contains(name)).collect()
@@ -125,6 +139,7 @@ async fn commit(shared: &Shared, batch: Vec<CommitRequest>, number: &mut u64) {
                 partitions => Err(GroupError::NotAssigned { partitions }),
             },
         };
+        succeeded.store(result.is_ok(), Ordering::Release);
         // The caller may have dropped the `Commit`.
         let _ = reply.send(result);
     }

@@ -4,14 +4,14 @@
 //! session: heartbeats ◄──► coordinator        commits: sent one at a time  ──► coordinator
 //!    │ assigned, revoked, lost                    ▲ offsets
 //!    ▼                                            │
-//! next_record / next_event / Stream ──────────────┘   releases revoked partitions at the application's next poll
+//! next_record / next_event / process ─────────────┘   releases revoked partitions at the application's next poll
 //! ```
 //!
-//! A record counts as processed once the application polls again after receiving it. Invariants:
+//! A record is finished once the application has dropped it and polled again. Invariants:
 //!
 //! * A record is returned only while no other member can own its partition.
-//! * A partition is released only after all records returned from it are processed.
-//! * Automatic commits cover only processed records.
+//! * A revoked partition is released only at the poll after the one that reported it.
+//! * Automatic commits never pass an unfinished record.
 //! * A position from before another member owned the partition is never committed.
 
 mod builder;
@@ -19,6 +19,7 @@ mod commit_task;
 mod committing;
 mod membership;
 mod positions;
+mod process;
 mod read_tracker;
 mod session;
 mod shared;
@@ -30,27 +31,24 @@ mod watchdog;
 pub use builder::GroupConsumerBuilder;
 pub use commit_task::Commit;
 pub(crate) use commit_task::OFFSETS_PER_REQUEST_MAX;
+pub use process::{ErrorPolicy, HandlerError, Order, ProcessError, Processor};
 pub(crate) use transactional::ConsumedOffsets;
 
 use super::{ConsumedRecord, Consumer, position::Position, yielding::YieldTimer};
-use crate::{ConsumeError, GroupError, clock};
+use crate::{ConsumeError, clock};
 use commit_task::{CommitRequest, Offsets};
-use futures_core::Stream;
+use committing::Commits;
 use membership::{AssignmentId, PartitionKey};
 use shared::{Inbound, Options, ResolvedPartition, Shared};
 use std::{
     collections::BTreeMap,
     fmt,
     future::poll_fn,
-    pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::{Duration, Instant},
+    time::Instant,
 };
 use tokio::sync::mpsc;
-
-/// How long `close` waits for the coordinator to acknowledge that the member left.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition that the group has assigned to this consumer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,8 +82,17 @@ pub enum GroupEvent {
     Lost(Vec<GroupPartition>),
 }
 
-/// A stream of records from the partitions that the group assigns to this member. It ends only when the client is
-/// closed.
+/// What a poll requests.
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    /// Whether to return records. Commits and rebalances proceed either way.
+    records: bool,
+    /// Do not release the revoked partitions yet. Later assignment changes wait too, unless the membership has ended.
+    keeps_revoked: bool,
+}
+
+/// Reads records from the partitions that the group assigns to this member, until the client is closed. Use
+/// [`process`](Self::process) to handle them concurrently.
 ///
 /// An error in one partition stops that partition, as with a [`Consumer`]. A [`ConsumeError::Group`] ends the
 /// membership.
@@ -96,6 +103,17 @@ pub enum GroupEvent {
 /// Dropping the consumer ends the membership without waiting or committing. Use [`close`](Self::close) for a clean
 /// shutdown.
 ///
+/// # When a record is finished
+/// Automatic commits stop before each partition's first unfinished record. A record is finished once the application has
+/// dropped it and all its clones, and has polled [`next_record`](Self::next_record) or [`next_event`](Self::next_event)
+/// afterwards. So keep the whole record, not just its value, until its work is done. If that work fails in another task,
+/// stop polling before you drop the record.
+///
+/// A record that a panic drops, or that is kept for longer than the
+/// [`processing_timeout`](GroupConsumerBuilder::processing_timeout), causes an error. A rebalance does not wait for
+/// unfinished records: the partition's next owner receives them again.
+///
+/// # Examples
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use cairn_client::{Client, GroupEvent};
@@ -119,12 +137,9 @@ pub struct GroupConsumer {
     shared: Arc<Shared>,
     commit_queue: mpsc::UnboundedSender<CommitRequest>,
     installed: BTreeMap<PartitionKey, AssignmentId>,
-    /// Partitions reported as revoked, to be released at the application's next poll.
+    /// Partitions reported as revoked, in order, to be released at the application's next poll.
     revoking: Option<(Vec<PartitionKey>, AssignmentId)>,
-    /// Offsets known to be committed, either automatically or before the partition was assigned to this member.
-    committed: Offsets,
-    /// The automatic commit in flight.
-    committing: Option<(Offsets, Commit)>,
+    commits: Commits,
     yield_timer: YieldTimer,
     failed: bool,
 }
@@ -148,8 +163,7 @@ impl GroupConsumer {
             commit_queue,
             installed: BTreeMap::new(),
             revoking: None,
-            committed: Offsets::new(),
-            committing: None,
+            commits: Commits::default(),
             yield_timer: YieldTimer::default(),
             failed: false,
         }
@@ -182,15 +196,28 @@ impl GroupConsumer {
         }
     }
 
-    /// Polls for the next event. Calling this marks all previously returned records as processed.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
+        self.poll_demand(Demand { records: true, keeps_revoked: false }, context)
+    }
+
+    /// Polls for the next event. Calling this finishes the records that the application has dropped.
+    fn poll_demand(
+        &mut self,
+        mut demand: Demand,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
         self.shared.activity.on_poll();
-        self.collect_commit_result();
-        self.release_revoked();
-        self.commit_if_due();
         let now = clock::now();
+        self.commit_if_due(now)?;
+        let ends = |inbound: &Inbound| matches!(inbound, Inbound::Lost(_) | Inbound::Failed(_));
+        demand.keeps_revoked = demand.keeps_revoked
+            && self.revoking.is_some()
+            && !self.shared.state.lock().inbox.iter().any(ends);
+        if !demand.keeps_revoked {
+            self.release_revoked();
+        }
         ready!(self.yield_timer.poll(now, context));
-        let next = self.take_event(now, context);
+        let next = self.take_event(demand, now, context);
         if next.is_pending() {
             self.yield_timer.reset();
         } else if let Poll::Ready(Some(Ok(GroupEvent::Record(_)))) = next {
@@ -201,6 +228,7 @@ impl GroupConsumer {
 
     fn take_event(
         &mut self,
+        demand: Demand,
         now: Instant,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
@@ -210,7 +238,7 @@ impl GroupConsumer {
             }
             let may_read = {
                 let mut state = self.shared.state.lock();
-                match state.inbox.pop_front() {
+                match state.inbox.pop_front_if(|_| !demand.keeps_revoked) {
                     Some(inbound) => {
                         drop(state);
                         if let Some(event) = self.apply_inbound(inbound) {
@@ -222,7 +250,7 @@ impl GroupConsumer {
                         if state.waker.as_ref().is_none_or(|waker| !waker.will_wake(context.waker())) {
                             state.waker = Some(context.waker().clone());
                         }
-                        state.membership.is_alive(now)
+                        demand.records && state.membership.is_alive(now)
                     }
                 }
             };
@@ -234,7 +262,10 @@ impl GroupConsumer {
                     return Poll::Pending;
                 }
             }
-            let next = ready!(self.consumer.poll_record(context));
+            let mut next = ready!(self.consumer.poll_record(context));
+            if let Some(Ok(record)) = &mut next {
+                self.track(record, now);
+            }
             if next.as_ref().is_none_or(|next| self.shared.admit(next)) {
                 return Poll::Ready(next.map(|next| next.map(GroupEvent::Record)));
             }
@@ -303,10 +334,10 @@ impl GroupConsumer {
             if needs_seek {
                 let error = ConsumeError::NoCommittedOffset { topic: topic.to_string(), partition };
                 self.consumer.fail(&topic, partition, error);
-            } else if is_committed {
+            } else if let Some(index) = self.consumer.find(&topic, partition).filter(|_| is_committed) {
                 // Skip commits until the position moves. A partition without a committed offset does get its start
                 // position committed, so that the next owner starts there too.
-                self.committed.insert(key.clone(), (assignment, position));
+                self.consumer.moved.get_mut().remove(index);
             }
             let returned = self.returned(&key);
             self.shared.reads.lock().assign(key.clone(), assignment, position, is_committed, returned);
@@ -318,11 +349,12 @@ impl GroupConsumer {
             .map(|partitions| Ok(GroupEvent::Assigned(partitions)))
     }
 
+    /// Removes a partition. Returns the position that an automatic commit still has to cover, if any.
     fn uninstall(&mut self, key: &PartitionKey) -> Option<(AssignmentId, Position)> {
-        self.committed.remove(key);
+        let position = self.take_final_position(key);
         let returned = self.returned(key);
         self.shared.reads.lock().release(key, returned);
-        let position = self.consumer.uninstall(&key.partition.topic, key.partition.partition);
+        self.consumer.uninstall(&key.partition.topic, key.partition.partition);
         self.installed.remove(key).zip(position)
     }
 
@@ -331,9 +363,7 @@ impl GroupConsumer {
         let Some((keys, epoch)) = self.revoking.take() else { return };
         let mut offsets = Offsets::new();
         for key in keys {
-            let previous = self.committed.get(&key).copied();
-            let position = self.uninstall(&key).filter(|position| Some(*position) != previous);
-            offsets.extend(position.map(|position| (key, position)));
+            offsets.extend(self.uninstall(&key).map(|position| (key, position)));
         }
         if self.shared.options.auto_commit.is_none() {
             offsets.clear();
@@ -345,45 +375,8 @@ impl GroupConsumer {
         self.shared.state.lock().released = Some((offsets, epoch));
         self.shared.changed.notify_one();
     }
-
-    /// Leaves the group cleanly.
-    ///
-    /// Commits the returned records (unless commits are manual), waits for commits in flight, and leaves the group so
-    /// that the other members take over immediately. A static member keeps its assignment until the session timeout.
-    ///
-    /// # Errors
-    /// Fails if the commit fails. The membership ends regardless.
-    pub async fn close(mut self) -> Result<(), GroupError> {
-        self.collect_commit_result();
-        let offsets = match self.shared.options.auto_commit {
-            Some(_) if !self.failed => self.uncommitted(),
-            _ => Offsets::new(),
-        };
-        let has_offsets = !offsets.is_empty();
-        // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
-        let outcome = Commit::new(&self.commit_queue, offsets).await;
-        let committed = if has_offsets { outcome } else { Ok(()) };
-        let shared = Arc::clone(&self.shared);
-        // Keep the connections open until the coordinator has received the leave request.
-        let _client = Arc::clone(&self.consumer._client);
-        let leaves = shared.options.instance_id.is_none() && !self.failed;
-        drop(self);
-        if leaves {
-            // If the coordinator is unreachable or too slow, the session expires instead.
-            let _ = tokio::time::timeout(LEAVE_TIMEOUT, shared.left.notified()).await;
-        }
-        committed
-    }
 }
 
 fn group_partitions<'a>(keys: impl IntoIterator<Item = &'a PartitionKey>) -> Vec<GroupPartition> {
     keys.into_iter().map(|key| key.partition.clone()).collect()
-}
-
-impl Stream for GroupConsumer {
-    type Item = Result<ConsumedRecord, ConsumeError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_record(context)
-    }
 }

@@ -15,6 +15,8 @@ impl GroupConsumer {
         if let Some((offset, end)) = starts.first().copied() {
             let position = Position { offset, last_epoch: -1 };
             self.consumer.seek_to(index, position, Some(end));
+            // These records will be returned again.
+            self.commits.unfinished.forget(index, |unfinished| unfinished >= offset);
             self.shared.reads.lock().on_seek(topic, partition, position);
         }
         Ok(())
@@ -34,9 +36,9 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the partition is not assigned.
     pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let is_revoked =
-            |key: &PartitionKey| *key.partition.topic == *topic && key.partition.partition == partition;
-        if self.revoking.iter().flat_map(|(keys, _)| keys).any(is_revoked) {
+        let compare =
+            |key: &PartitionKey| (&*key.partition.topic, key.partition.partition).cmp(&(topic, partition));
+        if self.revoking.iter().any(|(keys, _)| keys.binary_search_by(compare).is_ok()) {
             let text = format!("{topic}/{partition} is no longer assigned to this consumer");
             return Err(ConsumeError::InvalidOptions(text));
         }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{data_file::DataFile, schema::Schema};
 use bytes::Bytes;
-use cairn_client::{ConsumedRecord, Headers};
+use cairn_client::ConsumedRecord;
 use cairn_record::schema_id::SchemaId;
 use cairn_schema::Format as Language;
 use parquet::{
@@ -50,16 +50,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn record(offset: i64, value: &[u8]) -> ConsumedRecord {
-    let value = Some(Bytes::copy_from_slice(value));
-    ConsumedRecord {
-        topic: "t".into(),
-        partition: 0,
-        offset,
-        timestamp_ms: -1,
-        key: None,
-        value,
-        headers: Headers::default(),
-    }
+    let mut record = ConsumedRecord::new("t", 0, offset);
+    record.value = Some(Bytes::copy_from_slice(value));
+    record
 }
 
 /// Appends a record as a worker does. A schema's id is its position.

@@ -216,18 +216,11 @@ impl Serialize for Encoded {
 mod tests {
     use super::*;
     use crate::support::output::OutputFormat;
-    use cairn_client::Headers;
 
     fn record() -> ConsumedRecord {
-        ConsumedRecord {
-            topic: "t".into(),
-            partition: 1,
-            offset: 42,
-            timestamp_ms: -1,
-            key: None,
-            value: Some(vec![0xff, 0, b'\n'].into()),
-            headers: Headers::default(),
-        }
+        let mut record = ConsumedRecord::new("t", 1, 42);
+        record.value = Some(vec![0xff, 0, b'\n'].into());
+        record
     }
 
     #[test]

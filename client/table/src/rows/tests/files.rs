@@ -7,7 +7,7 @@ use crate::{
     schema::{Field, Primitive, Type},
 };
 use bytes::Bytes;
-use cairn_client::{ConsumedRecord, Header};
+use cairn_client::Header;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use serde_json::json;
 
@@ -17,14 +17,13 @@ fn header(key: &'static [u8], value: Option<&'static [u8]>) -> Header {
 
 #[test]
 fn raw_row_has_every_part_of_its_record() {
-    let full = ConsumedRecord {
-        partition: 3,
-        timestamp_ms: 1500,
-        key: Some(Bytes::new()),
-        headers: [header(b"h", Some(b"\x01")), header(b"h", None)].into_iter().collect(),
-        ..record(7, b"\xff")
-    };
-    let tombstone = ConsumedRecord { value: None, ..record(8, b"") };
+    let mut full = record(7, b"\xff");
+    full.partition = 3;
+    full.timestamp_ms = 1500;
+    full.key = Some(Bytes::new());
+    full.headers = [header(b"h", Some(b"\x01")), header(b"h", None)].into_iter().collect();
+    let mut tombstone = record(8, b"");
+    tombstone.value = None;
     let finished = Table::new(Format::Raw, &[]).commit_records(&[full, tombstone]);
     let expected = json!([
         {
@@ -40,7 +39,9 @@ fn raw_row_has_every_part_of_its_record() {
 #[test]
 fn invalid_timestamp_and_headers_are_kept_beside_the_columns() {
     let headers = [header(b"\xff", None), header(b"k", Some(&[0; 64]))].into_iter().collect();
-    let odd = ConsumedRecord { timestamp_ms: i64::MAX, headers, ..record(0, br#"{"a":1}"#) };
+    let mut odd = record(0, br#"{"a":1}"#);
+    odd.timestamp_ms = i64::MAX;
+    odd.headers = headers;
     let finished = Table::new(Format::Json, &[]).commit_records(&[odd]);
     let row = rows(&finished).remove(0);
     let encoded = format!("02ff01026b8001{}", "00".repeat(64));
@@ -101,11 +102,9 @@ fn footer_has_no_statistics_of_floats_strings_or_bytes() {
 fn large_key_value_or_header_needs_memory_before_it_becomes_a_row() {
     let large = Bytes::from(vec![0; 1 << 20]);
     let headers = [Header { key: Bytes::new(), value: Some(large.clone()) }].into_iter().collect();
-    let records = [
-        record(0, &large),
-        ConsumedRecord { key: Some(large), ..record(1, b"") },
-        ConsumedRecord { headers, ..record(2, b"") },
-    ];
+    let mut records = [record(0, &large), record(1, b""), record(2, b"")];
+    records[1].key = Some(large);
+    records[2].headers = headers;
     let mut writer = Table::new(Format::Raw, &[]).writer();
     for record in &records {
         assert!(matches!(writer.append(record), Ok(Appended::NeedsMemory(bytes)) if bytes >> 20 == 5));

@@ -1,0 +1,276 @@
+//! Tracks which returned records the application has not finished. Does no I/O.
+//!
+//! A record carries a [`Token`], which its clones share. The record is finished once every token was dropped outside a
+//! panic *and* the consumer was polled afterwards. A drop alone proves nothing, because an error or a cancelled future
+//! also drops the record.
+//!
+//! Only unfinished records are stored, so memory follows what the application holds. A loop that holds one record at a
+//! time does not allocate.
+
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::RangeInclusive,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// The consumer's index of a partition, and a serial number. An offset is not unique, because a seek repeats it.
+type RecordId = (usize, u64);
+
+/// A record that is not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Unfinished {
+    /// The consumer's index of the partition.
+    pub(super) index: usize,
+    pub(super) offset: i64,
+    /// The partition's position before this record. It is lower than `offset` if the log has a gap there.
+    pub(super) position: i64,
+    pub(super) returned_at: Instant,
+}
+
+#[derive(Debug)]
+struct Entry {
+    record: Unfinished,
+    tokens: usize,
+    has_panicked: bool,
+}
+
+#[derive(Debug, Default)]
+struct Records {
+    entries: BTreeMap<RecordId, Entry>,
+    /// The records whose last token was dropped since the last poll.
+    dropped: Vec<RecordId>,
+    next_serial: u64,
+}
+
+fn ids_of(index: usize) -> RangeInclusive<RecordId> {
+    (index, 0)..=(index, u64::MAX)
+}
+
+/// Keeps a record unfinished while it exists. The default token belongs to no tracker. All tokens are equal.
+#[derive(Default)]
+pub(super) struct Token(Option<(Arc<Mutex<Records>>, RecordId)>);
+
+impl Clone for Token {
+    fn clone(&self) -> Self {
+        if let Some((records, id)) = &self.0
+            && let Some(entry) = records.lock().entries.get_mut(id)
+        {
+            entry.tokens += 1;
+        }
+        Self(self.0.clone())
+    }
+}
+
+impl Drop for Token {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((records, id)) = &self.0 {
+            records.lock().on_drop(*id, std::thread::panicking());
+        }
+    }
+}
+
+impl PartialEq for Token {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Token {}
+
+// The lock is never held across application code, so a panic leaves the records consistent.
+impl std::panic::UnwindSafe for Token {}
+impl std::panic::RefUnwindSafe for Token {}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+impl Records {
+    fn on_drop(&mut self, id: RecordId, is_panicking: bool) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        entry.tokens -= 1;
+        entry.has_panicked |= is_panicking;
+        if entry.tokens == 0 {
+            self.dropped.push(id);
+        }
+    }
+
+    /// Keeps only the first of a partition's panicked records, which is enough to hold back its commits.
+    fn merge_panicked(&mut self, index: usize) {
+        let is_panicked = |entry: &Entry| entry.has_panicked && entry.tokens == 0;
+        let panicked = self.entries.range(ids_of(index)).filter(|(_, entry)| is_panicked(entry));
+        let first = panicked.min_by_key(|(_, entry)| entry.record.position).map(|(id, _)| *id);
+        self.entries
+            .extract_if(ids_of(index), |id, entry| is_panicked(entry) && Some(*id) != first)
+            .for_each(drop);
+    }
+}
+
+/// The unfinished records of one consumer.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    records: Arc<Mutex<Records>>,
+}
+
+impl Tracker {
+    /// Starts tracking a record that is about to be returned.
+    pub(super) fn track(&self, record: Unfinished) -> Token {
+        let mut records = self.records.lock();
+        let id = (record.index, records.next_serial);
+        records.next_serial += 1;
+        records.entries.insert(id, Entry { record, tokens: 1, has_panicked: false });
+        Token(Some((Arc::clone(&self.records), id)))
+    }
+
+    /// Finishes the records that were dropped since the last poll. Returns one that a panic dropped instead, if any.
+    pub(super) fn on_poll(&self) -> Option<Unfinished> {
+        let mut records = self.records.lock();
+        let mut panicked = None;
+        while let Some(id) = records.dropped.pop() {
+            if let Some(entry) = records.entries.remove(&id)
+                && entry.has_panicked
+            {
+                panicked = Some(entry.record);
+                records.entries.insert(id, entry);
+                records.merge_panicked(id.0);
+            }
+        }
+        panicked
+    }
+
+    /// Returns the highest position that a commit of this partition may have, or `None` if all its records are finished.
+    pub(super) fn limit(&self, index: usize) -> Option<i64> {
+        self.records.lock().entries.range(ids_of(index)).map(|(_, entry)| entry.record.position).min()
+    }
+
+    /// Returns the oldest unfinished record, if it was returned at least `timeout` ago.
+    pub(super) fn overdue(&self, now: Instant, timeout: Duration) -> Option<Unfinished> {
+        let records = self.records.lock();
+        let oldest = records.entries.iter().min_by_key(|((_, serial), _)| *serial)?.1.record;
+        (now.saturating_duration_since(oldest.returned_at) >= timeout).then_some(oldest)
+    }
+
+    /// Stops tracking those records of a partition whose offset matches.
+    pub(super) fn forget(&self, index: usize, matches: impl Fn(i64) -> bool) {
+        let entries = &mut self.records.lock().entries;
+        entries.extract_if(ids_of(index), |_, entry| matches(entry.record.offset)).for_each(drop);
+    }
+
+    /// Stops tracking all records returned so far.
+    pub(super) fn forget_all(&self) {
+        self.records.lock().entries.retain(|_, _| false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const PARTITIONS: usize = 3;
+
+    fn record(index: usize, offset: i64) -> Unfinished {
+        Unfinished { index, offset, position: offset, returned_at: crate::clock::now() }
+    }
+
+    fn drop_in_panic(token: Token) {
+        let unwound = std::panic::catch_unwind(move || {
+            let _token = token;
+            std::panic::resume_unwind(Box::new(()))
+        });
+        assert!(unwound.is_err());
+    }
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Return(usize),
+        Clone(usize),
+        Drop(usize),
+        Panic(usize),
+        Poll,
+        Release(usize),
+        Commit,
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            8 => (0..PARTITIONS).prop_map(Step::Return),
+            2 => any::<usize>().prop_map(Step::Clone),
+            10 => any::<usize>().prop_map(Step::Drop),
+            1 => any::<usize>().prop_map(Step::Panic),
+            5 => Just(Step::Poll),
+            1 => (0..PARTITIONS).prop_map(Step::Release),
+            1 => Just(Step::Commit),
+        ]
+    }
+
+    /// The model keeps every record. Its position in the list is its offset.
+    struct Modelled {
+        index: usize,
+        has_panicked: bool,
+        is_finished: bool,
+    }
+
+    proptest! {
+        #[test]
+        fn limit_is_the_first_unfinished_record(steps in prop::collection::vec(step(), 0..200)) {
+            let tracker = Tracker::default();
+            let mut model: Vec<Modelled> = Vec::new();
+            let mut held: Vec<(usize, Token)> = Vec::new();
+            for step in steps {
+                match step {
+                    Step::Return(index) => {
+                        held.push((model.len(), tracker.track(record(index, model.len() as i64))));
+                        model.push(Modelled { index, has_panicked: false, is_finished: false });
+                    }
+                    Step::Clone(_) | Step::Drop(_) | Step::Panic(_) if held.is_empty() => {}
+                    Step::Clone(at) => held.push(held[at % held.len()].clone()),
+                    Step::Drop(at) => drop(held.remove(at % held.len())),
+                    Step::Panic(at) => {
+                        let (number, token) = held.remove(at % held.len());
+                        model[number].has_panicked = true;
+                        drop_in_panic(token);
+                    }
+                    Step::Poll => {
+                        tracker.on_poll();
+                        for (number, record) in model.iter_mut().enumerate() {
+                            let is_held = held.iter().any(|(held, _)| *held == number);
+                            record.is_finished |= !is_held && !record.has_panicked;
+                        }
+                        prop_assert!(tracker.records.lock().entries.len() <= held.len() + PARTITIONS);
+                    }
+                    Step::Release(index) => {
+                        tracker.forget(index, |_| true);
+                        model.iter_mut().for_each(|record| record.is_finished |= record.index == index);
+                    }
+                    Step::Commit => {
+                        tracker.forget_all();
+                        model.iter_mut().for_each(|record| record.is_finished = true);
+                    }
+                }
+                for index in 0..PARTITIONS {
+                    let first = model.iter().position(|record| record.index == index && !record.is_finished);
+                    prop_assert_eq!(tracker.limit(index), first.map(|number| number as i64));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn panicked_record_is_reported_once_and_later_becomes_overdue() {
+        let tracker = Tracker::default();
+        let first = record(1, 7);
+        let minute = Duration::from_secs(60);
+        drop_in_panic(tracker.track(first));
+        let _later = tracker.track(record(0, 3));
+        assert_eq!([tracker.on_poll(), tracker.on_poll()], [Some(first), None]);
+        assert_eq!(tracker.overdue(first.returned_at + minute / 2, minute), None);
+        assert_eq!(tracker.overdue(first.returned_at + minute, minute), Some(first));
+    }
+}
