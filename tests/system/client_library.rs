@@ -3,9 +3,13 @@
 //! with a fake one.
 
 mod dropped_transactions;
+mod finished_records;
+mod process;
 mod producing;
+mod service;
 mod slow_link;
 mod subscriptions;
+mod typed;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, bail, ensure};
