@@ -1,4 +1,5 @@
-//! Parses Avro, Protobuf and JSON schemas, checks their compatibility, and converts records to and from JSON.
+//! Parses Avro, Protobuf and JSON schemas, checks their compatibility, and converts records to and from JSON
+//! and Rust types.
 //!
 //! The crate does no I/O: a schema can refer only to the [`Dependency`] values that the caller supplies. Schemas
 //! and records are untrusted, so [`limits`] bounds every operation. A large schema still takes too long for an
@@ -16,6 +17,7 @@
 
 mod avro;
 mod compatibility;
+mod datum;
 mod document;
 mod error;
 mod format;

@@ -18,6 +18,18 @@ pub enum Numbers {
     Bare,
 }
 
+/// Converts an integer unless that would round it.
+#[expect(clippy::cast_possible_truncation, reason = "the cast back detects rounding")]
+pub(crate) fn exact_f64(number: i64) -> Option<f64> {
+    Some(number as f64).filter(|&float| float as i128 == i128::from(number))
+}
+
+/// Converts a double unless that would round it.
+#[expect(clippy::cast_possible_truncation, reason = "the cast back detects rounding")]
+pub(crate) fn exact_f32(number: f64) -> Option<f32> {
+    Some(number as f32).filter(|&float| f64::from(float) == number || number.is_nan())
+}
+
 pub(crate) fn is_non_finite(text: &str) -> bool {
     matches!(text, "NaN" | "Infinity" | "-Infinity")
 }

@@ -1,5 +1,7 @@
 //! A parsed schema of any format. Applies the common limits and calls the format's [`Language`].
 
+mod typed;
+
 use std::fmt;
 
 use crate::avro::{Avro, Branches};
@@ -184,10 +186,7 @@ impl Schema {
     /// Returns the full name of the message type that a Protobuf body selects. Returns `None` for the other
     /// formats, and for an invalid body.
     pub fn message_name(&self, body: &[u8]) -> Option<String> {
-        match &self.parsed {
-            Parsed::Protobuf(schema) => schema.message_name(body),
-            _ => None,
-        }
+        self.split_message(body).ok().map(|(name, _)| name)
     }
 
     /// Returns the types in the text that [`decode`](Self::decode) returns for this body. They are the same for all

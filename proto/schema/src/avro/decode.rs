@@ -27,14 +27,7 @@ pub(super) fn decode(
         Type::Bytes(content) => decoder.bytes(body.len(), *content)?,
         root => decoder.value(root)?,
     }
-    match decoder.input.0.len() {
-        0 => Ok(()),
-        left => Err(RecordError::new(format!(
-            "the value ends after {} of {} bytes",
-            body.len() - left,
-            body.len()
-        ))),
-    }
+    decoder.input.finish(body.len())
 }
 
 struct Decoder<'a> {
@@ -51,10 +44,7 @@ impl<'a> Decoder<'a> {
     fn value(&mut self, ty: &'a Type) -> Result<(), RecordError> {
         match ty {
             Type::Null => self.out.raw("null"),
-            Type::Boolean => match self.input.array()? {
-                [byte @ (0 | 1)] => self.out.value(&(byte == 1)),
-                [byte] => Err(RecordError::new(format!("{byte} is not a valid boolean"))),
-            },
+            Type::Boolean => self.out.value(&self.input.boolean()?),
             Type::Int(_) => self.out.value(&self.input.number::<i32>("int")?),
             Type::Long(_) => self.out.value(&self.input.long()?),
             Type::Float => write_float(self.out, f32::from_le_bytes(self.input.array()?)),
@@ -145,14 +135,11 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), RecordError> {
         let mut index = 0;
         loop {
-            let count = self.input.long()?;
+            let count = self.input.block()?;
             if count == 0 {
                 return Ok(());
             }
-            if count < 0 {
-                self.input.number::<usize>("block size")?;
-            }
-            for _ in 0..count.unsigned_abs() {
+            for _ in 0..count {
                 if index > 0 {
                     self.out.raw(",")?;
                 }
@@ -183,7 +170,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-fn big_decimal(bytes: &[u8]) -> Result<String, RecordError> {
+pub(super) fn big_decimal(bytes: &[u8]) -> Result<String, RecordError> {
     let mut input = Input(bytes);
     let size = input.number("length")?;
     let unscaled = input.take(size)?;
@@ -208,37 +195,61 @@ const TRUNCATED: &str = "the data ends before the value does";
 const VARINT_BYTES_MAX: usize = 10;
 
 /// The bytes that are not yet decoded.
-struct Input<'a>(&'a [u8]);
+pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 impl<'a> Input<'a> {
-    fn take(&mut self, size: usize) -> Result<&'a [u8], RecordError> {
+    /// Checks that the value used all of its `size` bytes.
+    pub(super) fn finish(&self, size: usize) -> Result<(), RecordError> {
+        match self.0.len() {
+            0 => Ok(()),
+            left => Err(RecordError::new(format!("the value ends after {} of {size} bytes", size - left))),
+        }
+    }
+
+    pub(super) fn boolean(&mut self) -> Result<bool, RecordError> {
+        match self.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            [byte] => Err(RecordError::new(format!("{byte} is not a valid boolean"))),
+        }
+    }
+
+    /// Reads the header of a block of an array or a map, and returns its number of items.
+    pub(super) fn block(&mut self) -> Result<u64, RecordError> {
+        let count = self.long()?;
+        if count < 0 {
+            self.number::<usize>("block size")?;
+        }
+        Ok(count.unsigned_abs())
+    }
+
+    pub(super) fn take(&mut self, size: usize) -> Result<&'a [u8], RecordError> {
         self.0.split_off(..size).ok_or_else(|| RecordError::new(TRUNCATED))
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
         let mut bytes = [0; N];
         bytes.copy_from_slice(self.take(N)?);
         Ok(bytes)
     }
 
     /// Reads a zigzag varint.
-    fn long(&mut self) -> Result<i64, RecordError> {
+    pub(super) fn long(&mut self) -> Result<i64, RecordError> {
         let problem =
             if self.0.len() < VARINT_BYTES_MAX { TRUNCATED } else { "a number has more than 64 bits" };
         decode_varint(&mut self.0).ok().map(unzigzag).ok_or_else(|| RecordError::new(problem))
     }
 
-    fn number<T: TryFrom<i64>>(&mut self, kind: &str) -> Result<T, RecordError> {
+    pub(super) fn number<T: TryFrom<i64>>(&mut self, kind: &str) -> Result<T, RecordError> {
         let value = self.long()?;
         T::try_from(value).ok().ok_or_else(|| RecordError::new(format!("{value} is not a valid {kind}")))
     }
 
-    fn string(&mut self) -> Result<&'a str, RecordError> {
+    pub(super) fn string(&mut self) -> Result<&'a str, RecordError> {
         let size = self.number("length")?;
         str::from_utf8(self.take(size)?).map_err(|error| RecordError::new(format!("invalid string: {error}")))
     }
 
-    fn select<'t, T>(&mut self, choices: &'t [T], kind: &str) -> Result<&'t T, RecordError> {
+    pub(super) fn select<'t, T>(&mut self, choices: &'t [T], kind: &str) -> Result<&'t T, RecordError> {
         let index: usize = self.number("index")?;
         choices.get(index).ok_or_else(|| RecordError::new(format!("the {kind} has no index {index}")))
     }

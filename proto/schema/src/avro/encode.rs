@@ -4,11 +4,12 @@
 //! step budget that grows with the size of its input.
 
 use std::borrow::Cow;
+use std::mem;
 use std::str::FromStr;
-use std::{iter, mem};
 
+use super::binary::{big_decimal, pad_fixed, write_long};
 use super::branches::{Branches, Precedent, Scalar};
-use super::decimal::{self, Content, Decimal};
+use super::decimal::{Content, Decimal};
 use super::model::{Body, Field, Model, Table, Type, is_optional, list};
 use crate::document::{self, Member, Node, Value};
 use crate::error::excerpt;
@@ -30,15 +31,8 @@ pub(super) fn encode(
     out: &mut Vec<u8>,
 ) -> Result<(), RecordError> {
     let node = document::parse_record(json, numbers)?;
-    let mut encoder = Encoder {
-        model,
-        out,
-        numbers,
-        steps: MAX_STEPS + 4 * json.len(),
-        in_default: false,
-        origins,
-        field: "",
-    };
+    let mut encoder =
+        Encoder { numbers, steps: MAX_STEPS + 4 * json.len(), origins, ..Encoder::new(model, out) };
     match &model.root {
         // Confluent's deserializers expect no length when the whole schema is `bytes`.
         Type::Bytes(content) => encoder.bytes(&node, *content).map(|bytes| encoder.out.extend(bytes)),
@@ -48,16 +42,20 @@ pub(super) fn encode(
 
 /// Checks that a default is a value of its type. Also returns the number of steps used.
 pub(super) fn check_default(model: &Model, ty: &Type, default: &Node) -> (Result<(), RecordError>, usize) {
-    let mut encoder = Encoder {
-        model,
-        out: &mut Vec::new(),
-        numbers: Numbers::Quoted,
-        steps: MAX_STEPS,
-        in_default: true,
-        origins: None,
-        field: "",
-    };
+    let out = &mut Vec::new();
+    let mut encoder = Encoder { in_default: true, ..Encoder::new(model, out) };
     (encoder.value(ty, default, 0), MAX_STEPS - encoder.steps)
+}
+
+/// Appends the default of a missing field.
+pub(super) fn write_default(
+    model: &Model,
+    ty: &Type,
+    default: &Node,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), RecordError> {
+    Encoder::new(model, out).default(ty, default, depth)
 }
 
 struct Encoder<'a> {
@@ -74,6 +72,18 @@ struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
+    fn new(model: &'a Model, out: &'a mut Vec<u8>) -> Self {
+        Self {
+            model,
+            out,
+            numbers: Numbers::Quoted,
+            steps: MAX_STEPS,
+            in_default: false,
+            origins: None,
+            field: "",
+        }
+    }
+
     /// `depth` counts the brackets around the value in the decoder's output, so that it can read what we write.
     fn value(&mut self, ty: &'a Type, node: &'a Node, depth: usize) -> Result<(), RecordError> {
         match &node.value {
@@ -287,15 +297,11 @@ impl<'a> Encoder<'a> {
 
     fn fixed(&mut self, node: &Node, size: usize, decimal: Option<Decimal>) -> Result<(), RecordError> {
         let bytes = self.bytes(node, decimal.into())?;
-        if decimal.is_some() && !self.in_default && bytes.len() < size {
+        let is_decimal = decimal.is_some() && !self.in_default;
+        if is_decimal && bytes.len() < size {
             self.spend_bytes(size)?;
-            let sign = if decimal::is_negative(&bytes) { 0xff } else { 0 };
-            self.out.extend(iter::repeat_n(sign, size - bytes.len()));
-        } else if bytes.len() != size {
-            return Err(RecordError::new(format!("expected {size} bytes, found {}", bytes.len())));
         }
-        self.out.extend(bytes);
-        Ok(())
+        pad_fixed(&bytes, size, is_decimal, self.out)
     }
 
     fn bytes(&mut self, node: &Node, content: Content) -> Result<Vec<u8>, RecordError> {
@@ -311,11 +317,7 @@ impl<'a> Encoder<'a> {
             }
             (Content::Decimal(decimal), _) => Err(expected(&decimal.to_string(), node)),
             (Content::BigDecimal, Value::String(text) | Value::Number(text)) => {
-                let (unscaled, scale) = decimal::big_from_text(&self.plain(text)?)?;
-                let mut bytes = Vec::new();
-                write_long(unscaled.len() as i64, &mut bytes);
-                bytes.extend(unscaled);
-                write_long(scale.into(), &mut bytes);
+                let bytes = big_decimal(&self.plain(text)?)?;
                 self.spend(bytes.len()).map(|()| bytes)
             }
             (Content::BigDecimal, _) => Err(expected("a big-decimal", node)),
@@ -380,11 +382,6 @@ impl<'a> Encoder<'a> {
             _ => Ok(()),
         }
     }
-}
-
-/// Writes a zigzag varint.
-fn write_long(value: i64, out: &mut Vec<u8>) {
-    prost::encoding::encode_varint(crate::protobuf::zigzag(value), out);
 }
 
 /// Returns whether some values of `ty` have the JSON type of `node`.

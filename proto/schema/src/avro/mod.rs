@@ -1,27 +1,33 @@
-//! Apache Avro. The compatibility check and both codecs share one model of the schema.
+//! Apache Avro. The compatibility check and the codecs share one model of the schema.
 //!
 //! A record's JSON form is Avro's JSON encoding, with two changes for readability: a union with only one branch
 //! other than `null` is not wrapped in an object, and a decimal has its digits instead of its bytes.
 //!
 //! In the bare form, which jq functions use, a union is wrapped only if the value is one of several kinds of object.
 
+mod binary;
 mod branches;
 mod canonical;
 mod compatibility;
 mod decimal;
 mod decode;
+mod deserialize;
 mod encode;
 mod key;
 mod model;
 mod parse;
+mod serialize;
 mod shape;
 mod temporal;
 #[cfg(test)]
 mod tests;
 
+use serde::de::DeserializeOwned;
+
 pub use self::branches::Branches;
 use self::model::Model;
 use crate::compatibility::Check;
+use crate::datum::Datum;
 use crate::format::Language;
 use crate::output::Output;
 use crate::shape::Shape;
@@ -36,6 +42,14 @@ pub(crate) struct Avro {
 impl Avro {
     pub(crate) fn shape(&self) -> Shape {
         shape::shape(&self.model)
+    }
+
+    pub(crate) fn serialize(&self, datum: &Datum, out: &mut Vec<u8>) -> Result<(), RecordError> {
+        serialize::serialize(&self.model, datum, out)
+    }
+
+    pub(crate) fn deserialize<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, RecordError> {
+        deserialize::deserialize(&self.model, body)
     }
 
     pub(crate) fn decode_bare(

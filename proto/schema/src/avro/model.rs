@@ -144,6 +144,18 @@ impl Model {
         }
     }
 
+    /// Returns whether the name of a Rust type or variant refers to a type: its full or short name, or for an unnamed
+    /// type such as `long`, its name in any case.
+    pub(super) fn is_called(&self, ty: &Type, name: &str) -> bool {
+        match ty {
+            Type::Named(index) => {
+                let definition = self.definition(*index);
+                definition.full_name == name || definition.short_name() == name
+            }
+            other => self.name(other).eq_ignore_ascii_case(name),
+        }
+    }
+
     /// Returns whether the values of a type are JSON objects.
     pub(super) fn is_object(&self, ty: &Type) -> bool {
         match ty {

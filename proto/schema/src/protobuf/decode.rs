@@ -26,8 +26,13 @@ pub(super) fn record(message: &MessageDescriptor, bytes: &[u8], out: &mut Output
 
 /// Returns whether the bytes are a valid message of this type without unknown fields.
 pub(super) fn fits(message: &MessageDescriptor, bytes: &[u8]) -> bool {
+    check(message, bytes).is_ok()
+}
+
+/// Like [`fits`], with the reason.
+pub(super) fn check(message: &MessageDescriptor, bytes: &[u8]) -> Decoded {
     let out = &mut Output::new(MAX_JSON_BYTES);
-    Decoder { out, steps: Steps::default(), depth: 0, strict: true }.message(message, &whole(bytes)).is_ok()
+    Decoder { out, steps: Steps::default(), depth: 0, strict: true }.message(message, &whole(bytes))
 }
 
 fn whole(bytes: &[u8]) -> [Raw<'_>; 1] {
@@ -166,7 +171,12 @@ impl Decoder<'_> {
             }
         }
         if self.strict && known < found.0.len() {
-            return Err(RecordError::new("the message has unknown fields"));
+            let mut numbers = found.0.iter().map(|raw| raw.number);
+            let number = numbers.find(|&number| message.get_field(number).is_none()).unwrap_or_default();
+            return Err(RecordError::new(format!(
+                "the schema's {} has no field with the number {number}",
+                message.full_name()
+            )));
         }
         Ok(())
     }

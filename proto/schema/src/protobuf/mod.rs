@@ -82,8 +82,24 @@ impl Protobuf {
         BASE64_STANDARD.encode(self.file().encode_to_vec())
     }
 
-    pub(crate) fn message_name(&self, body: &[u8]) -> Option<String> {
-        indexes::read(self.file(), body).ok().map(|(message, _)| message.full_name().to_owned())
+    /// Returns the full name of a body's message type, and the bytes of the message.
+    pub(crate) fn split<'a>(&self, body: &'a [u8]) -> Result<(String, &'a [u8]), RecordError> {
+        indexes::read(self.file(), body).map(|(message, bytes)| (message.full_name().to_owned(), bytes))
+    }
+
+    /// Appends the indexes of the message with this full name, and its bytes if they are valid.
+    pub(crate) fn frame(&self, name: &str, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), RecordError> {
+        let message = indexes::find(self.file(), Some(name))?;
+        if message.full_name() != name {
+            return Err(RecordError::new(format!(
+                "the schema has `{}`, but no `{name}`",
+                message.full_name()
+            )));
+        }
+        decode::check(&message, bytes)?;
+        indexes::write(&message, out);
+        out.extend_from_slice(bytes);
+        Ok(())
     }
 
     pub(crate) fn shape(&self, body: &[u8]) -> Result<Shape, RecordError> {
