@@ -36,6 +36,10 @@ pub enum Error {
     /// A request to the schema registry failed.
     #[error(transparent)]
     Schema(#[from] SchemaError),
+    /// A key or value could not be converted with its schema.
+    #[cfg(feature = "schema-parser")]
+    #[error(transparent)]
+    Typed(#[from] crate::typed::TypedError),
     /// A queue's message was not acknowledged, or the outcome is unknown.
     #[error(transparent)]
     Ack(#[from] AckError),
@@ -57,6 +61,8 @@ impl Error {
             Self::Admin(error) => error.retryable(),
             Self::Transaction(error) => error.retryable(),
             Self::Schema(error) => error.retryable(),
+            #[cfg(feature = "schema-parser")]
+            Self::Typed(error) => error.retryable(),
             Self::Link(error) => error.retryable(),
             Self::Payload(_) | Self::Ack(_) => false,
         }

@@ -74,6 +74,8 @@ mod tls;
 #[cfg(feature = "opentelemetry")]
 mod trace_context;
 mod transaction;
+#[cfg(feature = "schema-parser")]
+pub mod typed;
 
 pub use admin::Lineage;
 pub use admin::{

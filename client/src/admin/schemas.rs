@@ -1,4 +1,4 @@
-//! The schema registry. The client treats schemas as text: it neither parses them nor encodes records.
+//! The schema registry. These calls treat schemas as text. The module `typed` converts records with them.
 
 mod maintenance;
 mod transport;

@@ -3,22 +3,15 @@
 //! A payload that cannot be decoded gets a reason, and its record is still printed. An unreachable registry stops the command
 //! instead, so that a group does not commit records that a later run could decode.
 
-use crate::support::{failure::Failure, schemas::resolver};
-use cairn_checker::stopwatch::Stopwatch;
-use cairn_client::{ConsumedRecord, SchemaError, SchemaRegistry};
+use crate::support::failure::Failure;
+use cairn_client::{
+    ConsumedRecord, SchemaError, SchemaRegistry,
+    typed::{SchemaCache, TypedError},
+};
 use cairn_proto::record::schema_id::{Framed, Part, SchemaId};
-use cairn_schema::{Schema, limits::MAX_JSON_BYTES};
+use cairn_schema::limits::MAX_JSON_BYTES;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use std::{
-    collections::{HashMap, hash_map::Entry},
-    time::Duration,
-};
-
-/// Binary data without a schema can appear to name any number of ids.
-const CACHED_IDS_MAX: usize = 1024;
-/// How long a failed lookup is cached. A mirror can deliver a schema after its records.
-const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The value of `--decode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -59,23 +52,19 @@ pub(super) enum Decoded {
     },
 }
 
-/// A schema and its id, or the reason why it cannot decode records.
-type Lookup = Result<(i32, Schema), String>;
-
 #[derive(Debug)]
 pub(super) struct Decoder {
     registry: SchemaRegistry,
     option: DecodeOption,
-    /// The result of each lookup, and its age. A topic's subject selects the context of an id.
-    schemas: HashMap<(String, SchemaId), (Lookup, Stopwatch)>,
+    schemas: SchemaCache,
 }
 
 impl Decoder {
     pub(super) fn new(registry: SchemaRegistry, option: DecodeOption) -> Self {
-        Self { registry, option, schemas: HashMap::new() }
+        Self { registry, option, schemas: SchemaCache::default() }
     }
 
-    pub(super) async fn decode(&mut self, record: &ConsumedRecord) -> Result<DecodedRecord, Failure> {
+    pub(super) async fn decode(&self, record: &ConsumedRecord) -> Result<DecodedRecord, Failure> {
         let key = match self.option {
             DecodeOption::Schema => self.part(record, Part::Key, record.key.as_deref()).await?,
             DecodeOption::ValueSchema => None,
@@ -84,7 +73,7 @@ impl Decoder {
     }
 
     async fn part(
-        &mut self,
+        &self,
         record: &ConsumedRecord,
         part: Part,
         payload: Option<&[u8]>,
@@ -106,44 +95,23 @@ impl Decoder {
             SchemaId::Number(id) => (Some(id), None),
             SchemaId::Guid(guid) => (None, Some(guid.to_string())),
         };
-        let lookup = self.schema(part.subject(&record.topic), framed.id).await?;
-        let decoded = lookup.as_ref().map_err(String::clone).and_then(|(id, schema)| {
+        let lookup = match self.schemas.get(&self.registry, &record.topic, part, framed.id).await {
+            Err(TypedError::Registry(SchemaError::Rejected { message, .. })) => Err(message),
+            Err(TypedError::Registry(error)) => return Err(error.into()),
+            lookup => lookup.map_err(|error| error.to_string()),
+        };
+        let decoded = lookup.and_then(|parsed| {
+            let schema = &parsed.schema;
             let body = framed.body();
             let json = schema.decode(&body, MAX_JSON_BYTES).map_err(|error| error.to_string())?;
             let json = RawValue::from_string(json).map_err(|error| error.to_string())?;
             Ok(Decoded::Json {
-                schema_id: *id,
+                schema_id: parsed.id,
                 schema_guid: schema_guid.clone(),
                 message: schema.message_name(&body),
                 json,
             })
         });
         Ok(Some(decoded.unwrap_or_else(|error| Decoded::Failed { schema_id, schema_guid, error })))
-    }
-
-    async fn schema(&mut self, subject: String, id: SchemaId) -> Result<&Lookup, Failure> {
-        if self.schemas.len() > CACHED_IDS_MAX {
-            self.schemas.clear();
-        }
-        let is_current =
-            |(result, age): &(Lookup, Stopwatch)| result.is_ok() || age.elapsed() < FAILURE_LIFETIME;
-        let entry = match self.schemas.entry((subject, id)) {
-            Entry::Occupied(entry) if is_current(entry.get()) => entry,
-            entry => {
-                let fetched = resolver::fetch(&self.registry, id, &entry.key().0).await;
-                let result = match fetched {
-                    Ok(resolved) => {
-                        let id = resolved.id;
-                        resolver::parse(resolved)
-                            .map(|schema| (id, schema))
-                            .map_err(|error| format!("cannot use schema {id}: {error}"))
-                    }
-                    Err(SchemaError::Rejected { message, .. }) => Err(message),
-                    Err(error) => return Err(error.into()),
-                };
-                entry.insert_entry((result, Stopwatch::start()))
-            }
-        };
-        Ok(&entry.into_mut().0)
     }
 }

@@ -52,9 +52,7 @@ impl SchemaArgs {
             let resolved = Box::pin(resolve(selector, &subject, stored_id, registry)).await?;
             let id = resolved.id;
             if matches!(selector, Selector::Version(..))
-                && let Ok(read) = Box::pin(registry.schema_for(id, &subject)).await
-                && read.context != resolved.context
-                && read.guid != resolved.guid
+                && resolver::is_misread(registry, &resolved, &subject).await?
             {
                 return Err(Failure::failed(resolver::misread(id, &resolved.context, &subject)));
             }
