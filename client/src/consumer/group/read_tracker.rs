@@ -62,11 +62,13 @@ impl ReadTracker {
 
     /// Takes the first seek in a partition without a start offset as its start.
     pub(super) fn on_seek(&mut self, topic: &str, partition: u32, position: Position) {
-        for (key, baseline) in &mut self.baselines {
-            let is_match = *key.partition.topic == *topic && key.partition.partition == partition;
-            if is_match && baseline.position == Position::UNSET {
-                baseline.position = position;
-            }
+        let partition = GroupPartition { topic: topic.into(), partition };
+        let first = PartitionKey { partition, topic_id: bytes::Bytes::new() };
+        if let Some((key, baseline)) = self.baselines.range_mut(&first..).next()
+            && key.partition == first.partition
+            && baseline.position == Position::UNSET
+        {
+            baseline.position = position;
         }
     }
 
