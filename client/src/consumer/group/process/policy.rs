@@ -19,7 +19,7 @@ type DeadLetter =
 /// ```no_run
 /// use cairn_client::{ErrorPolicy, Record};
 ///
-/// # fn example(producer: cairn_client::Producer) {
+/// # fn example(producer: std::sync::Arc<cairn_client::Producer>) {
 /// // Try four times, then move the record to another topic and continue.
 /// let policy = ErrorPolicy::retry(3).dead_letter(move |record, error| {
 ///     let producer = producer.clone();
