@@ -6,7 +6,9 @@ mod connect;
 use crate::ErrorCode;
 use std::time::Duration;
 
-pub(crate) use connect::{CLIENT_CERTIFICATE, TLS_FAILED};
+#[cfg(feature = "tls")]
+pub(crate) use connect::CLIENT_CERTIFICATE;
+pub(crate) use connect::TLS_FAILED;
 pub use connect::{ConnectError, UnreachableCause};
 
 /// A record was not produced, or its outcome is unknown.
