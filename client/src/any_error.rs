@@ -6,6 +6,8 @@ use crate::{
 };
 
 /// Any error of this crate. Each operation's error converts into it, so `?` works for all of them in one function.
+///
+/// The exception is [`ProcessError`](crate::ProcessError), which holds the application's own error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

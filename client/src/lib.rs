@@ -1,7 +1,13 @@
-//! The Rust client for Cairn. One [`Client`] provides a [`Producer`] that is idempotent by default, a [`Consumer`] that
-//! is a stream, a [`GroupConsumer`] that shares partitions with the other members of its group, and [`Admin`].
-//! A [`TransactionalProducer`] writes records and a group's offsets atomically, and [`SchemaRegistry`] manages schemas.
-//! A [`QueueConsumer`] receives and acknowledges single records of a work queue. The module [`link`] copies topics with their offsets.
+//! The Rust client for Cairn. Connect one [`Client`], and create everything else from it:
+//!
+//! * A [`Producer`] is idempotent by default. A [`TransactionalProducer`] writes records and a group's offsets atomically.
+//! * A [`Consumer`] is a stream of the partitions that you assign.
+//! * A [`GroupConsumer`] shares partitions with its group. [`GroupConsumer::process`] handles records concurrently.
+//! * A [`QueueConsumer`] receives and acknowledges single records of a work queue.
+//! * [`Admin`] manages the cluster, and [`SchemaRegistry`] its schemas. The module [`link`] copies topics with their offsets.
+//!
+//! The features `avro`, `json-schema` and `protobuf` add the module `typed`, for records with schemas. The crate's README lists
+//! all features, and `examples/service.rs` is a complete service.
 //!
 //! ```no_run
 //! use cairn_client::{Client, NewTopic, Record, StartAt};
@@ -27,6 +33,8 @@
 //! If the client cannot determine the outcome of a send, it returns [`ProduceError::OutcomeUnknown`]. While a broker
 //! restarts, the application sees higher latency but no errors, until its timeout expires. The client owns all its
 //! tasks, and they end with it.
+//!
+//! A group's automatic commits cover only finished records, so each record is processed at least once.
 //!
 //! The client logs through `tracing`: a warning gives the reason for each reconnect.
 //!
@@ -143,3 +151,7 @@ pub use security::Security;
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use transaction::{Transaction, TransactionError, TransactionalProducer, TransactionalProducerBuilder};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

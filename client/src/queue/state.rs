@@ -329,5 +329,5 @@ fn permanent_error(removed: v1::RemovedPartition) -> Option<ConsumeError> {
             code,
             ErrorCode::UnknownTopicOrPartition | ErrorCode::OutcomeUnknown | ErrorCode::StorageFailed
         );
-    (!is_transient).then(|| ConsumeError::Rejected { topic, partition, code, reason })
+    (!is_transient).then_some(ConsumeError::Rejected { topic, partition, code, reason })
 }
