@@ -41,14 +41,14 @@ impl Log {
         let state = self.core.state.lock();
         let sends_all = self.engine.level.get().allows(Feature::AllProducersSent);
         let producers_max = if sends_all { PRODUCERS_SENT_MAX } else { RECENT_PRODUCERS_MAX };
-        (state.start, self.snapshot_at(&state, state.start, producers_max))
+        let producers = state.producers.for_replica_starting_at(state.start, producers_max);
+        (state.start, self.snapshot_at(producers, state.start))
     }
 
     /// Encodes the producer state for a log that is reset to `start`. It holds no open transaction.
-    pub(super) fn snapshot_at(&self, state: &LogState, start: Offset, producers_max: usize) -> Bytes {
-        let mut producer_state = state.producers.for_replica_starting_at(start, producers_max);
-        producer_state.limit_to(self.engine.level.get());
-        producer_state.encode_snapshot(start).into()
+    pub(super) fn snapshot_at(&self, mut producers: Producers, start: Offset) -> Bytes {
+        producers.limit_to(self.engine.level.get());
+        producers.encode_snapshot(start).into()
     }
 
     /// Returns the snapshot for a [`Log::reset`] to `start` when the earlier producers are not known.

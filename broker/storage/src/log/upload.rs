@@ -61,7 +61,8 @@ impl Log {
             let first = state.epochs.epoch_at(from).map(|epoch| (epoch, from));
             let later = state.epochs.entries().iter().filter(|entry| from < entry.start && entry.start < end);
             let epochs = first.into_iter().chain(later.map(|entry| (entry.epoch, entry.start))).collect();
-            let producers = self.snapshot_at(&state, end, RECENT_PRODUCERS_MAX);
+            let producers =
+                self.snapshot_at(state.producers.for_log_restored_to(end, RECENT_PRODUCERS_MAX), end);
             return Ok(UploadRange { runs, end, epochs, aborted, producers, last_append_ms });
         }
     }

@@ -213,6 +213,18 @@ impl Producers {
         })
     }
 
+    /// [`Producers::as_of`] for a leader that continues at `end` because the later batches are lost. A producer that wrote before,
+    /// but whose cached batches are all later, counts as forgotten, and so may continue at any sequence.
+    pub(crate) fn for_log_restored_to(&self, end: Offset, producers_max: usize) -> Self {
+        let mut known = self.as_of(end, producers_max);
+        let has_history =
+            |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
+        let left_out =
+            self.by_id.iter().filter(|(id, producer)| !known.contains(**id) && has_history(producer));
+        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| allocated(*id)).max());
+        known
+    }
+
     /// Returns the `producers_max` most recent of the states that `state_at_end` finds. The others count as forgotten.
     fn select(
         &self,

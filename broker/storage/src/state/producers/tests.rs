@@ -154,6 +154,15 @@ fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
 }
 
 #[test]
+fn restored_log_counts_producers_without_known_history_as_forgotten() {
+    let mut producers = Producers::default();
+    (0..6).for_each(|sequence| producers.record(&at(sequence.into(), header(4, 0, sequence, 1)), 0));
+    producers.record(&at(6, header(9, 0, 0, 1)), 0);
+    let restored = producers.for_log_restored_to(Offset(1), 10);
+    assert_eq!([4, 9].map(|id| restored.may_have_forgotten(id)), [true, false]);
+}
+
+#[test]
 fn new_replica_expects_the_oldest_cached_batch_of_a_producer_with_only_later_ones() {
     let mut producers = Producers::default();
     (0..6).for_each(|sequence| producers.record(&at(sequence.into(), header(4, 0, sequence, 1)), 0));
