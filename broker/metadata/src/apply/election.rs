@@ -27,7 +27,10 @@ mod log_ends;
 
 use super::context::{Change, PartitionContext, can_serve};
 use crate::{BrokerSet, LossCause, LossEvent, PartitionRecord, RecoveryState, model::trust::Completeness};
-use cairn_base::ids::{BrokerId, LeaderEpoch};
+use cairn_base::{
+    ids::{BrokerId, LeaderEpoch},
+    levels::Feature,
+};
 use std::cmp::Reverse;
 
 /// How many leader epochs a comparison skips while a replica is missing. The metadata may have gone back together with a voter's
@@ -188,8 +191,15 @@ pub(super) fn apply(
         after.elr = after.elr.without(leader);
     }
     let is_compared = matches!(rule, Rule::Confirmed | Rule::Unconfirmed | Rule::CorruptLeader);
-    if is_compared && !after.replicas.iter().all(|broker| context.is_running(broker)) {
-        after.leader_epoch = LeaderEpoch(after.leader_epoch.get().saturating_add(EPOCH_GAP));
+    // A log cannot append in an epoch below its last one.
+    let forgotten_epoch = after
+        .log_of(leader)
+        .map(|log| log.last_epoch)
+        .filter(|epoch| *epoch > after.leader_epoch && context.level.allows(Feature::MetadataFormat7));
+    let misses_replica = is_compared && !after.replicas.iter().all(|broker| context.is_running(broker));
+    if misses_replica || forgotten_epoch.is_some() {
+        let last_used = forgotten_epoch.unwrap_or(after.leader_epoch);
+        after.leader_epoch = LeaderEpoch(last_used.get().saturating_add(EPOCH_GAP));
     }
     if is_compared || rule == Rule::ResignedLeader || loss.is_some() {
         after.last_elr = after.last_elr.without(leader);

@@ -57,7 +57,7 @@ pub(crate) struct Reconciler {
     suspect: BTreeSet<LogId>,
     /// A log could not be created, or a forgotten one still occupies its id. This process confirms no more logs.
     creation_failed: bool,
-    /// Logs with a leader epoch that the metadata has forgotten. They follow no leader, and wait to be quarantined.
+    /// Logs with a leader epoch that the metadata has forgotten. They neither lead nor follow, and wait to be quarantined.
     forgotten: BTreeSet<LogId>,
     /// New logs have replaced lost ones and are not synced yet.
     has_unsynced_logs: bool,
@@ -261,10 +261,10 @@ impl Reconciler {
         if journals && !has_journaled && replica.log.as_ref().is_some_and(|log| log.end() > log.start()) {
             self.shared.attention.push_log(replica.log_id, Reason::HighWatermark);
         }
-        match partition.leader {
+        match partition.leader.filter(|_| !self.forgotten.contains(&partition.log)) {
             Some(leader) if leader == self.broker => replica.lead(partition),
-            Some(_) if !self.forgotten.contains(&partition.log) => replica.follow(partition),
-            _ => replica.stop(false),
+            Some(_) => replica.follow(partition),
+            None => replica.stop(false),
         }
     }
 

@@ -259,3 +259,21 @@ fn follower_with_a_forgotten_epoch_quarantines_its_log_and_replicates_again() {
         assert!(contents.any(|bytes| bytes.windows(9).any(|window| window == b"forgotten")));
     }
 }
+
+#[test]
+fn leader_with_a_forgotten_epoch_gives_way_instead_of_appending() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[]);
+    cluster.produce(partition, Acks::All, batch(&["committed"]));
+    cluster.run_until_idle();
+    let leader = cluster.leader(partition);
+    let replica = cluster.member(leader).replicas.inner.table.get(partition).expect("there");
+    let forgotten = cairn_record::Batch::parse(batch(&["forgotten"])).expect("valid");
+    let log = replica.log.as_ref().expect("a log");
+    log.append(&forgotten, cairn_base::ids::LeaderEpoch(50)).expect("appended");
+    drop(replica);
+    // Any change of the partition makes the broker check the log.
+    let follower = cluster.followers(partition)[0];
+    cluster.fence(follower);
+    assert_ne!(cluster.record(partition).leader, Some(BrokerId(leader)));
+}

@@ -38,19 +38,19 @@ impl Reconciler {
         }
     }
 
-    /// Notes a follower's log whose last epoch is above the partition's. The image is not merely stale, because it has this
+    /// Notes a log whose last epoch is above the partition's. The image is not merely stale, because it has this
     /// process's registration. The partition will reuse the epoch, so the log can no longer be compared (decision 100).
     pub(super) fn check_for_forgotten_epoch(&mut self, partition: &PartitionRecord) {
         let PartitionRecord { log: id, leader, leader_epoch, .. } = *partition;
         let is_ahead =
             |log: Log| log.epoch_before(log.end()).or_else(|| log.latest_epoch()) > Some(leader_epoch);
-        if leader == Some(self.broker) {
-            self.forgotten.remove(&id);
-        } else if leader.is_some()
-            && !self.table.by_log(id).is_some_and(|replica| replica.follows_in(leader_epoch))
-            && self.stores.log(id).is_some_and(is_ahead)
-        {
+        if leader.is_none() || self.table.by_log(id).is_some_and(|replica| replica.follows_in(leader_epoch)) {
+            return;
+        }
+        if self.stores.log(id).is_some_and(is_ahead) {
             self.forgotten.insert(id);
+        } else if leader == Some(self.broker) {
+            self.forgotten.remove(&id);
         }
     }
 
@@ -62,10 +62,7 @@ impl Reconciler {
             && self.may_start_empty(partition)
             && partition.leader.is_some()
             && self.table.by_log(log).is_none();
-        let reason = if self.forgotten.contains(&log)
-            && self.may_start_empty(partition)
-            && self.may_create_missing(partition)
-        {
+        let reason = if self.forgotten.contains(&log) && self.may_start_empty(partition) {
             FORGOTTEN_EPOCH
         } else if is_joining && self.local_log(log).has_missed_recovery(partition) {
             MISSED_RECOVERY

@@ -74,6 +74,17 @@ fn longer_of_two_eligible_logs_leads() {
 }
 
 #[test]
+fn leader_with_a_forgotten_epoch_is_elected_above_it() {
+    let mut cluster = after_power_failure(FeatureLevel::LATEST);
+    for (broker, last_epoch) in [(2, 0), (3, 500)] {
+        restart(&mut cluster, broker);
+        report(&mut cluster, broker, last_epoch, 100 + i64::from(last_epoch), LogHistory::default());
+    }
+    assert_eq!(leader(&cluster), Some(3));
+    assert!(cluster.record(1, 0).leader_epoch > LeaderEpoch(500));
+}
+
+#[test]
 fn partition_returns_without_a_loss_while_one_broker_is_missing() {
     let logs = [
         (0, 30, same_start(), 3),
