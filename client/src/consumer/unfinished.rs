@@ -4,6 +4,9 @@
 //! panic *and* the consumer was polled afterwards. A drop alone proves nothing, because an error or a cancelled future
 //! also drops the record.
 //!
+//! A poll is weak evidence for a record that another task dropped: a shutdown cancels the workers and the polling task in
+//! no fixed order. Such a record is finished only if the consumer is still polled after a [`GRACE_PERIOD`].
+//!
 //! Only unfinished records are stored, so memory follows what the application holds. A loop that holds one record at a
 //! time does not allocate.
 
@@ -13,8 +16,25 @@ use std::{
     fmt,
     ops::RangeInclusive,
     sync::Arc,
+    thread::ThreadId,
     time::{Duration, Instant},
 };
+
+/// The minimum time between the two polls that finish a record that another task dropped.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Who drops a record or polls the consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Caller {
+    Task(tokio::task::Id),
+    Thread(ThreadId),
+}
+
+impl Caller {
+    fn current() -> Self {
+        tokio::task::try_id().map_or_else(|| Self::Thread(std::thread::current().id()), Self::Task)
+    }
+}
 
 /// The consumer's index of a partition, and a serial number. An offset is not unique, because a seek repeats it.
 type RecordId = (usize, u64);
@@ -41,7 +61,12 @@ struct Entry {
 struct Records {
     entries: BTreeMap<RecordId, Entry>,
     /// The records whose last token was dropped since the last poll.
-    dropped: Vec<RecordId>,
+    dropped: Vec<(RecordId, Caller)>,
+    /// Of the records that other tasks dropped before the current grace period, the first in each partition.
+    in_grace: BTreeMap<usize, RecordId>,
+    /// The same for the records that wait for the next grace period.
+    before_grace: BTreeMap<usize, RecordId>,
+    grace_ends: Option<Instant>,
     next_serial: u64,
 }
 
@@ -97,7 +122,29 @@ impl Records {
         entry.tokens -= 1;
         entry.has_panicked |= is_panicking;
         if entry.tokens == 0 {
-            self.dropped.push(id);
+            self.dropped.push((id, Caller::current()));
+        }
+    }
+
+    /// Keeps a dropped record for the next grace period, unless an earlier one of its partition already waits for it.
+    fn defer(&mut self, id: RecordId, entry: Entry) {
+        let first = self.before_grace.entry(id.0).or_insert(id);
+        if self.entries.get(first).is_none_or(|first| entry.record.position < first.record.position) {
+            self.entries.remove(&std::mem::replace(first, id));
+            self.entries.insert(id, entry);
+        }
+    }
+
+    /// Finishes the records whose grace period has ended, and starts the next period if records wait for it.
+    fn advance_grace(&mut self, now: Instant) {
+        if self.grace_ends.take_if(|ends| now >= *ends).is_some() {
+            for id in std::mem::take(&mut self.in_grace).values() {
+                self.entries.remove(id);
+            }
+        }
+        if self.grace_ends.is_none() && !self.before_grace.is_empty() {
+            self.in_grace = std::mem::take(&mut self.before_grace);
+            self.grace_ends = Some(now + GRACE_PERIOD);
         }
     }
 
@@ -128,19 +175,22 @@ impl Tracker {
         Token(Some((Arc::clone(&self.records), id)))
     }
 
-    /// Finishes the records that were dropped since the last poll. Returns one that a panic dropped instead, if any.
-    pub(super) fn on_poll(&self) -> Option<Unfinished> {
+    /// Finishes the records that the caller has dropped, and those whose grace period has ended. Returns one that a panic
+    /// dropped instead, if any.
+    pub(super) fn on_poll(&self, now: Instant) -> Option<Unfinished> {
         let mut records = self.records.lock();
         let mut panicked = None;
-        while let Some(id) = records.dropped.pop() {
-            if let Some(entry) = records.entries.remove(&id)
-                && entry.has_panicked
-            {
+        while let Some((id, dropped_by)) = records.dropped.pop() {
+            let Some(entry) = records.entries.remove(&id) else { continue };
+            if entry.has_panicked {
                 panicked = Some(entry.record);
                 records.entries.insert(id, entry);
                 records.merge_panicked(id.0);
+            } else if dropped_by != Caller::current() {
+                records.defer(id, entry);
             }
         }
+        records.advance_grace(now);
         panicked
     }
 
@@ -149,10 +199,11 @@ impl Tracker {
         self.records.lock().entries.range(ids_of(index)).map(|(_, entry)| entry.record.position).min()
     }
 
-    /// Returns the oldest unfinished record, if it was returned at least `timeout` ago.
+    /// Returns the oldest record that is held or has panicked, if it was returned at least `timeout` ago.
     pub(super) fn overdue(&self, now: Instant, timeout: Duration) -> Option<Unfinished> {
         let records = self.records.lock();
-        let oldest = records.entries.iter().min_by_key(|((_, serial), _)| *serial)?.1.record;
+        let blocking = records.entries.iter().filter(|(_, entry)| entry.tokens > 0 || entry.has_panicked);
+        let oldest = blocking.min_by_key(|((_, serial), _)| *serial)?.1.record;
         (now.saturating_duration_since(oldest.returned_at) >= timeout).then_some(oldest)
     }
 
@@ -238,7 +289,7 @@ mod tests {
                         drop_in_panic(token);
                     }
                     Step::Poll => {
-                        tracker.on_poll();
+                        tracker.on_poll(crate::clock::now());
                         for (number, record) in model.iter_mut().enumerate() {
                             let is_held = held.iter().any(|(held, _)| *held == number);
                             record.is_finished |= !is_held && !record.has_panicked;
@@ -263,13 +314,35 @@ mod tests {
     }
 
     #[test]
+    fn record_that_another_thread_dropped_is_finished_after_a_grace_period() {
+        let tracker = Tracker::default();
+        let drop_elsewhere = |offsets: &[i64]| {
+            let tokens: Vec<Token> = offsets.iter().map(|offset| tracker.track(record(0, *offset))).collect();
+            std::thread::spawn(move || drop(tokens)).join().unwrap();
+        };
+        // The period starts at the first poll, however long ago the drop was.
+        let start = crate::clock::now() + 10 * GRACE_PERIOD;
+        let limit_after = |half_periods: u32| {
+            tracker.on_poll(start + GRACE_PERIOD / 2 * half_periods);
+            tracker.limit(0)
+        };
+        drop_elsewhere(&[1, 0, 2]);
+        assert_eq!(limit_after(0), Some(0));
+        assert_eq!(tracker.overdue(start, GRACE_PERIOD), None);
+        drop_elsewhere(&[3, 4]);
+        assert_eq!(limit_after(1), Some(0));
+        assert_eq!(tracker.records.lock().entries.len(), 2, "one entry for each period");
+        assert_eq!([2, 3, 4].map(limit_after), [Some(3), Some(3), None]);
+    }
+
+    #[test]
     fn panicked_record_is_reported_once_and_later_becomes_overdue() {
         let tracker = Tracker::default();
         let first = record(1, 7);
         let minute = Duration::from_secs(60);
         drop_in_panic(tracker.track(first));
         let _later = tracker.track(record(0, 3));
-        assert_eq!([tracker.on_poll(), tracker.on_poll()], [Some(first), None]);
+        assert_eq!([(); 2].map(|()| tracker.on_poll(first.returned_at)), [Some(first), None]);
         assert_eq!(tracker.overdue(first.returned_at + minute / 2, minute), None);
         assert_eq!(tracker.overdue(first.returned_at + minute, minute), Some(first));
     }

@@ -157,6 +157,8 @@ async fn concurrent_handlers_are_committed_up_to_the_first_unfinished_one() -> R
     }
     scenario.poll_until(&mut consumer, "tasks", 3).await?;
     tasks.shutdown().await;
+    // A `select!` may poll the consumer once more before it sees the stop signal.
+    ensure!(timeout(Duration::ZERO, consumer.next_record()).await.is_err());
     consumer.close().await?;
     scenario.expect_committed("tasks", &[3]).await
 }

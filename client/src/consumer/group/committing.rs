@@ -71,7 +71,7 @@ impl GroupConsumer {
         if self.shared.options.auto_commit.is_none() {
             return Ok(());
         }
-        if let Some(record) = self.commits.unfinished.on_poll() {
+        if let Some(record) = self.commits.unfinished.on_poll(now) {
             let (topic, partition) = self.name_of(record);
             return Err(ConsumeError::RecordPanicked { topic, partition, offset: record.offset });
         }
