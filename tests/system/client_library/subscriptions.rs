@@ -119,6 +119,10 @@ async fn options_before_group_apply_or_fail() -> Result<()> {
     expect(&mut consumer, "assigned orders/0").await?;
     write(&client, "orders").await?;
     expect(&mut consumer, "orders at 1").await?;
+    // A topic that is created after the consumer starts at its beginning.
+    create(&client, "refunds").await?;
+    consumer.subscribe(["orders", "refunds"]).await?;
+    expect_first_record(&mut consumer, "refunds").await?;
 
     expect_build_error(from(StartAt::Offset(3)), "`from`").await?;
     expect_build_error(client.consumer().assign_all("orders").group(GROUP).topics(["orders"]), "`assign`")

@@ -5,7 +5,7 @@ use crate::{
     ConsumeError, GroupError, Isolation, OffsetReset, OutOfRange, StartAt, client_core::Handle,
     consumer::ReadOptions,
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(45);
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
@@ -65,6 +65,7 @@ impl GroupConsumerBuilder {
             processing_timeout: PROCESSING_TIMEOUT_DEFAULT,
             auto_commit: Some(AUTO_COMMIT_INTERVAL_DEFAULT),
             reset: if start == Some(StartAt::End) { OffsetReset::Latest } else { OffsetReset::default() },
+            existing: (start == Some(StartAt::End)).then(HashMap::new),
         };
         // `from` chooses only the start. It must not skip the retained records after an expired committed offset.
         let policy = out_of_range.unwrap_or(OffsetReset::default().out_of_range_policy());
@@ -149,8 +150,12 @@ impl GroupConsumerBuilder {
     }
 
     /// Sets where to start in a partition that has no committed offset. Default [`OffsetReset::Earliest`].
+    ///
+    /// As in Kafka, `Latest` also skips the first records of topics and partitions that are created later.
+    /// [`from(StartAt::End)`](crate::ConsumerBuilder::group) does not.
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
         self.options.reset = reset;
+        self.options.existing = None;
         self.read_options.policy = self.out_of_range.unwrap_or(reset.out_of_range_policy());
         self
     }

@@ -10,7 +10,7 @@ use super::{
     watchdog::{CHECKS_PER_TIMEOUT, TIMEOUTS_MAX, Watchdog},
 };
 use crate::{
-    ConsumeError, GroupError,
+    Admin, AdminError, ConsumeError, GroupError,
     client_core::Handle,
     clock,
     consumer::{Consumer, ReadOptions},
@@ -44,7 +44,7 @@ pub(super) async fn join(
     client: Arc<Handle>,
     group: String,
     read_options: ReadOptions,
-    options: Options,
+    mut options: Options,
     subscription: Subscription,
 ) -> Result<GroupConsumer, ConsumeError> {
     let core = &client.core;
@@ -52,6 +52,14 @@ pub(super) async fn join(
     let consumer = Consumer::start(Arc::clone(&client), Vec::new(), read_options);
     let (commit_queue, requests) = mpsc::unbounded_channel();
     let coordinator = Coordinator::new(Arc::clone(core), group);
+    if let Some(existing) = &mut options.existing {
+        let topics = Admin::new(Arc::clone(&client)).list_topics().await.map_err(|error| match error {
+            AdminError::Closed => GroupError::Closed,
+            AdminError::Rejected { code, reason, .. } => coordinator.rejection(code, reason),
+            error => GroupError::Unreachable(error.to_string()),
+        })?;
+        existing.extend(topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)));
+    }
     let shared = Arc::new(Shared::new(coordinator, options, subscription, &consumer));
     let sent = clock::now();
     let deadline = clock::after(core.options.request_timeout);

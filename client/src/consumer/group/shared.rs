@@ -17,7 +17,7 @@ use crate::{
 use cairn_proto::v1::GroupHeartbeatRequest;
 use parking_lot::Mutex;
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     sync::{Arc, atomic::AtomicBool},
     task::Waker,
     time::Duration,
@@ -38,6 +38,20 @@ pub(super) struct Options {
     pub(super) processing_timeout: Duration,
     pub(super) auto_commit: Option<Duration>,
     pub(super) reset: OffsetReset,
+    /// If set, `reset` applies only to the partitions that existed when the consumer was built, and the others start at
+    /// their beginning. Holds the partition counts by topic id, once `join` has listed them.
+    pub(super) existing: Option<HashMap<String, u32>>,
+}
+
+impl Options {
+    /// Returns where a partition without a committed offset starts.
+    pub(super) fn reset_of(&self, key: &PartitionKey) -> OffsetReset {
+        let is_new = self.existing.as_ref().is_some_and(|existing| {
+            let id = uuid::Uuid::from_slice(&key.topic_id).unwrap_or_default();
+            existing.get(&id.to_string()).is_none_or(|count| key.partition.partition >= *count)
+        });
+        if is_new { OffsetReset::Earliest } else { self.reset }
+    }
 }
 
 impl OffsetReset {

@@ -109,7 +109,7 @@ async fn try_resolve(shared: &Shared, added: &mut Added) -> Result<Vec<ResolvedP
         let number = key.partition.partition;
         let Some(route) = routes.get(&key.topic_id) else { return true };
         let known = committed.get(&(key.topic_id.clone(), number)).copied();
-        let position = known.unwrap_or(match shared.options.reset {
+        let position = known.unwrap_or(match shared.options.reset_of(key) {
             OffsetReset::Earliest => Position { offset: start, last_epoch: -1 },
             OffsetReset::Latest => Position { offset: end.readable(shared.isolation), last_epoch: -1 },
             // The application must seek.
