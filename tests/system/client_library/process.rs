@@ -239,3 +239,28 @@ async fn revoked_partition_moves_after_its_running_handler_and_repeats_nothing()
     ensure!(log.started_offsets().len() == 100, "records were repeated: {:?}", log.0.borrow().started);
     scenario.expect_committed("g", &[50; 2]).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_partition_starts_no_waiting_record_and_resumes_at_its_committed_offset() -> Result<()> {
+    let scenario = Scenario::start(1, 10).await?;
+    let log = Log::default();
+    let consumer = scenario.member("g").processing_timeout(Duration::from_secs(4)).build().await?;
+    let processor = consumer.process(gated(&log, |record| record.offset == 3));
+    let mut running = Box::pin(processor.run_until(log.wait(|calls| calls.ended.contains(&(0, 9)))));
+    tokio::select! {
+        result = &mut running => bail!("the processor ended: {result:?}"),
+        settled = scenario.settles_at("g", &[3]) => settled?,
+    }
+    // The member leaves its group, because nothing polls the processor. The running handler ends meanwhile.
+    log.open_gate();
+    let leaving = async {
+        while !scenario.client.admin().describe_group("g").await?.members.is_empty() {
+            sleep(QUIET_PERIOD).await;
+        }
+        anyhow::Ok(())
+    };
+    timeout(TIMEOUT, leaving).await??;
+    running.await?;
+    ensure!(log.started_offsets() == [0, 1, 2, 3, 3, 4, 5, 6, 7, 8, 9], "{:?}", log.started_offsets());
+    scenario.expect_committed("g", &[10]).await
+}
