@@ -150,6 +150,16 @@ fn variants_select_symbols_and_branches() {
 }
 
 #[test]
+fn symbol_called_null_is_not_written_as_null() {
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Kind {
+        Null,
+    }
+    let ty = "['null',{'type':'enum','name':'ColumnKind','symbols':['Null']}]";
+    assert_round_trip(ty, Some(Kind::Null), "'Null'");
+}
+
+#[test]
 fn errors_name_the_nested_field() {
     let ty = "{'type':'map','values':{'type':'array','items':['null',
         {'type':'record','name':'Inner','fields':[{'name':'x','type':'int'}]}]}}";

@@ -122,8 +122,12 @@ impl Writer<'_> {
                 )));
             }
         };
-        // These types also hold integers and symbols, but not as their first choice.
-        candidates.sort_by_key(|(_, ty)| matches!(ty, Type::Float | Type::Double | Type::String));
+        // These types also hold integers and symbols, but not as their first choice. `null` holds the symbol `NULL`.
+        candidates.sort_by_key(|(_, ty)| match ty {
+            Type::Null => 1,
+            Type::Float | Type::Double | Type::String => 2,
+            _ => 0,
+        });
         let start = self.out.len();
         let mut errors = Vec::new();
         for (index, ty) in candidates {
