@@ -2,6 +2,8 @@
 //!
 //! Records that succeed never reach this module. Memory is bounded by the deliveries that the application holds: a failure
 //! has its own entry only while one of its batch's deliveries exists.
+//!
+//! The warnings here address the application's programmer, so the command line filters them by this module's path.
 
 use crate::{ProduceError, clock};
 use parking_lot::Mutex;
@@ -106,8 +108,22 @@ impl Failures {
         AtomicU64::new(self.reported.load(Ordering::Relaxed))
     }
 
+    /// Starts a report. Concurrent reports with one cursor each get the failures, because any of their callers may have sent
+    /// the records.
+    pub(crate) fn begin_report<'a>(
+        &'a self,
+        cursor: &'a AtomicU64,
+    ) -> impl FnOnce() -> Result<(), ProduceError> {
+        let start = cursor.load(Ordering::Relaxed);
+        move || self.report_since(start, cursor)
+    }
+
     /// Reports the unseen failures, and those that were reported to other cursors since this one last advanced.
     pub(crate) fn report(&self, cursor: &AtomicU64) -> Result<(), ProduceError> {
+        self.begin_report(cursor)()
+    }
+
+    fn report_since(&self, start: u64, cursor: &AtomicU64) -> Result<(), ProduceError> {
         let mut state = self.state.lock();
         let mut unseen = mem::take(&mut state.dropped);
         for (id, entry) in state.readable.iter_mut().filter(|(_, entry)| !entry.is_reported) {
@@ -118,7 +134,8 @@ impl Failures {
             state.reported_error = Some(first);
         }
         let total = self.reported.fetch_add(unseen.records, Ordering::Relaxed) + unseen.records;
-        let records = total - cursor.swap(total, Ordering::Relaxed);
+        cursor.store(total, Ordering::Relaxed);
+        let records = total - start;
         match &state.reported_error {
             Some(first) if records > 0 => Err(undelivered(records, first.clone())),
             _ => Ok(()),
@@ -161,6 +178,17 @@ fn warn(unlogged: Option<ProduceError>) {
     }
 }
 
+/// Warns of records that were pending when their producer stopped.
+pub(super) fn warn_of_abandoned(records: u64) {
+    if records > 0 {
+        tracing::warn!(
+            records,
+            "a producer was dropped, or its client was closed, before all records were acknowledged: call `close` on the \
+             producer first"
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -194,6 +222,18 @@ mod tests {
             assert_eq!(failures.report(cursor), Ok(()));
         }
         assert_eq!(failures.report(&failures.cursor()), Ok(()));
+    }
+
+    #[test]
+    fn concurrent_reports_with_one_cursor_all_fail() {
+        let failures = Arc::new(Failures::default());
+        let cursor = failures.cursor();
+        let reports = [failures.begin_report(&cursor), failures.begin_report(&cursor)];
+        drop(failures.add(1, error("lost")));
+        for report in reports {
+            assert_eq!(report(), Err(undelivered(1, error("lost"))));
+        }
+        assert_eq!(failures.report(&cursor), Ok(()));
     }
 
     #[test]

@@ -11,8 +11,8 @@ impl Producer {
     ///
     /// # Errors
     /// Returns [`Undelivered`](ProduceError::Undelivered) if records have failed whose deliveries were dropped or have not
-    /// been awaited yet. Each clone of the producer reports such a failure once, whichever clone sent the record, so tasks
-    /// that flush independently need a clone each.
+    /// been awaited yet. Each clone of the producer reports such a failure, whichever clone sent the record: to the calls in
+    /// progress, or else to the next one. So tasks that flush independently need a clone each.
     ///
     /// # Examples
     /// ```no_run
@@ -27,8 +27,9 @@ impl Producer {
     /// # }
     /// ```
     pub async fn flush(&self) -> Result<(), ProduceError> {
+        let report = self.guard.shared.failures.begin_report(&self.report_cursor);
         self.wait_for_pending().await;
-        self.guard.shared.failures.report(&self.report_cursor)
+        report()
     }
 
     /// Rejects further records and flushes. Records still pending at the deadline fail as they do when the producer is

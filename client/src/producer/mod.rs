@@ -156,14 +156,7 @@ impl Shared {
 
     /// Stops the producer where no caller receives an error.
     fn abort_with_warning(&self) {
-        let records = self.abort();
-        if records > 0 {
-            tracing::warn!(
-                records,
-                "a producer was dropped, or its client was closed, before all records were acknowledged: call `close` on \
-                 the producer first"
-            );
-        }
+        failures::warn_of_abandoned(self.abort());
     }
 }
 

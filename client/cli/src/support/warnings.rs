@@ -18,8 +18,11 @@ use tracing_subscriber::{
 /// Starts printing warnings. With JSON output it does nothing, because standard error then holds only the error object.
 pub(crate) fn show(output: Output) {
     if !output.is_json() {
-        let filter =
-            Targets::new().with_target("cairn_client", Level::WARN).with_target("cairn_table", Level::WARN);
+        let filter = Targets::new()
+            .with_target("cairn_client", Level::WARN)
+            // The commands report failed writes themselves, and drop deliveries after a timeout or the first error.
+            .with_target("cairn_client::producer::failures", Level::ERROR)
+            .with_target("cairn_table", Level::WARN);
         // A program that embeds the command line keeps its own subscriber.
         let _ = tracing::subscriber::set_global_default(
             tracing_subscriber::registry().with(Printer).with(filter),
