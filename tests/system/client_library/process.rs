@@ -136,7 +136,7 @@ async fn failed_record_is_committed_only_after_a_retry_or_a_dead_letter() -> Res
         Ok(())
     });
     let unstored = retry().dead_letter(|_, _| async { Err("the topic is missing") });
-    let cases: [(&str, ErrorPolicy, usize, &[i64], Option<&str>); 5] = [
+    let cases: [(_, _, usize, &[i64], _); 5] = [
         ("stop", ErrorPolicy::stop(), 9, &[0, 1, 2, 3], Some("offset 3 of work/0: no stock")),
         ("recovers", retry(), 2, &[0, 1, 2, 3, 3, 3, 4], None),
         ("exhausted", retry(), 9, &[0, 1, 2, 3, 3, 3], Some("no stock")),
