@@ -5,12 +5,22 @@
 //! record. If the record came first, its results may be lost, and the consumer must rewind before its offsets are committed.
 //!
 //! A consumer checks every producer that has asked for its offsets. A new producer may replace one that failed before it asked,
-//! so it starts with the latest abort of its client.
+//! so it starts with the latest abort of its client. A plain commit names no producer, so it also checks those of its client
+//! that have aborted in the calling task. Other tasks' transactions are taken to be unrelated.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use parking_lot::Mutex;
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread::{self, ThreadId},
 };
+use tokio::task;
+
+/// How many pairs of a task and a producer a client remembers.
+const RECENT_MAX: usize = 64;
 
 /// Shared by the process, because a producer and a consumer may belong to different clients.
 static CLOCK: AtomicU64 = AtomicU64::new(0);
@@ -20,9 +30,49 @@ fn advance() -> u64 {
     CLOCK.fetch_add(1, Relaxed) + 1
 }
 
-/// The time of the latest abort of a producer or a client, or 0.
+/// The time of a producer's latest abort, or 0.
+#[derive(Debug)]
+struct LatestAbort(AtomicU64);
+
+/// A task, or a thread that runs none, such as the one that runs `main`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Caller {
+    Task(task::Id),
+    Thread(ThreadId),
+}
+
+impl Caller {
+    fn current() -> Self {
+        task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
+    }
+}
+
+/// The aborts of all producers of a client.
 #[derive(Debug, Default)]
-pub(crate) struct LatestAbort(AtomicU64);
+pub(crate) struct ClientAborts {
+    latest: AtomicU64,
+    /// The producers that aborted last, each with the task in which it did. The newest is first.
+    recent: Mutex<VecDeque<(Caller, Arc<LatestAbort>)>>,
+}
+
+impl ClientAborts {
+    fn record(&self, producer: &Arc<LatestAbort>, now: u64) {
+        self.latest.fetch_max(now, Relaxed);
+        let current = Caller::current();
+        let mut recent = self.recent.lock();
+        recent.retain(|(caller, known)| *caller != current || !Arc::ptr_eq(known, producer));
+        recent.push_front((current, Arc::clone(producer)));
+        recent.truncate(RECENT_MAX);
+    }
+
+    /// Returns the latest abort of the producers that have aborted in the calling task, or 0.
+    fn latest_of_caller(&self) -> u64 {
+        let current = Caller::current();
+        let recent = self.recent.lock();
+        let own = recent.iter().filter(|(caller, _)| *caller == current);
+        own.map(|(_, producer)| producer.0.load(Relaxed)).max().unwrap_or(0)
+    }
+}
 
 /// The state of a producer's newest transaction.
 #[derive(Clone, Copy, Debug)]
@@ -40,13 +90,13 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct AbortLog {
     latest: Arc<LatestAbort>,
-    client: Arc<LatestAbort>,
+    client: Arc<ClientAborts>,
     stage: Stage,
 }
 
 impl AbortLog {
-    pub(crate) fn new(client: Arc<LatestAbort>) -> Self {
-        let latest = Arc::new(LatestAbort(client.0.load(Relaxed).into()));
+    pub(crate) fn new(client: Arc<ClientAborts>) -> Self {
+        let latest = Arc::new(LatestAbort(client.latest.load(Relaxed).into()));
         Self { latest, client, stage: Stage::Ended }
     }
 
@@ -90,7 +140,7 @@ impl AbortLog {
     /// Records an abort, and returns the time of the previous one.
     fn record(&self) -> u64 {
         let now = advance();
-        self.client.0.fetch_max(now, Relaxed);
+        self.client.record(&self.latest, now);
         self.latest.0.swap(now, Relaxed)
     }
 }
@@ -122,6 +172,15 @@ impl AbortWatch {
         if returned == self.returned {
             self.oldest = None;
         }
+    }
+
+    /// Returns whether a commit outside a transaction may cover all returned records. If so, they count as committed.
+    pub(crate) fn admit_plain_commit(&mut self, client: &ClientAborts) -> bool {
+        if self.needs_rewind() || self.oldest.is_some_and(|oldest| oldest < client.latest_of_caller()) {
+            return false;
+        }
+        self.oldest = None;
+        true
     }
 
     pub(crate) fn on_rewound(&mut self) {
@@ -241,6 +300,31 @@ mod tests {
         consumer.on_record();
         abort(&mut AbortLog::new(Arc::clone(&producer.client)));
         assert!(!is_blocked(&mut consumer, &producer));
+    }
+
+    #[tokio::test]
+    async fn plain_commit_checks_only_the_aborts_of_its_own_task() {
+        let (mut producer, mut consumer) = pair();
+        let client = Arc::clone(&producer.client);
+        consumer.on_record();
+        for _ in 0..=RECENT_MAX {
+            let mut other = AbortLog::new(Arc::clone(&client));
+            task::JoinSet::from_iter([async move { abort(&mut other) }]).join_all().await;
+        }
+        assert_eq!(client.recent.lock().len(), RECENT_MAX);
+        assert!(consumer.admit_plain_commit(&client));
+
+        abort(&mut producer);
+        consumer.on_record();
+        assert!(consumer.admit_plain_commit(&client), "the abort had no uncommitted input");
+
+        consumer.on_record();
+        producer.on_begin();
+        producer.on_commit_requested();
+        producer.on_end();
+        assert!(!consumer.admit_plain_commit(&client));
+        producer.on_committed();
+        assert!(consumer.admit_plain_commit(&client));
     }
 
     #[test]

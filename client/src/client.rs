@@ -219,7 +219,7 @@ impl ClientBuilder {
             ),
             responsiveness: Responsiveness::default(),
             routing: Routing::new(),
-            latest_abort: Arc::default(),
+            aborts: Arc::default(),
             tasks: TaskTracker::new(),
             runtime,
             stop: CancellationToken::new(),

@@ -2,7 +2,7 @@
 
 use crate::{
     BrokerChannel, ConnectError,
-    aborts::LatestAbort,
+    aborts::ClientAborts,
     connection::{CallError, Connections, call, cluster_client},
     hedge::{HEDGE_DELAY, first_success},
     response::Answer,
@@ -54,8 +54,8 @@ pub(crate) struct Core {
     pub(crate) connections: Connections,
     pub(crate) responsiveness: Responsiveness,
     pub(crate) routing: Routing,
-    /// The latest abort of any transactional producer.
-    pub(crate) latest_abort: Arc<LatestAbort>,
+    /// The aborts of its transactional producers.
+    pub(crate) aborts: Arc<ClientAborts>,
     pub(crate) tasks: TaskTracker,
     /// The runtime in which the client was created. A caller may be in another, shorter-lived runtime.
     pub(crate) runtime: runtime::Handle,

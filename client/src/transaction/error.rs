@@ -25,8 +25,8 @@ pub enum TransactionError {
         may_have_committed: bool,
     },
     /// The commit was requested, but its result is not known. It cannot be aborted any more. Call
-    /// [`retry_commit`](crate::TransactionalProducer::retry_commit); until that gets a result, new transactions fail with
-    /// this error too.
+    /// [`retry_commit`](crate::TransactionalProducer::retry_commit); until that gets a result, new transactions write
+    /// nothing and fail with this error too.
     #[error("the transaction may have committed, so call `retry_commit`: {reason}")]
     OutcomeUnknown {
         /// Why the outcome is unknown.

@@ -77,6 +77,8 @@ pub struct TransactionalProducer {
     pub(super) offsets: Vec<ConsumedOffsets>,
     /// Whether the newest transaction is known to have committed.
     has_committed: bool,
+    /// The newest transaction began while an earlier commit had no result, so all its calls failed.
+    began_too_early: bool,
     pub(super) aborts: AbortLog,
     /// The span of the open transaction.
     pub(super) span: Span,
@@ -90,7 +92,7 @@ impl TransactionalProducer {
         identity: Identity,
     ) -> Self {
         Self {
-            aborts: AbortLog::new(Arc::clone(&client.core.latest_abort)),
+            aborts: AbortLog::new(Arc::clone(&client.core.aborts)),
             span: Span::none(),
             client,
             coordinator: Arc::new(coordinator),
@@ -100,6 +102,7 @@ impl TransactionalProducer {
             ending: None,
             offsets: Vec::new(),
             has_committed: false,
+            began_too_early: false,
         }
     }
 
@@ -120,6 +123,7 @@ impl TransactionalProducer {
         // A transaction is still open here only if it was leaked.
         self.start_abort();
         self.has_committed = false;
+        self.began_too_early = self.phase == Phase::Committing;
         self.aborts.on_begin();
         self.span = tracing::debug_span!("transaction", transactional_id = self.transactional_id());
         Transaction::new(self)
@@ -137,9 +141,15 @@ impl TransactionalProducer {
     /// Cancel-safe.
     ///
     /// # Errors
-    /// The same as for `commit`.
+    /// The same as for `commit`. A transaction that began while an earlier commit had no result has written nothing. The call
+    /// then completes the earlier commit, and fails with [`Aborted`](TransactionError::Aborted) even if that one succeeds.
     pub async fn retry_commit(&mut self) -> Result<(), TransactionError> {
         match self.phase {
+            Phase::Committing if self.began_too_early => {
+                self.finish_commit().await?;
+                let reason = "it began before the previous transaction had committed";
+                Err(TransactionError::Aborted { reason: reason.to_owned() })
+            }
             Phase::Committing => self.finish_commit().await,
             _ if self.has_committed => Ok(()),
             Phase::Fenced { ref reason, may_have_committed } => {
@@ -242,7 +252,7 @@ impl TransactionalProducer {
                 self.producer.restart_sequences(identity);
                 self.identity = identity;
                 self.phase = Phase::Idle;
-                self.has_committed = is_commit;
+                self.has_committed = is_commit && !self.began_too_early;
                 if is_commit {
                     self.aborts.on_committed();
                 }

@@ -123,6 +123,22 @@ async fn empty_transaction_blocks_a_new_producer_and_plain_commits() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn first_transaction_blocks_plain_commits_of_its_own_task() -> Result<()> {
+    let scenario = Scenario::start().await?;
+    let mut producer = scenario.producer("p").await?;
+    let mut consumer = scenario.consumer("g").await?;
+    next(&mut consumer).await?;
+    drop(producer.begin());
+    assert_eq!(consumer.commit().await, Err(GroupError::RewindRequired));
+    consumer.rewind().await?;
+    assert_eq!(next(&mut consumer).await?.offset, 0);
+
+    let mut unrelated = scenario.producer("unrelated").await?;
+    tokio::task::JoinSet::from_iter([async move { drop(unrelated.begin()) }]).join_all().await;
+    Ok(consumer.commit().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn abort_needs_no_second_rewind_and_none_without_input() -> Result<()> {
     let scenario = Scenario::start().await?;
     let mut producer = scenario.producer("p").await?;

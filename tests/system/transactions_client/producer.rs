@@ -132,9 +132,13 @@ async fn cancelled_commit_is_never_aborted_and_must_be_resolved() -> Result<()> 
     assert_eq!(polled, None);
     let error = producer.begin().send(record("out", 0, "too early")).await.unwrap_err();
     assert!(matches!(error, TransactionError::OutcomeUnknown { .. }), "{error:?}");
-    producer.retry_commit().await?;
-    producer.retry_commit().await?;
+    // The result is that of the newest transaction, whose record was not written.
+    for _ in 0..2 {
+        let result = producer.retry_commit().await;
+        assert!(matches!(result, Err(TransactionError::Aborted { .. })), "{result:?}");
+    }
     written(&mut producer, &["c"]).await?.commit().await?;
+    producer.retry_commit().await?;
     expect_committed(&scenario.client, &["a", "b", "c"]).await
 }
 

@@ -184,10 +184,11 @@ impl GroupConsumer {
     /// This applies even if it has regained its partitions, because other members may have read further. The next event
     /// reports the loss. After any other error, some offsets may have been committed, and the commit can be retried.
     ///
-    /// If a transactional producer has asked for this consumer's offsets and then aborted, the commit fails with
-    /// [`GroupError::RewindRequired`].
+    /// With manual commits, it fails with [`GroupError::RewindRequired`] if a transaction has ended without a commit while
+    /// the consumer had uncommitted records. This counts the producers that were given this consumer, and this client's
+    /// transactions in the calling task.
     pub fn commit(&self) -> Commit {
-        if self.shared.reads.lock().aborts.needs_rewind() {
+        if !self.shared.reads.lock().aborts.admit_plain_commit(&self.shared.core().aborts) {
             return Commit::failed(GroupError::RewindRequired);
         }
         let _order = self.commits.order.lock();
