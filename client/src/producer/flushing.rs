@@ -36,8 +36,8 @@ impl Producer {
     /// dropped.
     ///
     /// # Errors
-    /// Returns [`TimedOut`](ProduceError::TimedOut) if the deadline passes before the flush completes. Otherwise returns
-    /// [`Undelivered`](ProduceError::Undelivered) if records have failed that neither their deliveries nor a
+    /// Returns [`OutcomeUnknown`](ProduceError::OutcomeUnknown) if the deadline passes before the flush completes. Otherwise
+    /// returns [`Undelivered`](ProduceError::Undelivered) if records have failed that neither their deliveries nor a
     /// [`flush`](Self::flush) have reported.
     pub async fn close(&self, deadline: Duration) -> Result<(), ProduceError> {
         let shared = &self.guard.shared;
@@ -59,11 +59,11 @@ impl Producer {
         if flushed.is_ok() {
             return reported;
         }
-        let mut reason = "some records were still pending at the deadline".to_owned();
+        let mut reason = format!("some records were still pending after {deadline:?}");
         if let Err(undelivered) = reported {
             reason = format!("{reason}; in all, {undelivered}");
         }
-        Err(ProduceError::TimedOut { timeout: deadline, reason })
+        Err(ProduceError::OutcomeUnknown { reason })
     }
 
     /// Sends all buffered records immediately, and waits until they have succeeded or failed.

@@ -247,7 +247,7 @@ async fn close_waits_until_deadline_and_rejects_later_sends() {
     let producer = client.producer().build().await.unwrap();
     let delivery = producer.send(record(3)).await.unwrap();
     let timed_out = producer.close(Duration::from_millis(50)).await;
-    assert!(matches!(timed_out, Err(ProduceError::TimedOut { .. })), "{timed_out:?}");
+    assert!(matches!(timed_out, Err(ProduceError::OutcomeUnknown { .. })), "{timed_out:?}");
     assert!(timeout(Duration::ZERO, delivery).await.expect("resolved by close").is_err());
 }
 
