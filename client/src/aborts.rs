@@ -8,6 +8,7 @@
 //! so it starts with the latest abort of its client. A plain commit names no producer, so it also checks those of its client
 //! that have aborted in the calling task. Other tasks' transactions are taken to be unrelated.
 
+use crate::caller::Caller;
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
@@ -15,9 +16,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    thread::{self, ThreadId},
 };
-use tokio::task;
 
 /// How many pairs of a task and a producer a client remembers.
 const RECENT_MAX: usize = 64;
@@ -33,19 +32,6 @@ fn advance() -> u64 {
 /// The time of a producer's latest abort, or 0.
 #[derive(Debug)]
 struct LatestAbort(AtomicU64);
-
-/// A task, or a thread that runs none, such as the one that runs `main`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Caller {
-    Task(task::Id),
-    Thread(ThreadId),
-}
-
-impl Caller {
-    fn current() -> Self {
-        task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
-    }
-}
 
 /// The aborts of all producers of a client.
 #[derive(Debug, Default)]
@@ -309,7 +295,7 @@ mod tests {
         consumer.on_record();
         for _ in 0..=RECENT_MAX {
             let mut other = AbortLog::new(Arc::clone(&client));
-            task::JoinSet::from_iter([async move { abort(&mut other) }]).join_all().await;
+            tokio::task::JoinSet::from_iter([async move { abort(&mut other) }]).join_all().await;
         }
         assert_eq!(client.recent.lock().len(), RECENT_MAX);
         assert!(consumer.admit_plain_commit(&client));

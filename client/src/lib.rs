@@ -48,6 +48,7 @@ mod admin;
 mod any_error;
 mod append;
 mod batcher;
+mod caller;
 mod channel;
 mod client;
 mod client_core;

@@ -10,31 +10,18 @@
 //! Only unfinished records are stored, so memory follows what the application holds. A loop that holds one record at a
 //! time does not allocate.
 
+use crate::caller::Caller;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fmt,
     ops::RangeInclusive,
     sync::Arc,
-    thread::ThreadId,
     time::{Duration, Instant},
 };
 
 /// The minimum time between the two polls that finish a record that another task dropped.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
-
-/// Who drops a record or polls the consumer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Caller {
-    Task(tokio::task::Id),
-    Thread(ThreadId),
-}
-
-impl Caller {
-    fn current() -> Self {
-        tokio::task::try_id().map_or_else(|| Self::Thread(std::thread::current().id()), Self::Task)
-    }
-}
 
 /// The consumer's index of a partition, and a serial number. An offset is not unique, because a seek repeats it.
 type RecordId = (usize, u64);
