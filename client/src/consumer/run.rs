@@ -17,7 +17,7 @@ use std::{sync::Arc, vec};
 /// `Bytes::copy_from_slice`.
 ///
 /// A [`GroupConsumer`](crate::GroupConsumer#when-a-record-is-finished) does not commit a record automatically while the
-/// record or a clone of it exists.
+/// record, its value or a clone of either exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
     /// The topic name.
@@ -57,10 +57,14 @@ impl ConsumedRecord {
     /// Returns a copy that does not hold back automatic commits, for example to keep in a cache.
     #[must_use]
     pub fn untracked(&self) -> Self {
+        self.untracked_with(self.value.as_deref().map(Bytes::copy_from_slice))
+    }
+
+    pub(super) fn untracked_with(&self, value: Option<Bytes>) -> Self {
         Self {
             timestamp_ms: self.timestamp_ms,
             key: self.key.clone(),
-            value: self.value.clone(),
+            value,
             headers: self.headers.clone(),
             ..Self::new(Arc::clone(&self.topic), self.partition, self.offset)
         }

@@ -1,16 +1,16 @@
 //! Tracks which returned records the application has not finished. Does no I/O.
 //!
-//! A record carries a [`Token`], which its clones share. The record is finished once every token was dropped outside a
+//! A record carries a [`Token`], which its clones and its value share. The record is finished once every token was dropped outside a
 //! panic *and* the consumer was polled afterwards. A drop alone proves nothing, because an error or a cancelled future
 //! also drops the record.
 //!
 //! A poll is weak evidence for a record that another task dropped: a shutdown cancels the workers and the polling task in
 //! no fixed order. Such a record is finished only if the consumer is still polled after a [`GRACE_PERIOD`].
 //!
-//! Only unfinished records are stored, so memory follows what the application holds. A loop that holds one record at a
-//! time does not allocate.
+//! Only unfinished records are stored, so memory follows what the application holds.
 
 use crate::caller::Caller;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -64,6 +64,25 @@ fn ids_of(index: usize) -> RangeInclusive<RecordId> {
 /// Keeps a record unfinished while it exists. The default token belongs to no tracker. All tokens are equal.
 #[derive(Default)]
 pub(super) struct Token(Option<(Arc<Mutex<Records>>, RecordId)>);
+
+impl Token {
+    /// Returns the same bytes, which now keep the record unfinished too. Applications often pass on only a record's value, and
+    /// a closure that names only that field captures no other.
+    pub(super) fn attach_to(&self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(TrackedBytes { bytes, _token: self.clone() })
+    }
+}
+
+struct TrackedBytes {
+    bytes: Bytes,
+    _token: Token,
+}
+
+impl AsRef<[u8]> for TrackedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 impl Clone for Token {
     fn clone(&self) -> Self {

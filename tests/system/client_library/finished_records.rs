@@ -174,9 +174,12 @@ async fn records_in_a_channel_or_a_batch_are_committed_once_dropped() -> Result<
     scenario.poll_until(&mut consumer, "g", 0).await?;
     let mut batch = Vec::new();
     receiver.recv_many(&mut batch, 10).await;
+    let value = batch[4].value.clone();
     let clone = batch[6].clone();
     let _cached = batch[2].untracked();
     batch.clear();
+    scenario.poll_until(&mut consumer, "g", 4).await?;
+    drop(value);
     scenario.poll_until(&mut consumer, "g", 6).await?;
     drop(clone);
     scenario.poll_until(&mut consumer, "g", 10).await

@@ -41,14 +41,9 @@ pub(super) struct Commits {
     automatic: Option<Commit>,
     /// No overdue record is reported before this time.
     quiet_until: Option<Instant>,
-}
-
-impl Commits {
-    /// Stops reporting overdue records. A processor limits each call of its handler instead, because a record may wait
-    /// for its turn much longer.
-    pub(super) fn ignore_overdue(&mut self) {
-        self.quiet_until = Some(clock::after(Duration::MAX));
-    }
+    /// A processor holds the records, and drops each when its handler has succeeded. None is overdue: a record may wait long
+    /// for its turn, so the processor limits each call of its handler instead.
+    pub(super) has_processor: bool,
 }
 
 impl GroupConsumer {
@@ -63,6 +58,9 @@ impl GroupConsumer {
                 position: run.previous_position,
                 returned_at: now,
             });
+            if !self.commits.has_processor {
+                record.value = record.value.take().map(|value| record.token.attach_to(value));
+            }
         }
     }
 
@@ -97,7 +95,8 @@ impl GroupConsumer {
     /// Fails, at most once per `processing_timeout`, if the application has kept a record for that long.
     fn check_overdue(&mut self, now: Instant) -> Result<(), ConsumeError> {
         let timeout = self.shared.options.processing_timeout;
-        if self.commits.quiet_until.is_none_or(|until| now >= until)
+        if !self.commits.has_processor
+            && self.commits.quiet_until.is_none_or(|until| now >= until)
             && let Some(record) = self.commits.unfinished.overdue(now, timeout)
         {
             self.commits.quiet_until = Some(clock::after(timeout));

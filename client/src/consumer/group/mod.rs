@@ -105,13 +105,12 @@ struct Demand {
 ///
 /// # When a record is finished
 /// Automatic commits stop before each partition's first unfinished record. A record is finished once the application has
-/// dropped it and all its clones, and has polled [`next_record`](Self::next_record) or [`next_event`](Self::next_event)
+/// dropped it, its value and all their clones, and has polled [`next_record`](Self::next_record) or [`next_event`](Self::next_event)
 /// afterwards. If another task dropped it, polling must continue for one to two seconds, so that a shutdown that cancels
 /// the workers does not commit their records. After the workers have succeeded, [`commit`](Self::commit) covers the rest.
 ///
-/// Keep the whole record until its work is done: an `async move` block that names only `record.value` captures only that
-/// field. A task that returns an error also drops its record, so stop polling when one does. [`process`](Self::process)
-/// has neither risk.
+/// The consumer cannot see work that goes on with data parsed from a record, or that a task has returned an error. Use
+/// [`process`](Self::process) to work on records concurrently: it commits by the handler's result.
 ///
 /// A record that a panic drops, or that is kept for longer than the
 /// [`processing_timeout`](GroupConsumerBuilder::processing_timeout), causes an error. A rebalance does not wait for

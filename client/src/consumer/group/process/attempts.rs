@@ -49,7 +49,7 @@ impl Attempts {
         let mut retried = 0;
         let error = loop {
             let handler = Arc::clone(&self.handler);
-            let copy = record.untracked();
+            let copy = record.untracked_with(record.value.clone());
             let error = match self.call(async move { handler(copy).await }).await {
                 Some(Ok(())) => return Outcome::Finished,
                 Some(Err(error)) => error,
@@ -78,7 +78,7 @@ impl Attempts {
             offset,
             "handler failed, making a dead letter: {error}"
         );
-        let copy = record.untracked();
+        let copy = record.untracked_with(record.value.clone());
         match self.call(async move { dead_letter(copy, error).await }).await {
             Some(Ok(())) => Outcome::Finished,
             Some(Err(error)) => {

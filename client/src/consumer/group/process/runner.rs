@@ -65,7 +65,7 @@ pub(super) async fn run(
         has_ended: false,
         error: None,
     };
-    runner.consumer.commits.ignore_overdue();
+    runner.consumer.commits.has_processor = true;
     let mut shutdown = pin!(shutdown);
     poll_fn(|context| {
         if !runner.is_stopping && shutdown.as_mut().poll(context).is_ready() {
