@@ -80,7 +80,7 @@ impl ClientContext for Reports {}
 impl ProducerContext for Reports {
     type DeliveryOpaque = ();
 
-    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+    fn delivery(&self, result: &DeliveryResult<'_>, _: ()) {
         let counter = if result.is_ok() { &self.delivered } else { &self.failed };
         counter.fetch_add(1, Relaxed);
     }
