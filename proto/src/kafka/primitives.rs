@@ -244,7 +244,10 @@ impl<T: Wire> Nullable for Vec<T> {
         }
         reader.charge(count.saturating_mul(size_of::<T>()))?;
         let mut elements = Self::with_capacity(count);
+        // Otherwise the count of a nested array could be paid for with the same bytes as this one.
+        reader.hold_back(count * element_bytes_min);
         for _ in 0..count {
+            reader.release(element_bytes_min);
             elements.push(T::decode(reader, form)?);
         }
         Ok(Some(elements))

@@ -20,7 +20,7 @@ const NO_FIELD: &str = "the frame";
 pub struct Reader {
     frame: Bytes,
     position: usize,
-    /// The end of the frame, or of the tagged field being read.
+    /// The end of the frame or of the tagged field being read, less the bytes held back for later array elements.
     end: usize,
     /// The current field's name, for errors.
     field: &'static str,
@@ -134,6 +134,16 @@ impl Reader {
 
     fn truncated(&self, wanted_bytes: usize) -> DecodeError {
         self.error(DecodeProblem::Truncated { wanted_bytes, remaining_bytes: self.remaining() })
+    }
+
+    /// Makes the last `bytes` of the [remaining](Self::remaining) ones unreadable until they are released.
+    pub(super) fn hold_back(&mut self, bytes: usize) {
+        self.end -= bytes;
+    }
+
+    /// Makes `bytes` that were held back readable again.
+    pub(super) fn release(&mut self, bytes: usize) {
+        self.end += bytes;
     }
 
     /// Charges an upcoming allocation against the memory limit.

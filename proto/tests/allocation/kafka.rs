@@ -97,6 +97,20 @@ fn oversized_counts_allocate_little() {
     }
 }
 
+/// The groups and the first group's topics each declare as many elements as the rest of the frame could hold.
+#[test]
+fn nested_counts_cannot_claim_the_same_bytes() {
+    let mut frame = BytesMut::new();
+    frame.put_slice(&[127, 1, 127]);
+    frame.put_bytes(0xff, 378);
+    let body = frame.freeze();
+    let limit_bytes = BYTES_PER_FRAME_BYTE * body.len();
+    let mut reader = Reader::new(body, usize::MAX);
+    let (request, spent) = measure(|| RequestBody::decode(ApiKey::DescribeShareGroupOffsets, 0, &mut reader));
+    assert!(request.is_err());
+    assert!(spent.bytes <= limit_bytes, "{spent:?}");
+}
+
 /// Valid messages with some bytes changed, including counts.
 #[test]
 fn corrupt_frames_allocate_little() {
