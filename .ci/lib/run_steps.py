@@ -69,12 +69,13 @@ class Run:
         self.sources = self.home / "tree" if self.commit else CHECKOUT
         self.trial = trial_settings()
         if self.commit:
-            self.tree = files.tree_hash(CHECKOUT, self.commit)
             self.steps = plan.parse_steps(files.git(CHECKOUT, "show", f"{self.commit}:.ci/{name}.steps"))
+            code, trees = files.tree_hashes(CHECKOUT, self.commit, self.steps)
         else:
-            self.tree = "in-place"
             self.trial["--in-place"] = time.time_ns()
             self.steps = plan.parse_steps((CHECKOUT / f".ci/{name}.steps").read_text())
+            code = "in-place"
+            trees = {step.name: code for step in self.steps}
         if os.environ.get("CAIRN_BIN"):
             self.steps = [replace(step, needs=tuple(each for each in step.needs if each != "programs")) for step in self.steps]
         self.selected = plan.select(self.steps, options.names)
@@ -82,12 +83,15 @@ class Run:
         # The gate's results stay on this machine, so that no commit can make another machine skip its tests.
         record = f"{name}-trial" if self.trial else name
         self.results = CHECKOUT / files.TRACKED_RESULTS if record == "extended" else self.home / f"{record}.tsv"
-        key = files.digest(f"{self.tree} {self.trial}".encode()) if self.trial else self.tree
-        self.logs = self.home / "logs" / record / key
+        keys = {step: self.key(tree) for step, tree in trees.items()}
+        self.logs = self.home / "logs" / record / self.key(code)
         compiler = subprocess.run(["rustc", "--version"], capture_output=True, text=True, check=True).stdout.split()[1]
         earlier = files.read_results(self.results)
-        self.rows = [each for each in earlier if each.tree == key]
-        self.history = plan.History(key, compiler, [] if name == "run" and os.environ.get("CI") == "true" else earlier)
+        self.rows = [each for each in earlier if each.tree == keys.get(each.step)]
+        self.history = plan.History(keys, compiler, [] if name == "run" and os.environ.get("CI") == "true" else earlier)
+
+    def key(self, tree: str) -> str:
+        return files.digest(f"{tree} {self.trial}".encode()) if self.trial else tree
 
     def describe(self) -> None:
         subject = f"commit {self.commit[:8]}" if self.commit else "the files of the checkout"
@@ -130,7 +134,8 @@ class Run:
         return Job(step, seed if step.seeded else "-", self.sources / ".ci" / self.name, log)
 
     def record(self, job: Job) -> None:
-        result = Result(self.history.tree, self.history.compiler, job.step.name, job.result, job.seed, job.seconds, job.cpu_seconds)
+        name = job.step.name
+        result = Result(self.history.trees[name], self.history.compiler, name, job.result, job.seed, job.seconds, job.cpu_seconds)
         self.history.results.append(result)
         self.rows.append(result)
         files.write_results(self.results, self.rows)

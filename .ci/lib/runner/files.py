@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import astuple, fields
 from pathlib import Path
 
-from .plan import Result, UsageError
+from .plan import DOCUMENTS, Result, Step, UsageError, documents_read, matches
 
 TRACKED_RESULTS = ".ci/results.tsv"
 
@@ -30,10 +30,17 @@ def last_commit(checkout: Path) -> str | None:
         return None
 
 
-def tree_hash(checkout: Path, commit: str) -> str:
-    """Omits the results, so that committing them keeps them valid."""
-    entries = git(checkout, "ls-tree", "-r", "-z", commit).split("\0")
-    return digest("\0".join(entry for entry in entries if not entry.endswith(f"\t{TRACKED_RESULTS}")).encode())
+def tree_hashes(checkout: Path, commit: str, steps: Sequence[Step]) -> tuple[str, dict[str, str]]:
+    """Returns the hash of the code, and for each step that of the code and the documents that it reads.
+
+    The hashes omit the results, so that committing them keeps them valid.
+    """
+    entries = {entry.partition("\t")[2]: entry for entry in git(checkout, "ls-tree", "-r", "-z", commit).split("\0")}
+    entries.pop(TRACKED_RESULTS, None)
+    documents = {path: entries.pop(path) for path in list(entries) if matches(path, DOCUMENTS)}
+    code = digest("\0".join(entries.values()).encode())
+    read = {step.name: [documents[path] for path in documents_read(step, list(documents))] for step in steps}
+    return code, {name: digest("\0".join([code, *each]).encode()) for name, each in read.items()}
 
 
 def update_worktree(checkout: Path, commit: str, worktree: Path) -> None:

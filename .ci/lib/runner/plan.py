@@ -1,13 +1,17 @@
 """Decides which steps a run needs, and which of them starts next. Does no I/O."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from fnmatch import fnmatchcase
 
 # Most steps wait more than they compute. Background steps only compute, so more of them would just take more memory.
 SLOTS = 3
 BACKGROUND_SLOTS = 2
 FLAGS = ("alone", "background", "setup", "seeded")
+LISTS = ("needs", "after", "reads")
+# A change of these files affects only the steps that read them. In a pattern, `*` also matches slashes.
+DOCUMENTS = ("docs/*", "*.md", "tests/ledger.csv")
 
 
 class UsageError(Exception):
@@ -30,6 +34,8 @@ class Step:
     needs: tuple[str, ...] = ()
     # The steps that start first, if the run has them.
     after: tuple[str, ...] = ()
+    # Patterns for the `DOCUMENTS` that the step's result depends on. It always depends on all other files.
+    reads: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -62,18 +68,31 @@ def parse_steps(text: str) -> list[Step]:
             continue
         names, minutes, *words = line.split()
         values = {key: tuple(value.split(",")) for key, _, value in (word.partition("=") for word in words)}
-        if unknown := set(values) - {*FLAGS, "needs", "after"}:
+        if unknown := set(values) - {*FLAGS, *LISTS}:
             raise UsageError(f"the step {names} has the unknown attribute {min(unknown)}")
         flags = {flag: flag in values for flag in FLAGS}
+        needs, after, reads = (values.get(key, ()) for key in LISTS)
         check, slash, scenarios = names.partition("/")
         for scenario in scenarios.split(","):
             name = check + slash + scenario
-            steps.append(Step(name, int(minutes) * 60, needs=values.get("needs", ()), after=values.get("after", ()), **flags))
+            steps.append(Step(name, int(minutes) * 60, needs=needs, after=after, reads=reads, **flags))
     for step in steps:
         missing = set(step.needs) - {each.name for each in steps if each.setup} | set(step.after) - {each.name for each in steps}
         if missing:
             raise UsageError(f"the step {step.name} cannot wait for {min(missing)}: correct the list")
     return steps
+
+
+def matches(path: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(path, pattern) for pattern in patterns)
+
+
+def documents_read(step: Step, documents: Sequence[str]) -> list[str]:
+    """Rejects a pattern without a match, which would otherwise hide the changes of a renamed page."""
+    for pattern in step.reads:
+        if not any(fnmatchcase(path, pattern) for path in documents):
+            raise UsageError(f"the step {step.name} reads {pattern}, which matches no document: correct the list")
+    return [path for path in documents if matches(path, step.reads)]
 
 
 def select(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:
@@ -96,7 +115,8 @@ def with_setup(steps: Sequence[Step], wanted: Sequence[Step]) -> list[Step]:
 class History:
     """The known results, oldest first. Those of another tree affect only the order, the estimates and the seeds."""
 
-    tree: str
+    # The hash of the files that each step depends on, by the step's name.
+    trees: Mapping[str, str]
     compiler: str
     results: list[Result]
 
@@ -104,7 +124,7 @@ class History:
         return [each for each in self.results if each.step == step.name]
 
     def state(self, step: Step) -> State:
-        results = [each for each in self.of(step) if each.tree == self.tree]
+        results = [each for each in self.of(step) if each.tree == self.trees[step.name]]
         if results and not results[-1].has_passed:
             return State.FAILED
         # A download that succeeds at the second attempt says nothing about the product.

@@ -46,11 +46,11 @@ class Planner(unittest.TestCase):
 
     def test_failed_steps_go_first_and_then_the_cheapest(self) -> None:
         results = [plan.Result("old", "1", "c", "failed", "-", 1, 1), plan.Result("old", "1", "b", "passed", "-", 1, 1)]
-        ordered = plan.History("new", "1", results).order(plan.parse_steps("a 1\nb 2\nc 3"))
+        ordered = plan.History(dict.fromkeys("abc", "new"), "1", results).order(plan.parse_steps("a 1\nb 2\nc 3"))
         self.assertEqual([step.name for step in ordered], ["c", "b", "a"])
 
     def test_pass_with_another_compiler_does_not_count(self) -> None:
-        history = plan.History("tree", "2", [plan.Result("tree", "1", "a", "passed", "-", 1, 1)])
+        history = plan.History({"a": "tree"}, "2", [plan.Result("tree", "1", "a", "passed", "-", 1, 1)])
         self.assertIs(history.state(plan.Step("a", 1)), plan.State.PENDING)
 
     def test_wrong_list_is_rejected(self) -> None:
@@ -151,6 +151,19 @@ class Runner(unittest.TestCase):
         self.assertIn("quick reads two", self.expect("extended quick", 0, "programs quick"))
         self.assertEqual(unchanged.stat().st_mtime, 1)
         self.assertEqual(len(self.results()), 2)
+
+    def test_changed_document_makes_only_its_readers_pending(self) -> None:
+        (self.checkout / ".ci/extended.steps").write_text("code 1 alone\nreader 1 alone reads=docs/read*\n")
+        (self.checkout / "docs").mkdir()
+        for path, started in (("docs/read", "code reader"), ("docs/other", ""), ("README.md", ""), ("docs/read", "reader"), ("source", "code reader")):
+            with (self.checkout / path).open("a") as file:
+                file.write("more")
+            self.commit()
+            self.expect("extended", 0, started)
+            self.assertEqual(len(self.results()), 2)
+        (self.checkout / "docs/read").rename(self.checkout / "docs/moved")
+        self.commit()
+        self.assertIn("matches no document", self.expect("extended", 2, ""))
 
     def test_supplied_programs_do_not_count_for_a_release(self) -> None:
         self.expect("extended quick", 0, "quick", CAIRN_BIN=str(self.home))
