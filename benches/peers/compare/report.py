@@ -31,6 +31,7 @@ HEADLINES: dict[str, tuple[str, ...]] = {
     "steady-1": ("p99, ms",),
     "volume-12-1": ("MB/s",),
     "failover-3": ("pause, ms",),
+    "slow-disk-200ms-3": ("p99 with the fault, ms",),
 }
 # The chart's columns, each with a pattern for the labels of its figures.
 PANELS = {"rate": r"\w+/s$", "broker CPU": "broker CPU", "p50": "p50,", "p99": "p99,"}
