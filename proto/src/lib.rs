@@ -1,5 +1,6 @@
-//! Cairn's wire formats: the protobuf services, Kafka's messages and the record batch codec. The crate does no I/O and
-//! needs no runtime. Every decoder checks each declared length against the remaining bytes before using it.
+//! Cairn's wire formats: the protobuf services, Kafka's messages and the record batch codec. The codecs do no I/O, but the
+//! gRPC clients and servers use tonic and need a Tokio runtime. Every decoder checks each declared length against the remaining
+//! bytes before using it.
 
 #![forbid(unsafe_code)]
 
