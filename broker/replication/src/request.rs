@@ -45,7 +45,7 @@ pub struct Produced {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Called exactly once, on an append worker or the journal thread. It must not block or call back into
+/// Called exactly once, on any thread. It must not block or call back into
 /// [`Replicas`](crate::Replicas). A partition's successes arrive in offset order, but errors may overtake them.
 pub type OnProduced = Box<dyn FnOnce(Result<Produced, ProduceError>) + Send>;
 

@@ -1,7 +1,7 @@
 //! The storage engine of one directory: many logs, one journal, one checkpoint. Plain blocking code without a runtime.
 //!
 //! ```text
-//!  Log::append ─► segment file (positioned write, or through its write buffer; readers use its map)
+//!  Log::append ─► segment file (written, buffered, or staged until its commit group; readers use its map)
 //!        └──────► Journal::enqueue ─► writer thread: gather ─► one aligned write ─► one sync ─► durable ends advance
 //!  Store::maintain ─► checkpoint: segments fdatasync'd ─► checkpoint file ─► journal files recycled; retention; files prepared
 //!  Store::open ─► checkpoint ─► journal tail replayed ─► new journal file generation started
@@ -42,8 +42,8 @@ pub use error::{AppendError, OpenError, ReadError, RepairError, StoreFailure, Tr
 pub use journal::SyncStats;
 pub use load::{DiskLimit, DiskLoad};
 pub use log::{
-    CompactionPause, Log, MissingRange, Repair, Residency, SegmentSummary, TransactionalProducer,
-    UploadRange, Urgency,
+    CompactionPause, Log, MissingRange, Repair, Residency, STAGED_APPEND_BYTES_MAX, SegmentSummary,
+    TransactionalProducer, UploadRange, Urgency,
 };
 pub use maintenance::MaintenanceJob;
 pub use options::{

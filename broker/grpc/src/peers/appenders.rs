@@ -98,6 +98,11 @@ impl Appenders {
         self.0.wake(queues);
     }
 
+    /// Whether all queued pushes of the partition have been applied.
+    pub(super) fn is_idle(&self, partition: TopicPartition) -> bool {
+        !self.0.queues.lock().partitions.contains_key(&partition)
+    }
+
     /// Waits until all queued pushes have been applied.
     pub(super) async fn finish(self) {
         drop(self.0.capacity.acquire_many(PUSHES_MAX).await);

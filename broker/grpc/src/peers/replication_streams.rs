@@ -3,7 +3,8 @@
 //! log ends.
 //!
 //! ```text
-//!  leader ─► gRPC stream ─► appenders, two threads per stream: ReplicaReceiver::receive (appends, may wait for the disk)
+//!  leader ─► gRPC stream ─► ReplicaReceiver::try_receive (small appends, never waits for the disk)
+//!                        └► appenders, two threads per stream: ReplicaReceiver::receive (all other pushes)
 //!  leader ◄─ gRPC stream ◄─ ReplicaReceiver::report ◄─ waker, notified after each sync
 //! ```
 
@@ -188,7 +189,7 @@ impl ReplicationStreams {
             .map_err(|error| Status::resource_exhausted(format!("cannot start an append thread: {error}")))?;
         *was_open = true;
         let ended = tokio::select! {
-            ended = receive(&mut pushes, &appenders) => ended,
+            ended = receive(&mut pushes, &receiver, &appenders) => ended,
             ended = report(&receiver, &notify, &reports) => ended,
         };
         // Finish the queued appends before a new link reads the log ends.
@@ -225,7 +226,11 @@ fn to_status(error: impl Into<tonic::codegen::StdError>) -> Status {
     Status::from_error(error.into())
 }
 
-async fn receive(pushes: &mut Messages<wire::Push>, appenders: &Appenders) -> Result<(), Status> {
+async fn receive(
+    pushes: &mut Messages<wire::Push>,
+    receiver: &ReplicaReceiver,
+    appenders: &Appenders,
+) -> Result<(), Status> {
     let decode = |push| convert::decode_push(push).map_err(|error| Status::internal(error.to_string()));
     while let Some(first) = pushes.message().await? {
         let mut round = vec![decode(first)?];
@@ -234,6 +239,7 @@ async fn receive(pushes: &mut Messages<wire::Push>, appenders: &Appenders) -> Re
         {
             round.push(decode(push)?);
         }
+        receiver.try_receive(&mut round, |partition| appenders.is_idle(partition));
         appenders.enqueue(round).await;
     }
     Err(Status::unavailable("the leader closed the link"))

@@ -60,14 +60,14 @@ impl Replicas {
         );
         running.into_iter().for_each(RunningBatch::abandon);
         for job in queued {
-            match job {
+            job.dequeue(|job| match job {
                 Job::Produce(job) => job.reject(ProduceError::NotLeader),
                 Job::Import(job) => (job.done)(Err(ProduceError::NotLeader)),
                 Job::DeleteRecords { done, .. } => done(Err(DeleteRecordsError::NotLeader)),
                 Job::RecheckSchemas { .. } | Job::Transaction { .. } => {
                     unreachable!("only clients' jobs are withdrawn")
                 }
-            }
+            });
         }
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod directories;
 pub(crate) mod feature_level;
 mod high_watermarks;
 mod imports;
+mod inline;
 pub(crate) mod isr_changes;
 mod links;
 pub(crate) mod produce;
@@ -127,7 +128,7 @@ impl Replicas {
                 let stores = stores.clone();
                 let run_round = move |jobs: Round<'_, Job>| {
                     let is_single = jobs.is_single;
-                    let run = || jobs.for_each(|job| runner.run(job));
+                    let run = || jobs.for_each(|job| job.dequeue(|job| runner.run(job)));
                     if is_single { run() } else { stores.in_one_round(run) }
                 };
                 let started = WorkerPool::start(count, options.worker_requests_max, Job::room, run_round);
@@ -265,10 +266,11 @@ impl Replicas {
         // The batches that wait for these jobs hold memory, so a full queue must not reject them.
         let is_limited = !matches!(job, Job::Transaction { .. } | Job::RecheckSchemas { .. });
         let key = partition.log.as_ref().map_or(0, |log| self.inner.stores.worker_key(log));
+        job.replica().queued_jobs.fetch_add(1, Ordering::Relaxed);
         match workers.submit(key, job, is_limited) {
             Ok(()) => {}
-            Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
-            Err(SubmitError::Closed(job)) => job.reject(None),
+            Err(SubmitError::Full(job)) => job.dequeue(|job| job.reject(Some(workers.jobs_max()))),
+            Err(SubmitError::Closed(job)) => job.dequeue(|job| job.reject(None)),
         }
     }
 

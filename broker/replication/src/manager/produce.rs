@@ -18,11 +18,11 @@ use cairn_base::{
     ids::{Offset, ProducerId, TopicPartition},
 };
 use cairn_record::{
-    Batch, BatchError, BatchHeader, DecompressLimit, NO_PRODUCER_ID, NO_TIMESTAMP_MS, ProducedProblem,
-    RawRecordVisitor,
+    Batch, BatchError, BatchHeader, Compression, DecompressLimit, NO_PRODUCER_ID, NO_TIMESTAMP_MS,
+    ProducedProblem, RawRecordVisitor,
 };
 use cairn_storage::Log;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 /// Maximum number of records listed in a rejection.
 const RECORDS_LISTED_MAX: usize = 1000;
@@ -104,7 +104,7 @@ impl Scheduled for Job {
 }
 
 impl Job {
-    pub(super) fn replica(&self) -> &Partition {
+    pub(super) fn replica(&self) -> &Arc<Partition> {
         match self {
             Self::Produce(ProduceJob { partition, .. })
             | Self::Import(ImportJob { partition, .. })
@@ -112,6 +112,13 @@ impl Job {
             | Self::Transaction { partition, .. }
             | Self::DeleteRecords { partition, .. } => partition,
         }
+    }
+
+    /// Runs or rejects a job that was submitted to a worker. Until then, it keeps its partition's batches in the queue.
+    pub(super) fn dequeue(self, finish: impl FnOnce(Self)) {
+        let partition = Arc::clone(self.replica());
+        finish(self);
+        partition.queued_jobs.fetch_sub(1, Ordering::Release);
     }
 
     /// Returns whether the job can run now. Only producers' batches and imports wait for a follower.
@@ -187,6 +194,18 @@ impl JobRunner {
         if let Some(job) = waiting {
             self.schemas.push(job.queue_key(), job);
         }
+    }
+
+    /// Returns the batch if it is valid, and needs neither a codec, nor the schema registry, nor a transaction's state.
+    pub(super) fn validate_plain(&self, partition: &Partition, request: &ProduceRequest) -> Option<Batch> {
+        let header = BatchHeader::parse(&request.batch).ok()?;
+        let settings = partition.settings();
+        let is_plain = header.compression().ok()? == Compression::None
+            && settings.compression.is_none_or(|codec| codec == Compression::None)
+            && settings.schemas.is_none()
+            && !self.schemas.has_waiting()
+            && !ProducerId(header.producer_id).is_transactional();
+        is_plain.then(|| self.validate(&settings, request.batch.clone(), None, None).ok())?
     }
 
     fn recheck_schemas(&self, key: QueueKey) {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The follower's end of a connection. Dropping it ends the connection.
 pub struct ReplicaReceiver {
     pub(crate) queue: Arc<ReceiverQueue>,
-    replicas: Replicas,
+    pub(super) replicas: Replicas,
 }
 
 impl ReplicaReceiver {

@@ -7,7 +7,7 @@ use super::{
     waiters::{Completion, Parked, ProofWaiter},
 };
 use crate::{
-    Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection,
+    Acks, OnProduced, ProduceError, ProduceObserver, ProduceRequest, Produced, TransactionRejection,
     protocol::append_queue::Room,
 };
 use cairn_base::ids::{LeaderEpoch, ProducerId};
@@ -46,6 +46,34 @@ impl Partition {
             return self.reject_batch(accepted, TransactionRejection::PlainBatch.into());
         }
         self.append_accepted(accepted, true);
+    }
+
+    /// Like [`Self::append`] for a producer without a transactional id, but never waits for the disk.
+    ///
+    /// # Errors
+    /// Nothing has changed, and the batch needs [`Self::append`].
+    pub(crate) fn try_append_now(
+        self: &Arc<Self>,
+        batch: &Batch,
+        request: &ProduceRequest,
+        done: OnProduced,
+    ) -> Result<(), OnProduced> {
+        let appending = self.appending.try_lock().filter(|_| !self.foreign_transactions.must_abort());
+        let (Some(_appending), Some(log)) = (appending, &self.log) else { return Err(done) };
+        let Ok(epoch) = self.admit(request.leader_epoch, request.acks) else { return Err(done) };
+        match log.try_append(batch, epoch) {
+            Ok(None) => return Err(done),
+            Ok(Some(appended)) => {
+                self.count_appended(batch, &appended);
+                self.ack_or_park(&appended, epoch, log, None, request.acks, done);
+            }
+            Err(error) => {
+                let error = produce_error(error);
+                self.record_rejection(batch.header(), &error);
+                done(Err(error));
+            }
+        }
+        Ok(())
     }
 
     /// Appends a batch under `appending`. Unless it `may_resume`, a producer that the log does not know must start at sequence 0.
@@ -107,12 +135,16 @@ impl Partition {
             }
             result => result.map_err(produce_error)?,
         };
+        self.count_appended(batch, &appended);
+        Ok((appended, epoch, log))
+    }
+
+    fn count_appended(&self, batch: &Batch, appended: &Appended) {
         if !appended.duplicate {
             let records = i64::from(batch.header().record_count);
             self.traffic.count_produced(batch.total_bytes(), records);
             self.shared.traffic.count_produced(records);
         }
-        Ok((appended, epoch, log))
     }
 
     /// Checks that a producer's batch may be appended now, and returns the leader epoch to append it in.

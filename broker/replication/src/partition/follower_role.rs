@@ -232,7 +232,9 @@ impl Partition {
             Push::Records(pushed) => {
                 if !follower.may_miss_tombstones(self.shared.broker, &pushed) {
                     log.set_cleaning(pushed.cleaning);
-                    return self.apply_records(log, &follower, pushed, effects);
+                    let mut last_epoch = follower.last_epoch;
+                    let appended = self.append_pushed(log, &follower, &pushed, &mut last_epoch);
+                    return self.after_append(log, &pushed, appended, last_epoch, effects);
                 }
                 tracing::info!(
                     topic_id = %self.id.topic,
@@ -281,15 +283,15 @@ impl Partition {
         matches!(state.role, Role::Follower(_)) && state.alignment.is_incomplete()
     }
 
-    fn apply_records(
+    /// Updates the follower's state from a push and the result of its append. Returns what [`Self::apply_push`] does.
+    fn after_append(
         self: &Arc<Self>,
         log: &Log,
-        follower: &FollowerState,
-        pushed: PushedRecords,
+        pushed: &PushedRecords,
+        appended: Result<(), AppendFailure>,
+        last_epoch: Option<LeaderEpoch>,
         effects: &mut Effects,
     ) -> bool {
-        let mut last_epoch = follower.last_epoch;
-        let appended = self.append_pushed(log, follower, &pushed, &mut last_epoch);
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
         let replicated = replicated_offset(log, followed.state.durability);
@@ -307,7 +309,7 @@ impl Partition {
                 tracing::warn!(
                     topic_id = %self.id.topic,
                     partition = self.id.partition.get(),
-                    leader = follower.leader.get(),
+                    leader = followed.state.leader.get(),
                     error = %reason,
                     "requesting records from the leader again"
                 );
@@ -318,7 +320,7 @@ impl Partition {
         if followed.state.on_high_watermark(pushed.high_watermark, log.start(), log.end()) {
             self.shared.attention.push(self, Reason::HighWatermark);
         }
-        let start = followed.state.start_to_adopt(&pushed, log.start());
+        let start = followed.state.start_to_adopt(pushed, log.start());
         followed.leader_start = start.unwrap_or(followed.leader_start);
         // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
         let is_unreported = followed.log_start < log.start();

@@ -103,7 +103,7 @@ pub(crate) struct ForeignTransactions {
 }
 
 impl ForeignTransactions {
-    fn must_abort(&self) -> bool {
+    pub(super) fn must_abort(&self) -> bool {
         self.must_abort.load(Ordering::Acquire)
     }
 

@@ -51,7 +51,10 @@ use leader_role::LeaderRole;
 use link::ForeignTransactions;
 use markers::MarkerWatch;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use std::sync::{Arc, atomic::AtomicBool};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicUsize},
+};
 use tier::{ReplicaTier, rebuild::PendingReset, retention::Freeing};
 use transactions::Grants;
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
@@ -128,6 +131,8 @@ pub(crate) struct Partition {
     pub(crate) journals_high_watermark: AtomicBool,
     pub(crate) foreign_transactions: ForeignTransactions,
     pub(crate) marker_watch: MarkerWatch,
+    /// The jobs that wait for the append worker or run on it.
+    pub(crate) queued_jobs: AtomicUsize,
     shared: Arc<SharedState>,
     /// Whether the log has been registered for retention.
     in_retention: AtomicBool,
@@ -223,6 +228,7 @@ impl Partition {
             journals_high_watermark: AtomicBool::new(false),
             foreign_transactions: ForeignTransactions::default(),
             marker_watch: MarkerWatch::default(),
+            queued_jobs: AtomicUsize::new(0),
             shared,
             in_retention: AtomicBool::new(false),
             queued_reasons: QueuedReasons::default(),

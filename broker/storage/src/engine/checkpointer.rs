@@ -146,7 +146,7 @@ impl Engine {
     }
 
     /// Whether the pass has fallen so far behind that appends must wait for its next step.
-    pub(super) fn is_checkpoint_overdue(&self) -> bool {
+    pub(crate) fn is_checkpoint_overdue(&self) -> bool {
         self.journal.uncheckpointed_bytes() >= self.checkpoint_overdue_at.load(Ordering::Relaxed)
     }
 

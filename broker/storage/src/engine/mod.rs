@@ -404,9 +404,9 @@ impl Engine {
         self.batch_bytes_now.load(Ordering::Relaxed)
     }
 
-    /// Returns the journal's batch size limit if `bytes` exceeds it.
+    /// Returns the journal's batch size limit if `bytes` exceeds it. Does not block for a batch that is known to fit a file.
     pub(crate) fn exceeded_batch_limit(&self, bytes: usize) -> Option<usize> {
-        if bytes <= self.batch_bytes_max.load(Ordering::Relaxed) {
+        if bytes <= self.batch_bytes_max.load(Ordering::Relaxed).max(self.batch_bytes_now()) {
             return None;
         }
         let bytes_max = self.journal.batch_bytes_max();

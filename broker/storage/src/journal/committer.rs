@@ -19,6 +19,7 @@ use crate::{
     JournalOptions, StoreFailure,
     load::{Commit, CommitPlan, DiskCost},
     options::StoreBug,
+    segment::write_buffer::StagedFiles,
 };
 use cairn_base::{clock::Monotonic, ids::LogId};
 use cairn_disk::{AlignedBuffer, DiskResult};
@@ -48,13 +49,18 @@ pub(super) struct Committer {
     /// Whether one of those groups has a live append.
     has_unsynced_live_append: bool,
     deferred: Deferred,
+    staged_segments: Arc<StagedFiles>,
     cost: DiskCost,
     /// The disk operations of the current step.
     commit: Commit,
 }
 
 impl Committer {
-    pub(super) fn new(options: &JournalOptions, open_segments_max: usize) -> DiskResult<Self> {
+    pub(super) fn new(
+        options: &JournalOptions,
+        open_segments_max: usize,
+        staged_segments: Arc<StagedFiles>,
+    ) -> DiskResult<Self> {
         Ok(Self {
             staging: AlignedBuffer::new(1)?,
             group: Group::default(),
@@ -62,6 +68,7 @@ impl Committer {
             unsynced: Vec::new(),
             has_unsynced_live_append: false,
             deferred: Deferred::new(open_segments_max),
+            staged_segments,
             cost: DiskCost::new(options),
             commit: Commit::default(),
         })
@@ -223,6 +230,9 @@ impl Committer {
 
     /// Writes the group and notifies a listener that counts written records. A failure here is permanent.
     fn write(&mut self, shared: &Shared, group: GroupBytes) -> DiskResult<()> {
+        // These writes go to the page cache, so their time says nothing about the disk's limits.
+        let mut staged_time = Duration::ZERO;
+        shared.timer.write(&*shared.clock, &mut staged_time, || self.staged_segments.write(|_| true))?;
         // Sync the segments first: an in-place frame holds no copy of its batch for recovery to restore.
         let writes = self.group.in_place.take(&mut self.deferred);
         self.sync_segments(shared, writes)?;

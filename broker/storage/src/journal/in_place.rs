@@ -1,5 +1,5 @@
 //! Decides which batches of a commit group are not copied into the journal. Every batch is written to its segment
-//! before its frame is queued. If a group adds many bytes to a segment, the segment itself is synced and the frame
+//! before its frame is. If a group adds many bytes to a segment, the segment itself is synced and the frame
 //! records only the batch's position. Small amounts are copied into the frame, because one shared sync costs less than
 //! one per segment.
 //!

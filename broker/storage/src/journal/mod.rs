@@ -46,7 +46,10 @@ pub use io_timer::SyncStats;
 pub(crate) use queue::{BatchLocation, Queued};
 pub(crate) use scan::Scan;
 
-use crate::{DelayMean, JournalOptions, OpenError, StoreFailure, load::DiskMonitor, options::Planted};
+use crate::{
+    DelayMean, JournalOptions, OpenError, StoreFailure, load::DiskMonitor, options::Planted,
+    segment::write_buffer::StagedFiles,
+};
 use append_timer::TimedAppend;
 use cairn_base::{
     clock::SharedClock,
@@ -71,6 +74,8 @@ pub(crate) struct JournalSetup {
     pub(crate) planted: Planted,
     /// The size of the cache of segment files.
     pub(crate) open_segments_max: usize,
+    /// The segments to write before each commit group.
+    pub(crate) staged: Arc<StagedFiles>,
 }
 
 /// The effect of one group's frames on a log.

@@ -49,7 +49,7 @@ impl Journal {
     /// A disk operation failed. `NoSpace` occurs only if the journal had no file at all: free some space and call
     /// again.
     pub(crate) fn open(setup: JournalSetup, scan: &Scan) -> DiskResult<Journal> {
-        let JournalSetup { disk, directory, options, clock, planted, open_segments_max } = setup;
+        let JournalSetup { disk, directory, options, clock, planted, open_segments_max, staged } = setup;
         let mut next_number = clear_directory(&*disk, &directory)?;
         // An earlier startup may have crashed before the names of its new files were durable.
         disk.sync_dir(&directory)?;
@@ -95,7 +95,7 @@ impl Journal {
             Leftovers::at_startup(scan.written.iter().cloned(), scan.generation_max, scan.next_sequence);
         let mut ring = Ring::new(used, current, end, free, leftovers);
         ring.erase_at = Some(Monotonic(clock.now().0.saturating_add(erase::DELAY)));
-        let committer = Committer::new(&options, open_segments_max)?;
+        let committer = Committer::new(&options, open_segments_max, staged)?;
         let shared = Shared {
             disk,
             directory,

@@ -102,6 +102,7 @@ impl Fixture {
         JournalSetup {
             planted: crate::options::Planted::default(),
             open_segments_max: 4,
+            staged: Arc::default(),
             disk: Arc::clone(&self.disk),
             directory: self.directory(),
             options: self.options.clone(),

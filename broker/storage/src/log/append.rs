@@ -71,7 +71,24 @@ impl Log {
         let now_ms = self.engine.clock.wall_ms();
         let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
-        check_open(&self.engine, &state)?;
+        let (appended, stamped) = self.check_produced(&mut state, batch, epoch, resumes, now_ms)?;
+        if let Some(stamped) = stamped {
+            let claim = claim.or_else(|| marker_claim(&state, batch.header()));
+            self.write(&mut state, stamped, claim, AppendTime::at(now_ms))?;
+        }
+        Ok(appended)
+    }
+
+    /// Checks a producer's batch against the log. Returns its offsets, and the batch to write unless it is a duplicate.
+    pub(super) fn check_produced(
+        &self,
+        state: &mut LogState,
+        batch: &Batch,
+        epoch: LeaderEpoch,
+        resumes: bool,
+        now_ms: i64,
+    ) -> Result<(Appended, Option<StampedBatch>), AppendError> {
+        check_open(&self.engine, state)?;
         let bytes_max = if batch.header().is_control() { usize::MAX } else { state.options.batch_bytes_max };
         self.check_size(batch.total_bytes(), bytes_max)?;
         let end = state.end;
@@ -85,16 +102,15 @@ impl Log {
         if let SequenceCheck::Duplicate { base_offset, end_offset, append_time_ms } =
             state.producers.check(header, resumes)?
         {
-            return Ok(Appended { base_offset, end_offset, append_time_ms, duplicate: true });
+            return Ok((Appended { base_offset, end_offset, append_time_ms, duplicate: true }, None));
         }
         if end.get().checked_add(i64::from(header.last_offset_delta) + 1).is_none() {
             return Err(AppendError::Closed("its offsets are exhausted"));
         }
         let append_time_ms = state.options.stamp_append_time.then_some(now_ms);
         let stamped = batch.stamp(end.get(), epoch.get(), append_time_ms);
-        let claim = claim.or_else(|| marker_claim(&state, header));
-        self.write(&mut state, stamped, claim, AppendTime::at(now_ms))?;
-        Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
+        let end_offset = Offset(stamped.header().next_offset());
+        Ok((Appended { base_offset: end, end_offset, append_time_ms, duplicate: false }, Some(stamped)))
     }
 
     /// Allocates `bytes` at the log end, so that an append of that size will not be rejected for lack of space. Blocks
@@ -184,7 +200,7 @@ impl Log {
         Some(lease)
     }
 
-    /// Adds a batch already written at the end of the active segment to the log's state, and queues its frames.
+    /// Adds a batch already written or staged at the end of the active segment to the log's state, and queues its frames.
     pub(super) fn record_append(
         &self,
         state: &mut LogState,
@@ -270,13 +286,8 @@ impl Log {
     ) -> DiskResult<(Arc<OpenSegment>, u64)> {
         let engine = &*self.engine;
         let log = self.core.id;
-        // After a large gap, the segment's index could not hold the relative offsets.
-        let is_far = |active: &Segment| base.get() - active.base.get() > i64::from(u32::MAX);
-        let rolls = state
-            .segments
-            .last()
-            .is_none_or(|active| must_roll(state, active, base, bytes, time) || is_far(active));
-        let open = if rolls { None } else { active_file(engine, log, state)? };
+        let open =
+            if needs_new_segment(state, base, bytes, time) { None } else { active_file(engine, log, state)? };
         let needs_free_space = !on_reserve
             && (open.is_none() || state.segments.last().is_some_and(|active| active.needs_space(bytes)));
         if needs_free_space {
@@ -339,6 +350,13 @@ pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), Append
 pub(super) fn segment_room_bytes(state: &LogState, base: Offset, bytes: u64, time: AppendTime) -> u64 {
     let active = state.segments.last().filter(|active| !must_roll(state, active, base, bytes, time));
     state.options.segment_bytes.min(SEGMENT_BYTES_LIMIT) - active.map_or(0, |active| active.bytes)
+}
+
+/// Whether a batch of `bytes` at `base` must begin a new segment.
+pub(super) fn needs_new_segment(state: &LogState, base: Offset, bytes: u64, time: AppendTime) -> bool {
+    // After a large gap, the segment's index could not hold the relative offsets.
+    let is_far = |active: &Segment| base.get() - active.base.get() > i64::from(u32::MAX);
+    state.segments.last().is_none_or(|active| must_roll(state, active, base, bytes, time) || is_far(active))
 }
 
 fn must_roll(state: &LogState, active: &Segment, base: Offset, bytes: u64, time: AppendTime) -> bool {

@@ -39,7 +39,7 @@ pub enum Urgency {
 }
 
 /// A batch that already has its offsets and its leader epoch.
-trait Placed {
+pub(super) trait Placed {
     /// Whether a leader appends such batches.
     const IS_IMPORTED: bool;
 
@@ -166,7 +166,7 @@ impl Log {
         Ok(())
     }
 
-    fn check_follows(&self, state: &LogState, header: &BatchHeader) -> Result<(), AppendError> {
+    pub(super) fn check_follows(&self, state: &LogState, header: &BatchHeader) -> Result<(), AppendError> {
         check_open(&self.engine, state)?;
         self.check_size(header.total_bytes(), usize::MAX)?;
         let base_offset = Offset(header.base_offset);
@@ -228,7 +228,7 @@ impl Log {
 
 /// Returns how many of the batches (at least one) are written together: the first, plus the following ones that have
 /// the same epoch and fit in `bytes_max`.
-fn run_length(batches: &[impl Placed], bytes_max: u64) -> usize {
+pub(super) fn run_length(batches: &[impl Placed], bytes_max: u64) -> usize {
     let mut bytes = batches.first().map_or(0, |first| first.header().total_bytes());
     let following = batches.array_windows().take(RUN_BATCHES_MAX - 1).take_while(|[before, next]| {
         bytes += next.header().total_bytes();

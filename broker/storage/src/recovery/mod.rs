@@ -82,7 +82,9 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
         let options = options.journal.clone();
         let clock = clock.clone();
         let planted = files.planted;
-        Journal::open(JournalSetup { disk, directory, options, clock, planted, open_segments_max }, &scan)
+        let staged = Arc::clone(&files.write_buffers.staged);
+        let setup = JournalSetup { disk, directory, options, clock, planted, open_segments_max, staged };
+        Journal::open(setup, &scan)
     })?;
     if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_dir(parent)?;

@@ -23,6 +23,7 @@ mod repair;
 mod reset;
 mod scrubbing;
 mod several_stores;
+mod staging;
 mod stalling;
 mod torn_writes;
 mod truncating;

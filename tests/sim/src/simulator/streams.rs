@@ -128,8 +128,9 @@ impl Streams {
     }
 
     /// Passes records to the follower's end.
-    pub(super) fn on_pushes(&self, connection: ConnectionId, pushes: Vec<Push>) {
+    pub(super) fn on_pushes(&self, connection: ConnectionId, mut pushes: Vec<Push>) {
         if let Some(Stream { side: Side::Receiver(_, receiver), .. }) = self.streams.get(&connection) {
+            receiver.try_receive(&mut pushes, |_| true);
             receiver.receive(pushes);
         }
     }

@@ -161,7 +161,9 @@ impl Run {
         let base = stamped.base;
         let end = stamped.end;
         self.model.0.lock().record_append(id, stamped);
-        let result = log.append(&sent, LeaderEpoch(epoch));
+        // Half of the batches are staged if they can be.
+        let staged = if base % 2 == 1 { log.try_append(&sent, LeaderEpoch(epoch)).transpose() } else { None };
+        let result = staged.unwrap_or_else(|| log.append(&sent, LeaderEpoch(epoch)));
         self.check_append(id, base, end, result)
     }
 
@@ -240,7 +242,12 @@ impl Run {
         }
         self.leader_epochs.remove(&id);
         let urgency = if self.random.random_bool(0.5) { Urgency::Backlog } else { Urgency::Awaited };
-        match log.append_all_as_follower(&fetched, urgency) {
+        let may_stage = urgency == Urgency::Awaited && log.end().get() % 2 == 1;
+        let result = match may_stage.then(|| log.try_append_copied(&fetched, None)) {
+            None | Some(Ok(false)) => log.append_all_as_follower(&fetched, urgency),
+            Some(result) => result.map(drop),
+        };
+        match result {
             Ok(()) => Ok(()),
             Err(AppendError::Failed(failure)) => self.check_failure(&failure),
             Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {

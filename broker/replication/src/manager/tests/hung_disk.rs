@@ -74,6 +74,41 @@ fn stall_does_not_abandon_a_running_batch_that_names_its_epoch() {
 }
 
 #[test]
+fn small_batch_passes_a_hung_worker_but_not_its_own_partition() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let stall = Arc::new(Stall::default());
+    let (replicas, _) = Replicas::open(setup(directory.path(), &stall)).expect("it opens");
+    let mut node = Node::with(replicas, ClusterState::new());
+    let [hung, queued, idle] = [5, 6, 7].map(|number| node.create(number, &[]));
+    let try_produce = |partition, batch| {
+        let responses = fixture::Responses::default();
+        let sink = Arc::clone(&responses);
+        let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
+        let done = Box::new(move |response| sink.lock().push(response));
+        node.replicas.try_produce(&request, done).ok().map(|()| responses)
+    };
+    assert!(try_produce(idle, batch(&["a"])).is_none(), "the first batch needs a segment");
+    for partition in [queued, idle] {
+        let log = node.replicas.log(partition).expect("a log");
+        log.append(&Batch::parse(batch(&["a"])).expect("a batch"), node.epoch(partition)).expect("appended");
+    }
+    stall.begin(DiskOp::Allocate, &directory.path().join("data/logs"));
+    node.produce(hung, Acks::All, batch(&["a"]));
+    stall.wait_until_stalled();
+    node.produce(queued, Acks::All, batch(&["b"]));
+
+    assert!(try_produce(queued, batch(&["c"])).is_none(), "it would overtake the queued batch");
+    assert!(try_produce(idle, batch_of(&["b"], Some((1, 0, 5)), 1000)).is_none(), "the worker rejects");
+    let passed = try_produce(idle, batch(&["b"])).expect("appended");
+    assert!(passed.lock().is_empty(), "it is not synced");
+    assert!(stall.end(), "an append waited for the disk");
+    node.replicas.finish_appends().expect("synced");
+    assert_eq!(base_offset(&passed), 1);
+    let jobs = |partition: &Partition| Some(partition.queued_jobs.load(Ordering::Acquire));
+    assert_eq!(node.replicas.inner.table.filter_map(jobs), [0; 3]);
+}
+
+#[test]
 fn creating_and_deleting_a_topic_syncs_only_its_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let setup = ReplicasSetup { workers: AppendWorkers::Inline, ..setup(directory.path(), &Arc::default()) };

@@ -1,12 +1,13 @@
 //! Verifies and appends the batches of one push.
 
 use crate::{
-    partition::{Partition, tier::retention::free_space_for_append},
+    partition::{Effects, Partition, Role, State, tier::retention::free_space_for_append},
     protocol::{follower::FollowerState, messages::PushedRecords},
 };
 use cairn_base::ids::LeaderEpoch;
-use cairn_record::Batch;
+use cairn_record::{Batch, BatchError};
 use cairn_storage::{AppendError, Log, Urgency};
+use std::sync::Arc;
 
 /// Why pushed records were not appended.
 pub(super) enum AppendFailure {
@@ -18,7 +19,57 @@ pub(super) enum AppendFailure {
     Fatal,
 }
 
+/// Adds the push's batches to `batches`, up to the first corrupt one.
+fn verify(pushed: &PushedRecords, batches: &mut Vec<Batch>) -> Result<(), BatchError> {
+    let mut rest = pushed.batches.clone();
+    std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
+        .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))))
+}
+
 impl Partition {
+    /// Like [`Self::apply_push`], for a push that only continues the log. Never waits for the disk. Returns `false` if the push
+    /// needs that method.
+    pub(crate) fn try_apply_records(self: &Arc<Self>, pushed: &PushedRecords, effects: &mut Effects) -> bool {
+        let (Some(_appending), Some(log)) = (self.appending.try_lock(), &self.log) else { return false };
+        let mut state = self.state.lock();
+        let State { role: Role::Follower(followed), alignment, .. } = &mut *state else { return false };
+        let follower = &mut followed.state;
+        let start = log.start();
+        let only_continues = follower.expects(&pushed.stream_id)
+            && pushed.from == follower.next_offset
+            && !pushed.is_backlog()
+            && start < log.end()
+            && pushed.log_start <= start
+            && followed.log_start >= start
+            && alignment.counts()
+            && !follower.may_miss_tombstones(self.shared.broker, pushed);
+        if !only_continues {
+            return false;
+        }
+        // `apply_push` may repeat this and `set_cleaning`, which changes nothing.
+        follower.growth.record_end(pushed.high_watermark);
+        let earlier_epoch = follower.last_epoch;
+        drop(state);
+        log.set_cleaning(pushed.cleaning);
+        let mut batches = Vec::new();
+        if verify(pushed, &mut batches).is_err() {
+            return false;
+        }
+        let appended = match log.try_append_copied(&batches, pushed.arrival) {
+            Ok(false) => return false,
+            Ok(true) => Ok(()),
+            Err(_) => Err(AppendFailure::Fatal),
+        };
+        let last = batches.iter().rfind(|batch| batch.header().next_offset() <= log.end().get());
+        if last.is_some() {
+            self.traffic.count_replicated(pushed.batches.len(), batches.len());
+        }
+        let last_epoch = last.map(|batch| LeaderEpoch(batch.header().leader_epoch)).or(earlier_epoch);
+        // A log start that has risen since the check above is reported after the next push.
+        self.after_append(log, pushed, appended, last_epoch, effects);
+        true
+    }
+
     /// Appends the pushed batches. Sets `last_epoch` to the epoch of the last appended batch, even if later ones failed.
     pub(super) fn append_pushed(
         &self,
@@ -34,10 +85,8 @@ impl Partition {
                 "received records from offset {from}, expected {expected}"
             )));
         }
-        let mut rest = pushed.batches.clone();
         let mut batches = Vec::new();
-        let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
-            .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
+        let checked = verify(pushed, &mut batches);
         let end_before = log.end();
         let urgency = self.urgency(follower, pushed);
         let mut appended = log.append_copied(&batches, urgency, pushed.arrival);

@@ -20,7 +20,7 @@ use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{Offset, TopicId, TopicPartition},
 };
-use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
+use cairn_replication::{OnProduced, ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use cairn_telemetry::metrics::Metrics;
 use parking_lot::Mutex;
 use producer_budget::{PRODUCER_BYTES, ProducerCharges};
@@ -163,7 +163,13 @@ impl Partitions {
             return done(Err(ProduceError::InternalTopic));
         }
         let Some(tracer) = self.tracer.as_ref() else {
-            return self.replicas.produce_at(request, expected, writer, None, Box::new(done));
+            let done: OnProduced = Box::new(done);
+            let is_plain = expected.is_none() && writer.is_none();
+            let tried = if is_plain { self.replicas.try_produce(&request, done) } else { Err(done) };
+            if let Err(done) = tried {
+                self.replicas.produce_at(request, expected, writer, None, done);
+            }
+            return;
         };
         let image = self.base.image();
         let trace =

@@ -4,8 +4,13 @@
 //!
 //! A failed flush of the buffer is permanent: every later write and sync fails too. The buffered data is then read from
 //! memory.
+//!
+//! A file without a write buffer may have [staged](super::staged) bytes instead.
 
-use super::buffer::{BufferPool, Chunk, WriteBuffer};
+use super::{
+    buffer::{BufferPool, Chunk, WriteBuffer},
+    staged::Staged,
+};
 use crate::options::{Planted, StoreBug};
 use bytes::Bytes;
 use cairn_disk::{DiskError, DiskErrorKind, DiskFile, DiskResult};
@@ -20,7 +25,7 @@ use std::{
 
 const NO_BUFFER: u64 = u64::MAX;
 
-/// A file that may have a write buffer. Without one, the overhead is one atomic load.
+/// A file that may have a write buffer or staged bytes. Without either, the overhead is two atomic loads.
 pub(crate) struct DirectWriteFile {
     file: Arc<dyn DiskFile>,
     /// Held while a write buffer is opened, flushed or closed. Locked before `write_buffer`.
@@ -29,6 +34,7 @@ pub(crate) struct DirectWriteFile {
     write_buffer: Mutex<Option<WriteBuffer>>,
     /// Bytes below this position are in the file and will not be rewritten. Changed only under `writing`.
     buffered_from: AtomicU64,
+    staged: Staged,
     planted: Planted,
 }
 
@@ -45,12 +51,27 @@ impl DirectWriteFile {
             writing: Mutex::new(None),
             write_buffer: Mutex::new(None),
             buffered_from: AtomicU64::new(NO_BUFFER),
+            staged: Staged::new(),
             planted,
         }
     }
 
     pub(crate) fn has_buffer(&self) -> bool {
         self.buffered_from.load(Ordering::Acquire) != NO_BUFFER
+    }
+
+    pub(super) fn has_staged(&self) -> bool {
+        !self.staged.is_empty()
+    }
+
+    /// Appends without disk I/O, or returns `false`. Must not overlap with another append.
+    pub(super) fn stage(&self, position: u64, parts: &[&[u8]], padding: &'static [u8]) -> bool {
+        !self.has_buffer() && self.staged.push(position, parts, padding)
+    }
+
+    /// Writes the staged bytes to the page cache.
+    pub(super) fn write_staged(&self) -> DiskResult<()> {
+        self.staged.write(&*self.file)
     }
 
     /// Returns the error of a failed flush. Does not wait for a flush in flight.
@@ -69,6 +90,7 @@ impl DirectWriteFile {
         mut position: u64,
         parts: &[&[u8]],
     ) -> DiskResult<()> {
+        self.write_staged()?;
         for mut rest in parts.iter().copied() {
             while !rest.is_empty() {
                 let taken = self
@@ -200,6 +222,11 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
+        if let Some((before, staged)) = self.staged.copy(position, buffer.len()) {
+            let count = self.file.read_at(position, buffer)?;
+            buffer.split_at_mut(before).1.split_at_mut(staged.len()).0.copy_from_slice(&staged);
+            return Ok(count);
+        }
         let (in_file, failed) = buffer.split_at_mut(self.make_readable(position, buffer.len()));
         let count = self.file.read_at(position, in_file)?;
         let has_unwritten = count == in_file.len() && !failed.is_empty();
@@ -207,6 +234,7 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+        self.write_staged()?;
         self.close_buffer()?;
         self.file.write_at(position, parts)
     }
@@ -216,11 +244,13 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn set_len(&self, length: u64) -> DiskResult<()> {
+        self.write_staged()?;
         self.close_buffer()?;
         self.file.set_len(length)
     }
 
     fn sync_data(&self) -> DiskResult<()> {
+        self.write_staged()?;
         if !self.planted.is(StoreBug::WriteBufferNotSynced) {
             self.flush_buffer()?;
         }
@@ -240,6 +270,13 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
+        if let Some((before, mut staged)) = self.staged.copy(position, length) {
+            staged.resize(length - before, 0);
+            if before > 0 {
+                staged = [&*self.file.slice(position, before)?, &*staged].concat();
+            }
+            return Ok(staged.into());
+        }
         if self.make_readable(position, length) == length {
             return self.file.slice(position, length);
         }
@@ -249,6 +286,7 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
+        let length = count_below(self.staged.start(), position, length);
         Ok(self.bytes_before_buffer(position, length) == length && self.file.is_resident(position, length)?)
     }
 

@@ -9,10 +9,13 @@
 //!
 //! Leaders bypass the cache only with `cache-bypass=unread`, because a consumer that starts shortly after its producer
 //! would wait for the disk.
+//!
+//! Small appends through the page cache wait in memory too, but only for their commit group: see [`staged`].
 
 mod activity;
 mod buffer;
 mod file;
+mod staged;
 
 pub(crate) use activity::LogActivity;
 pub(crate) use file::DirectWriteFile;
@@ -26,21 +29,64 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 /// A write buffer is closed after this long without an append.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The most files with staged bytes. Their writes delay the commit group, so further appends write in their own threads.
+const STAGED_FILES_MAX: usize = 64;
+
+/// Keeps alive the handle through which other code finds a file. A newly opened handle would not see its bytes in memory.
+type Handle = Arc<dyn Send + Sync>;
 
 /// The files of one store that may have a write buffer.
 pub(crate) struct WriteBuffers {
     files_max: usize,
     pool: Arc<BufferPool>,
     leases: Mutex<Vec<Arc<BufferLease>>>,
+    pub(crate) staged: Arc<StagedFiles>,
+}
+
+/// The files of one store that have staged bytes. The lock is never held during disk I/O.
+#[derive(Default)]
+pub(crate) struct StagedFiles(Mutex<Vec<(Arc<DirectWriteFile>, Handle)>>);
+
+impl StagedFiles {
+    /// Appends to a file's staged bytes, without disk I/O. Returns `false` if there is no room, or the file has a write buffer.
+    /// The file must have space allocated for `parts` and `padding`.
+    pub(crate) fn stage(
+        &self,
+        file: &Arc<DirectWriteFile>,
+        handle: Handle,
+        position: u64,
+        parts: &[&[u8]],
+        padding: &'static [u8],
+    ) -> bool {
+        let mut files = self.0.lock();
+        let is_listed = files.iter().any(|(listed, _)| Arc::ptr_eq(listed, file));
+        let is_staged = (is_listed || files.len() < STAGED_FILES_MAX) && file.stage(position, parts, padding);
+        if is_staged && !is_listed {
+            files.push((Arc::clone(file), handle));
+        }
+        is_staged
+    }
+
+    /// Writes the bytes that the wanted files staged before this call.
+    ///
+    /// # Errors
+    /// A write of staged bytes has failed, now or earlier.
+    pub(crate) fn write(&self, is_wanted: impl Fn(&Path) -> bool) -> DiskResult<()> {
+        // The files stay listed meanwhile, so that a concurrent call waits for their writes.
+        let wanted: Vec<_> =
+            self.0.lock().iter().filter(|(file, _)| is_wanted(file.path())).cloned().collect();
+        wanted.iter().try_for_each(|(file, _)| file.write_staged())?;
+        // Closing an unlinked file is slow, so do it after releasing the lock.
+        let _closed_later: Vec<_> = self.0.lock().extract_if(.., |(file, _)| !file.has_staged()).collect();
+        Ok(())
+    }
 }
 
 /// A buffer lease: permission for a file to have a write buffer. It is not revoked while a caller holds a reference to
 /// it.
 pub(crate) struct BufferLease {
     file: Arc<DirectWriteFile>,
-    /// Keeps alive the handle through which other code finds the file. A newly opened handle would not see the write
-    /// buffer.
-    _handle: Arc<dyn Send + Sync>,
+    _handle: Handle,
     pool: Arc<BufferPool>,
     used_at: Mutex<Monotonic>,
 }
@@ -58,7 +104,7 @@ impl BufferLease {
 impl WriteBuffers {
     pub(crate) fn new(options: &WriteBufferOptions) -> Self {
         let pool = Arc::new(BufferPool::new(options.buffer_bytes));
-        Self { files_max: options.files_max, pool, leases: Mutex::default() }
+        Self { files_max: options.files_max, pool, leases: Mutex::default(), staged: Arc::default() }
     }
 
     /// Returns the lease for one append to this file, or `None` if other files hold all leases. A file keeps its lease,
@@ -66,7 +112,7 @@ impl WriteBuffers {
     pub(crate) fn lease(
         &self,
         file: &Arc<DirectWriteFile>,
-        handle: Arc<dyn Send + Sync>,
+        handle: Handle,
         now: Monotonic,
     ) -> Option<Arc<BufferLease>> {
         let mut leases = self.leases.lock();
@@ -92,12 +138,13 @@ impl WriteBuffers {
             .collect()
     }
 
-    /// Closes the write buffer of the segment at `path`, so that all appended data is in the file. Call before opening
-    /// a segment by name.
+    /// Writes the staged bytes of the segment at `path` and closes its write buffer, so that all appended data is in the file.
+    /// Call before opening a segment by name.
     ///
     /// # Errors
-    /// A flush of its write buffer has failed.
+    /// One of these writes has failed, now or earlier.
     pub(crate) fn close_buffer_of(&self, path: &Path) -> DiskResult<()> {
+        self.staged.write(|staged| staged == path)?;
         self.files_where(|lease| lease.file.path() == path).iter().try_for_each(|file| file.close_buffer())
     }
 
