@@ -59,7 +59,7 @@ impl FromStr for Format {
 }
 
 /// The text that the registry stores for a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
     /// The [canonical](crate::Schema::canonical) text. A Protobuf descriptor keeps the map entries that its client
     /// counts in message indexes.

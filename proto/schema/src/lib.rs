@@ -38,6 +38,6 @@ pub use compatibility::{Conflict, Direction, Incompatibility, Level};
 pub use document::pretty;
 pub use error::{RecordError, SchemaError, UnknownName};
 pub use format::{Dependency, Form, Format};
-pub use lookup::{Lookup, Match};
+pub use lookup::{Digest, Lookup, Match};
 pub use numbers::Numbers;
 pub use schema::Schema;

@@ -7,6 +7,7 @@
 //! request keeps its id in a subject with several spellings of one schema. Subjects share an id only for equal text.
 
 use crate::{Form, Schema};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 /// How well a stored schema satisfies a request, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,29 @@ pub enum Match {
     Equal,
 }
 
+/// Hashes of the parts of a stored schema that a lookup in one [`Form`] compares. Valid only within this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Digest {
+    text: u64,
+    key: Option<u64>,
+}
+
+impl Digest {
+    /// Computes the digest that [`Lookup::may_match`] needs for lookups in `form`.
+    pub fn of(stored: &Schema, form: Form) -> Self {
+        Self { text: hash(&compared_text(stored, form)), key: stored.key(form).as_deref().map(hash) }
+    }
+}
+
+fn hash(text: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
+}
+
+/// Returns the text of a stored schema that a lookup in `form` compares.
+fn compared_text(schema: &Schema, form: Form) -> String {
+    if form == Form::Canonical { schema.canonical().to_owned() } else { schema.sorted() }
+}
+
 /// A request's schema, prepared for comparison with many stored ones.
 #[derive(Debug)]
 pub struct Lookup {
@@ -29,6 +53,9 @@ pub struct Lookup {
     form: Form,
     text: String,
     key: Option<String>,
+    /// The hashes of the stored texts that can match without an equal key.
+    text_hashes: [u64; 2],
+    key_hash: Option<u64>,
 }
 
 impl Lookup {
@@ -40,7 +67,14 @@ impl Lookup {
             Form::Normalized => schema.normalized(),
         };
         let key = schema.key(form);
-        Self { schema, form, text, key }
+        let text_hashes = [hash(&text), hash(&compared_text(&schema, form))];
+        let key_hash = key.as_deref().map(hash);
+        Self { schema, form, text, key, text_hashes, key_hash }
+    }
+
+    /// Returns the form in which it compares.
+    pub fn form(&self) -> Form {
+        self.form
     }
 
     /// Returns the request's schema.
@@ -53,13 +87,19 @@ impl Lookup {
         &self.text
     }
 
+    /// Returns `false` only if both [`compare`](Self::compare) and [`compare_released`](Self::compare_released) would return
+    /// [`Match::Different`] for the schema with this digest.
+    pub fn may_match(&self, stored: Digest) -> bool {
+        self.text_hashes.contains(&stored.text) || (self.key_hash.is_some() && self.key_hash == stored.key)
+    }
+
     /// Compares the schema with a stored one. The caller compares their references: an Avro key includes the
     /// referenced types, but the keys of the other formats include only their names.
     pub fn compare(&self, stored: &Schema) -> Match {
         if self.schema.format() != stored.format() {
             return Match::Different;
         }
-        let text = if self.form == Form::Canonical { stored.canonical().to_owned() } else { stored.sorted() };
+        let text = compared_text(stored, self.form);
         if text == self.text {
             return Match::Equal;
         }

@@ -9,7 +9,7 @@ use super::{
 use cairn_coordinator::schemas::{Checker, Contract, Level, Mode, Reference, Schema, Snapshot, Version};
 use cairn_proto::{record::subject::qualify, schemas::code, v1, v2};
 use cairn_schema::{
-    Conflict, Form, Format, Lookup, Match,
+    Conflict, Digest, Form, Format, Lookup, Match,
     limits::{MAX_REASONS, MAX_REFERENCES},
 };
 use std::collections::{BTreeSet, HashMap};
@@ -119,7 +119,7 @@ impl<'a> Candidate<'a> {
         if own.format != stored.schema.format || self.leader.check_deadline().is_err() {
             return Match::Different;
         }
-        let Ok(parsed) = parse_stored(self.snapshot, stored) else { return Match::Different };
+        let Some(parsed) = self.parse_if_similar(stored) else { return Match::Different };
         let found = match stored.may_lack_contract() {
             true => self.lookup.compare_released(&parsed),
             false => self.lookup.compare(&parsed),
@@ -130,6 +130,18 @@ impl<'a> Candidate<'a> {
             && parsed.format() == Format::Protobuf
             && !self.lookup.schema().check(&parsed, cairn_schema::Level::Full).is_empty();
         if imports_differ { Match::Different } else { found.min(best) }
+    }
+
+    /// Parses a version, unless it is invalid or its digest shows that it is another schema.
+    fn parse_if_similar(&self, stored: &Version) -> Option<cairn_schema::Schema> {
+        let dependencies = Dependencies::of(self.snapshot, stored).ok()?;
+        let referenced: Vec<_> = dependencies.versions().map(|version| &version.schema).collect();
+        let form = self.lookup.form();
+        let parse = || dependencies.parse(&stored.schema).ok();
+        let compute = || parse().map(|parsed| Digest::of(&parsed, form));
+        let digest =
+            self.leader.schemas.digests.get_or_compute(&stored.schema, &referenced, form, compute)?;
+        if self.lookup.may_match(digest) { parse() } else { None }
     }
 
     /// Describes the first conflicts with `earlier`.

@@ -10,6 +10,7 @@ mod call;
 mod calls;
 mod candidate;
 mod changes;
+mod digests;
 mod forward;
 mod health;
 mod leader;
@@ -31,6 +32,7 @@ use cairn_proto::{
     schemas::{LATEST, code},
 };
 use cairn_quorum::Handle;
+use digests::Digests;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -56,6 +58,7 @@ pub struct Fields {
     registry: SchemaRegistry,
     peers: Box<dyn SchemaPeers>,
     cache: Mutex<SchemaCache>,
+    digests: Digests,
     parses: Arc<Semaphore>,
     /// For reads that parse nothing, so that a slow compatibility check does not delay them.
     queries: Arc<Semaphore>,
@@ -75,6 +78,7 @@ impl Schemas {
             registry,
             peers,
             cache: Mutex::default(),
+            digests: Digests::default(),
             parses: Arc::new(Semaphore::new(CONCURRENT_PARSES_MAX)),
             queries: Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX)),
         })

@@ -11,7 +11,23 @@ fn parse(format: Format, text: &str, references: &[&str]) -> Schema {
 
 fn compare(format: Format, sent: &str, stored: &str, form: Form) -> Match {
     let stored = parse(format, parse(format, stored, &[]).canonical(), &[]);
-    Lookup::new(parse(format, sent, &[]), form).compare(&stored)
+    let lookup = Lookup::new(parse(format, sent, &[]), form);
+    assert!(
+        lookup.may_match(Digest::of(&stored, form)) || lookup.compare_released(&stored) == Match::Different,
+        "the digest hides a match of {sent}"
+    );
+    lookup.compare(&stored)
+}
+
+#[test]
+fn digest_rules_out_another_schema_in_every_form() {
+    let record = |field| parse(Format::Avro, &avro_record(field), &[]);
+    for form in [Form::Canonical, Form::Sorted, Form::Normalized] {
+        let lookup = Lookup::new(record("'type':'int'"), form);
+        let found =
+            ["'type':'int'", "'type':'long'"].map(|field| lookup.may_match(Digest::of(&record(field), form)));
+        assert_eq!(found, [true, false], "{form:?}");
+    }
 }
 
 fn avro_record(field: &str) -> String {
