@@ -67,6 +67,27 @@ async fn receipt_does_not_match_a_record_of_a_recreated_topic() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_acknowledgement_of_a_request_has_its_own_result() -> Result<()> {
+    use ErrorCode::{InvalidRequest, NotAssigned};
+    const DONE: ErrorCode = ErrorCode::None;
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    configure(&client, &[]).await?;
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
+    produce(&client, 0, &["a"; 6]).await?;
+    let mut receipts = Vec::new();
+    while receipts.len() < 6 {
+        receipts.extend(worker.take(6, 20_000).await?);
+    }
+    receipts[2].delivery_count = 2;
+    receipts[4].delivery_count = u32::MAX;
+    let sent = [5, 2, 0, 3, 4, 1, 0].map(|index| receipts[index].clone());
+    let results = worker.send(AcknowledgementType::Accept, &sent).await?;
+    assert_eq!(results, [DONE, NotAssigned, DONE, DONE, InvalidRequest, DONE, NotAssigned]);
+    expect_counts(&client, [0, 2, 0]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 5, 5).await?;

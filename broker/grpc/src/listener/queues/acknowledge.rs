@@ -1,17 +1,23 @@
 //! Applies acknowledgements by receipt, for the stream and for the `Acknowledge` call.
 
+mod runs;
+
 use super::{Failure, Handler, RECORDS_MAX};
 use crate::listener::convert::{self, invalid};
 use cairn_access::Operation;
-use cairn_base::ids::{PartitionIndex, TopicPartition};
+use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode};
 use cairn_replication::FetchError;
 use cairn_service::{
     AdmissionError, ClusterView, Context, NotLeader as _,
     queues::{Ack, AckKind, DELAY_MAX, Durable, Locks, QueueError, QueueSession},
 };
-use futures_util::future::{BoxFuture, join_all};
-use std::time::Duration;
+use futures_util::future::BoxFuture;
+use runs::Item;
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    time::Duration,
+};
 
 pub(super) type Results = Vec<v1::AcknowledgementResult>;
 
@@ -23,17 +29,34 @@ pub(super) fn apply(
     acknowledgements: &[v1::Acknowledgement],
 ) -> Result<BoxFuture<'static, Results>, AdmissionError> {
     let view = handler.broker().view(context)?;
-    let apply_one = |acknowledgement| {
-        let (partition, lock_set, ack) = parse(&view, acknowledgement)?;
-        session.acknowledge(context, partition, Some(lock_set), &[ack]).map_err(failure)
-    };
-    let applied: Vec<Result<Durable, Failure>> = acknowledgements.iter().map(apply_one).collect();
-    let confirmed = join_all(applied.into_iter().map(confirm));
-    Ok(Box::pin(async move { confirmed.await.into_iter().map(result).collect() }))
+    let mut topics = BTreeMap::new();
+    let mut outcomes = vec![Ok(()); acknowledgements.len()];
+    let mut items = Vec::with_capacity(acknowledgements.len());
+    for (index, (acknowledgement, outcome)) in acknowledgements.iter().zip(&mut outcomes).enumerate() {
+        match parse(&view, &mut topics, index, acknowledgement) {
+            Ok(item) => items.push(item),
+            Err(failure) => *outcome = Err(failure),
+        }
+    }
+    let applied = runs::apply(&mut items, |partition, lock_set, acks| {
+        session.acknowledge(context, partition, Some(lock_set), acks)
+    });
+    Ok(Box::pin(async move {
+        // All writes and proofs have started, so waiting for one delays no other.
+        for (run, applied) in applied {
+            let Err(failure) = confirm(applied).await else { continue };
+            for item in items.get(run).unwrap_or_default() {
+                if let Some(outcome) = outcomes.get_mut(item.index) {
+                    *outcome = Err(failure.clone());
+                }
+            }
+        }
+        outcomes.into_iter().map(result).collect()
+    }))
 }
 
-async fn confirm(applied: Result<Durable, Failure>) -> Result<(), Failure> {
-    applied?.wait().await.map_err(failure)
+async fn confirm(applied: Result<Durable, QueueError>) -> Result<(), Failure> {
+    applied.map_err(failure)?.wait().await.map_err(failure)
 }
 
 pub(super) fn check_count(acknowledgements: &[v1::Acknowledgement]) -> Result<(), Failure> {
@@ -43,14 +66,20 @@ pub(super) fn check_count(acknowledgements: &[v1::Acknowledgement]) -> Result<()
     }
 }
 
-fn parse(
+/// `topics` holds the topics that the request's earlier acknowledgements have resolved and authorized.
+fn parse<'a>(
     view: &ClusterView<'_>,
-    acknowledgement: &v1::Acknowledgement,
-) -> Result<(TopicPartition, u64, Ack), Failure> {
+    topics: &mut BTreeMap<&'a str, TopicId>,
+    index: usize,
+    acknowledgement: &'a v1::Acknowledgement,
+) -> Result<Item, Failure> {
     let receipt = acknowledgement.receipt.as_ref();
     let receipt =
         receipt.ok_or_else(|| invalid("receipt", "not set", "the receipt of a delivered record"))?;
-    let topic = view.topic(Operation::Read, &receipt.topic)?.id;
+    let topic = match topics.entry(&receipt.topic) {
+        Entry::Occupied(known) => *known.get(),
+        Entry::Vacant(unknown) => *unknown.insert(view.topic(Operation::Read, &receipt.topic)?.id),
+    };
     let kind = match (acknowledgement.r#type(), acknowledgement.delay_ms) {
         (AcknowledgementType::Release, Some(delay_ms)) if u128::from(delay_ms) > DELAY_MAX.as_millis() => {
             return Err(invalid("delay_ms", delay_ms, "at most 15 minutes").into());
@@ -73,11 +102,12 @@ fn parse(
     let count = u16::try_from(receipt.delivery_count);
     let count =
         count.or(Err(invalid("delivery_count", receipt.delivery_count, "that of a delivered record")))?;
-    Ok((
-        TopicPartition { topic, partition: PartitionIndex(receipt.partition) },
-        receipt.lock_set,
-        Ack { first: offset, last: offset, kind, delivery_count: Some(count) },
-    ))
+    Ok(Item {
+        index,
+        partition: TopicPartition { topic, partition: PartitionIndex(receipt.partition) },
+        lock_set: receipt.lock_set,
+        ack: Ack { first: offset, last: offset, kind, delivery_count: Some(count) },
+    })
 }
 
 /// Locks end with their leader's epoch, so every error about the leadership means the same to a worker.
