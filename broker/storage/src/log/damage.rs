@@ -14,7 +14,7 @@ use crate::{
         index::Index,
         layout::{LogFile, SegmentId},
         resync::{find_next_readable, if_intact},
-        scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
+        scan::{BadBatch, ByteRange, Pages, Paging, Walk, WalkError},
     },
 };
 use cairn_base::ids::Offset;
@@ -154,12 +154,12 @@ impl Log {
 
     /// Runs `visit` on a segment from offset `wanted` on. Skips corruption before `wanted`, which the caller did not
     /// request.
-    pub(super) fn scan_from<'a, T>(
+    pub(super) fn scan_from<'a, P: Pages + ?Sized, T>(
         &self,
         plan: &ReadPlan,
         wanted: Offset,
-        mut walk: Walk<'a>,
-        mut visit: impl FnMut(&mut Walk<'a>) -> Result<T, WalkError>,
+        mut walk: Walk<'a, P>,
+        mut visit: impl FnMut(&mut Walk<'a, P>) -> Result<T, WalkError>,
     ) -> Result<T, WalkError> {
         let may_wait = plan.full_range().paging == Paging::Read;
         loop {
@@ -180,7 +180,7 @@ impl Log {
         }
     }
 
-    fn is_stale(&self, plan: &ReadPlan) -> bool {
+    pub(super) fn is_stale(&self, plan: &ReadPlan) -> bool {
         let mut state = self.core.state.lock();
         let closed = state.closed;
         closed || state.segment_of_base(plan.base).is_none_or(|found| found.generation != plan.generation)

@@ -9,12 +9,13 @@ use crate::{
         files::OpenSegment,
         index::{Index, gaps::Interval},
         layout::SegmentId,
-        scan::{ByteRange, Pacing, Paging, Walk, WalkError},
+        scan::{ByteRange, CopiedRange, Pacing, Pages, Paging, Walk, WalkError},
     },
     state::{LogState, arrival::arrival_of_stored, load, tail_readers::TailPin},
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_disk::OpenMode;
 use std::sync::Arc;
 
 /// Bytes at the end of a log whose checksums a read does not verify, if this process wrote them.
@@ -160,13 +161,43 @@ impl Log {
 
     /// Reads the run of batches that `plan` points to.
     fn execute(&self, plan: &ReadPlan, request: ReadRequest) -> Result<ReadRun, WalkError> {
+        if plan.takes_tail_of_closed_file(request) && self.engine.files.is_full() {
+            return self.copy_run(plan, request);
+        }
         let open = self.open(plan)?;
         let byte_range = self.resolve_range(plan, &open, |index| index.lookup(request.offset))?;
+        self.scan_run(plan, request, &*open.file, byte_range)
+    }
+
+    /// Reads without mapping or caching the file. Otherwise a reader of more logs than the cache holds would evict each file
+    /// before it gets there, including those of writers.
+    fn copy_run(&self, plan: &ReadPlan, request: ReadRequest) -> Result<ReadRun, WalkError> {
+        let file = self
+            .engine
+            .files
+            .open_unshared(self.core.id, plan.id, OpenMode::Read)
+            .map_err(WalkError::Disk)?;
+        if self.is_stale(plan) {
+            return Err(WalkError::WouldBlock);
+        }
+        let copy = CopiedRange::read(&*file, plan.byte_range.position..plan.byte_range.limit);
+        let run = self.scan_run(plan, request, &copy, plan.byte_range)?;
+        // The range starts at an index entry, so a slice could keep far more memory than the caller accounts for.
+        Ok(ReadRun { bytes: Bytes::copy_from_slice(&run.bytes), ..run })
+    }
+
+    fn scan_run<P: Pages + ?Sized>(
+        &self,
+        plan: &ReadPlan,
+        request: ReadRequest,
+        file: &P,
+        byte_range: ByteRange,
+    ) -> Result<ReadRun, WalkError> {
         let intervals = self.intervals(plan);
-        let walk = Walk::new(&*open.file, byte_range)
+        let walk = Walk::new(file, byte_range)
             .paced(self.pacing(plan), request.bytes_max as u64)
             .checking_gaps(&intervals);
-        self.scan_from(plan, request.offset, walk, |walk| self.collect_run(plan, request, &open, walk))
+        self.scan_from(plan, request.offset, walk, |walk| self.collect_run(plan, request, file, walk))
     }
 
     /// Returns the argument of [`Walk::checking_gaps`] for a scan of `plan`.
@@ -180,12 +211,12 @@ impl Log {
         if plan.is_urgent { Pacing::Immediate(monitor) } else { Pacing::Yielding(monitor) }
     }
 
-    fn collect_run(
+    fn collect_run<P: Pages + ?Sized>(
         &self,
         plan: &ReadPlan,
         request: ReadRequest,
-        open: &OpenSegment,
-        walk: &mut Walk<'_>,
+        file: &P,
+        walk: &mut Walk<'_, P>,
     ) -> Result<ReadRun, WalkError> {
         let first = walk.seek(request.offset)?;
         // After an offset gap, the log may continue in another segment or in a later epoch than the plan's.
@@ -214,7 +245,7 @@ impl Log {
             }
         }
         let length = usize::try_from(walk.position - from).unwrap_or(usize::MAX);
-        let bytes = open.file.slice(from, length).map_err(WalkError::Disk)?;
+        let bytes = file.slice(from, length).map_err(WalkError::Disk)?;
         let bytes = match &plan.pin {
             Some(pin) => pin.attach(bytes, next_offset),
             None => bytes,
@@ -226,11 +257,11 @@ impl Log {
     }
 
     /// Adds one more batch to the run that began at `from`. Returns `false` if the run is complete.
-    fn extend(
+    fn extend<P: Pages + ?Sized>(
         &self,
         plan: &ReadPlan,
         request: ReadRequest,
-        walk: &mut Walk<'_>,
+        walk: &mut Walk<'_, P>,
         from: u64,
     ) -> Result<bool, WalkError> {
         let Some(header) = walk.peek()? else { return Ok(false) };
@@ -343,6 +374,16 @@ impl ReadPlan {
             pin: state.tail_readers.pin(segment.end, state.high_watermark),
             gaps: GapChecksums::new(Source::of(segment)),
         }
+    }
+
+    /// Whether a short, blocking read takes the rest of a segment that is not open. Its reader will not need the file again.
+    fn takes_tail_of_closed_file(&self, request: ReadRequest) -> bool {
+        let ByteRange { position, limit, paging, .. } = self.byte_range;
+        self.open.is_none()
+            && paging == Paging::Read
+            && self.is_urgent
+            && matches!(self.index, PlanIndex::Resolved)
+            && limit.saturating_sub(position) <= TAIL_BYTES.min(request.bytes_max as u64)
     }
 
     /// Returns the byte range of the whole segment.

@@ -168,6 +168,11 @@ impl SegmentFiles {
         self.open.lock().len()
     }
 
+    /// Whether opening another segment would evict one.
+    pub(crate) fn is_full(&self) -> bool {
+        self.open_count() >= self.open_max
+    }
+
     /// Adds a file to the cache. Eviction is second-chance: it removes the oldest file not used since its last check.
     fn cache(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
         let direct = Arc::new(DirectWriteFile::new(file, self.planted));

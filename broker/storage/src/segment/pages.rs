@@ -48,6 +48,53 @@ impl Pages for dyn DiskFile {
     }
 }
 
+/// A file with a copy of one range. A scan that stays within the range does not map the file.
+pub(crate) struct CopiedRange<'a> {
+    file: &'a dyn DiskFile,
+    start: u64,
+    bytes: Bytes,
+}
+
+impl<'a> CopiedRange<'a> {
+    /// Reads the range. After an error the copy is empty, so the scan uses the file and finds which batches are unreadable.
+    pub(crate) fn read(file: &'a dyn DiskFile, range: Range<u64>) -> Self {
+        let start = range.start;
+        let mut bytes = vec![0; length_of(range)];
+        // A read that misses the page cache would start the kernel's read-ahead.
+        file.start_read(start, bytes.len());
+        let length = file.read_at(start, &mut bytes).unwrap_or(0);
+        bytes.truncate(length);
+        Self { file, start, bytes: bytes.into() }
+    }
+
+    /// Returns where the copy holds a range of the file, if it holds all of it.
+    fn locate(&self, position: u64, length: usize) -> Option<Range<usize>> {
+        let start = usize::try_from(position.checked_sub(self.start)?).ok()?;
+        Some(start..start.checked_add(length)?).filter(|range| range.end <= self.bytes.len())
+    }
+}
+
+impl Pages for CopiedRange<'_> {
+    fn len(&self) -> DiskResult<u64> {
+        DiskFile::len(self.file)
+    }
+    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
+        match self.locate(position, length) {
+            Some(range) => Ok(self.bytes.slice(range)),
+            None => DiskFile::slice(self.file, position, length),
+        }
+    }
+    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
+        Ok(self.locate(position, length).is_some() || DiskFile::is_resident(self.file, position, length)?)
+    }
+    fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
+        match self.locate(position, length) {
+            Some(_) => Ok(()),
+            None => DiskFile::prefault(self.file, position, length),
+        }
+    }
+}
+
 /// How a scan shares the disk with commits.
 #[derive(Clone, Copy)]
 pub(crate) enum Pacing<'a> {

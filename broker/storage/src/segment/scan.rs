@@ -2,7 +2,7 @@
 //! ends the scan with a [`BadBatch`], and the bytes after it are not interpreted. A mapped page is accessed only if it
 //! is known to be in memory, or was loaded by a call that returns disk errors as errors.
 
-pub(crate) use super::pages::{Pacing, Pages};
+pub(crate) use super::pages::{CopiedRange, Pacing, Pages};
 
 mod gaps;
 

@@ -35,6 +35,26 @@ fn appended_batches_are_read_back_over_several_segments() {
 }
 
 #[test]
+fn reading_the_tails_of_more_logs_than_stay_open_evicts_none() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _) = open(&directory.path().join("data"));
+    let logs = [1, 2, 3, 4, 5, 6].map(|id| {
+        let log = store.create_log(LogId(id), Offset::ZERO, small_log()).expect("created");
+        fill(&log, 3);
+        store.sync().expect("synced");
+        log
+    });
+    let is_open = |log: &Log| log.read(Offset::ZERO, log.end(), 1 << 20, Residency::Required).is_ok();
+    for log in &logs {
+        assert_eq!(logs.each_ref().map(is_open), [false, false, true, true, true, true]);
+        assert_eq!(check_all(log), 3);
+    }
+    // A reader that stops before the end will come back, so its file stays open.
+    logs[0].read(Offset::ZERO, Offset(3), 1, Residency::MayBlock).expect("readable");
+    assert!(is_open(&logs[0]));
+}
+
+#[test]
 fn read_respects_its_offset_bound_and_size_limit() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&directory.path().join("data"));
