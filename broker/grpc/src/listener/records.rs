@@ -32,6 +32,8 @@ const RECORDS_MAX: usize = 10_000;
 const HEADERS_MAX: usize = 100_000;
 /// The most conversions between records and batches that run at the same time. Each may decompress a batch.
 const CONVERSIONS_MAX: usize = 4;
+/// A conversion of this many uncompressed bytes takes well under a millisecond.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// State shared by all calls.
 #[derive(Debug)]

@@ -6,7 +6,7 @@
 use super::HEADERS_MAX;
 use bytes::Bytes;
 use cairn_proto::{
-    record::{Batch, BatchError, DecompressLimit, Header, Record},
+    record::{Batch, BatchError, BatchHeader, Compression, DecompressLimit, Header, Record},
     v1,
 };
 use cairn_service::leaders::Position;
@@ -41,6 +41,37 @@ pub(crate) struct Unreadable {
     reason: String,
 }
 
+/// What the batch headers show about a page before it is decoded.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Survey {
+    /// The offset after the last batch, if the batches span fewer offsets than the page may have records.
+    pub(super) short_end: Option<i64>,
+    /// An upper bound on the bytes to decode, or `None` if some are compressed.
+    pub(super) plain_bytes: Option<usize>,
+}
+
+/// Surveys the page of at most `records_max` records from the offset `start` on.
+pub(super) fn survey(mut batches: &[u8], start: i64, records_max: usize) -> Survey {
+    let wanted = i64::try_from(records_max).unwrap_or(i64::MAX);
+    let mut plain_bytes = Some(0);
+    let mut end = start;
+    // A lower bound, because a transaction may have been aborted.
+    let mut records = 0;
+    while records < wanted
+        && let Ok(header) = BatchHeader::parse(batches)
+    {
+        let is_plain = matches!(header.compression(), Ok(Compression::None));
+        plain_bytes = plain_bytes.filter(|_| is_plain).map(|bytes| bytes + header.total_bytes());
+        if !header.is_transactional() && !header.is_control() {
+            let skipped = start.saturating_sub(header.base_offset).max(0);
+            records += i64::from(header.record_count).saturating_sub(skipped).max(0);
+        }
+        end = header.next_offset();
+        batches = batches.get(header.total_bytes()..).unwrap_or_default();
+    }
+    Survey { short_end: (end.saturating_sub(start) < wanted).then_some(end), plain_bytes }
+}
+
 /// Returns the records of `batches` from `start` on, except those of the `aborted` transactions. Fails only if the first
 /// of them is unreadable.
 pub(crate) fn records(
@@ -68,6 +99,9 @@ impl Page {
         while let Some(batch) =
             Batch::split_first(&mut batches).map_err(|error| self.unreadable(0, &error))?
         {
+            if self.records.len() >= bounds.records_max && !batch.header().is_control() {
+                return Ok(());
+            }
             let end = batch.header().next_offset();
             let last_epoch = batch.header().leader_epoch;
             let last_epoch = (last_epoch >= 0).then_some(last_epoch);
@@ -180,6 +214,17 @@ mod tests {
         *log[1].last_mut().unwrap() ^= 1;
         assert_eq!(read(&log, 0, ALL), Ok((vec![0, 1, 2], 3, Some(1))));
         assert_eq!(read(&log[1..], 3, ALL), Err((3, 6)));
+    }
+
+    #[test]
+    fn survey_covers_only_the_batches_that_the_page_needs() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(1, None, None, &[]).unwrap();
+        let plain = builder.finish().unwrap();
+        let log = [plain.to_vec(), batch(1, 1, 0)].concat();
+        assert_eq!(survey(&log, 0, 1), Survey { short_end: None, plain_bytes: Some(plain.len()) });
+        assert_eq!(survey(&log, 0, 4), Survey { short_end: None, plain_bytes: None });
+        assert_eq!(survey(&log[plain.len()..], 2, 3), Survey { short_end: Some(4), plain_bytes: None });
     }
 
     #[test]

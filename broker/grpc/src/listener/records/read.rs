@@ -1,7 +1,7 @@
 //! The `Read` call: resolves the start position, fetches batches from the leader and decodes them.
 
 use super::{
-    Call, Failure, RECORDS_MAX,
+    Call, Failure, INLINE_BYTES_MAX, RECORDS_MAX,
     decode::{self, Bounds},
     partition_count, unknown_partition,
 };
@@ -20,6 +20,9 @@ use std::time::Duration;
 const ISOLATION: Isolation = Isolation::ReadCommitted;
 /// A read that waits for memory keeps batches from another broker up to this size. It fetches larger ones again.
 const KEPT_BYTES_MAX: usize = 16 << 10;
+/// A read of few records first fetches this many bytes for each, and at least the minimum.
+const GUESSED_RECORD_BYTES: usize = 512;
+const GUESS_BYTES_MIN: usize = 64 << 10;
 
 impl Call<'_> {
     pub(super) async fn read(
@@ -36,8 +39,7 @@ impl Call<'_> {
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(request.partition) };
         let position = self.start_position(partition, request).await?;
         let bounds = self.bounds(request);
-        let fetched =
-            self.leaders.fetch(ISOLATION, partition, position, bounds.bytes_max, &wait_left).await?;
+        let fetched = self.fetch_page(partition, position, bounds, &wait_left).await?;
         let (fetched, _memory) = self.reserve_response(fetched, partition, position, bounds).await?;
         if permissions.refresh() {
             permissions.check(Access::topic(Operation::Read, &topic.name)).map_err(AdmissionError::Denied)?;
@@ -57,25 +59,45 @@ impl Call<'_> {
             let response = failed(Failure::new(fetched.error(), fetched.message), (damaged_from, damaged_to));
             return Ok(v1::ReadRecordsResponse { log_start_offset, high_watermark, ..response });
         }
-        Ok(
-            match self
-                .convert(move || Ok(decode::records(fetched.batches, &fetched.aborted, position, bounds)))
-                .await?
-            {
-                Ok(page) => v1::ReadRecordsResponse {
-                    records: page.records,
-                    next_offset: page.next.offset,
-                    last_epoch: page.next.last_epoch,
-                    log_start_offset,
-                    high_watermark,
-                    ..v1::ReadRecordsResponse::default()
-                },
-                Err(unreadable) => failed(
-                    Failure::new(ErrorCode::Damaged, unreadable.to_string()),
-                    (unreadable.from, unreadable.to),
-                ),
+        let survey = decode::survey(&fetched.batches, position.offset, bounds.records_max);
+        let is_small = survey.plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX);
+        let decode = move || Ok(decode::records(fetched.batches, &fetched.aborted, position, bounds));
+        let page = if is_small { decode() } else { self.convert(decode).await }?;
+        Ok(match page {
+            Ok(page) => v1::ReadRecordsResponse {
+                records: page.records,
+                next_offset: page.next.offset,
+                last_epoch: page.next.last_epoch,
+                log_start_offset,
+                high_watermark,
+                ..v1::ReadRecordsResponse::default()
             },
-        )
+            Err(unreadable) => failed(
+                Failure::new(ErrorCode::Damaged, unreadable.to_string()),
+                (unreadable.from, unreadable.to),
+            ),
+        })
+    }
+
+    /// Fetches the batches of a page. A few records rarely need all of `bytes_max`, which may come from a disk or another broker
+    /// and counts against the caller's quota, so this tries a fraction first.
+    async fn fetch_page(
+        &self,
+        partition: TopicPartition,
+        position: Position,
+        bounds: Bounds,
+        wait: &(dyn Fn() -> Duration + Sync),
+    ) -> Result<v1::FetchResponse, Failure> {
+        let guess = (bounds.records_max * GUESSED_RECORD_BYTES).max(GUESS_BYTES_MIN);
+        if guess <= bounds.bytes_max / 4 {
+            let fetched = self.leaders.fetch(ISOLATION, partition, position, guess, wait).await?;
+            let short_end = decode::survey(&fetched.batches, position.offset, bounds.records_max).short_end;
+            let can_grow = (1..bounds.bytes_max).contains(&fetched.batches.len());
+            if !can_grow || short_end.is_none_or(|end| end >= fetched.high_watermark) {
+                return Ok(fetched);
+            }
+        }
+        self.leaders.fetch(ISOLATION, partition, position, bounds.bytes_max, wait).await
     }
 
     /// Waits for the memory to convert `fetched`. This follows the fetch, so that a read holds none while it waits for records.

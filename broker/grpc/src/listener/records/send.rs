@@ -1,7 +1,7 @@
 //! The `Send` call: appends one batch per partition and reports a result for every record.
 
 use super::{
-    Call, Failure,
+    Call, Failure, INLINE_BYTES_MAX,
     batches::{self, Defaults, PartitionBatch},
     partition_count,
 };
@@ -11,6 +11,7 @@ use cairn_metadata::Topic;
 use cairn_proto::v1::{self, ErrorCode};
 use cairn_service::leaders::Appended;
 use futures_util::{StreamExt as _, stream};
+use prost::Message as _;
 use std::sync::atomic::Ordering;
 
 /// The most partitions that one call appends to at the same time.
@@ -37,7 +38,9 @@ impl Call<'_> {
             timestamp_ms: self.broker().clock().wall_ms(),
         };
         let mut results = vec![v1::SendResult::default(); records.len()];
-        let batches = self.convert(move || batches::encode(&records, defaults)).await?;
+        let is_small = records.iter().map(v1::NewRecord::encoded_len).sum::<usize>() <= INLINE_BYTES_MAX;
+        let encode = move || batches::encode(&records, defaults);
+        let batches = if is_small { encode() } else { self.convert(encode).await }?;
         let bytes = batches.iter().map(|entry| entry.batch.len()).sum();
         self.broker().security().charge_bytes(self.context, QuotaKey::ProducerByteRate, bytes);
         let topic = topic.id;

@@ -1,5 +1,5 @@
 //! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
-//! of a request run on one blocking thread, under one read permit. Searches of the remote store follow, without a permit.
+//! of such a request run on one blocking thread, under one read permit. Searches of the remote store follow, without a permit.
 
 use super::remote::still_loading;
 use crate::{Access, AdmissionError, Context, ListenerKind, Partitions, ServiceBug};
@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// How long a request waits for the remote store. It then returns the other partitions' results, before the client gives up.
 const REMOTE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Up to this many lookups in memory run on the caller's thread. More would delay its other tasks.
+const INLINE_LOOKUPS_MAX: usize = 1000;
 
 /// One offset lookup.
 #[derive(Clone, Debug)]
@@ -27,6 +29,11 @@ pub struct OffsetRequest {
 impl OffsetRequest {
     fn reads_disk(&self) -> bool {
         matches!(self.query, OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp)
+    }
+
+    /// Whether the lookup takes no lock that is held during disk I/O.
+    fn never_blocks(&self) -> bool {
+        matches!(self.query, OffsetQuery::Earliest | OffsetQuery::Latest)
     }
 }
 
@@ -186,7 +193,19 @@ impl Partitions {
         results
     }
 
+    fn list_local(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
+        let look_up = |request: OffsetRequest| {
+            let OffsetRequest { partition, leader_epoch, query, isolation } = request;
+            let result = self.replicas.list_offset_in(partition, query, isolation, leader_epoch);
+            result.map_err(|error| self.map_not_leader(partition, error))
+        };
+        requests.into_iter().map(look_up).collect()
+    }
+
     async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
+        if requests.len() <= INLINE_LOOKUPS_MAX && requests.iter().all(OffsetRequest::never_blocks) {
+            return self.list_local(requests);
+        }
         let permit = match requests.iter().any(OffsetRequest::reads_disk) {
             true => self.base.admission.acquire_cold_read().await,
             false => self.base.admission.acquire_short_read().await,
@@ -195,17 +214,7 @@ impl Partitions {
         let count = requests.len();
         let results = self.base.host.run_blocking(move || {
             let _permit = permit;
-            let lookup = |request: OffsetRequest| {
-                let partition = request.partition;
-                let result = partitions.replicas.list_offset_in(
-                    partition,
-                    request.query,
-                    request.isolation,
-                    request.leader_epoch,
-                );
-                result.map_err(|error| partitions.map_not_leader(partition, error))
-            };
-            requests.into_iter().map(lookup).collect()
+            partitions.list_local(requests)
         });
         // The task is cancelled only when the process exits.
         results
