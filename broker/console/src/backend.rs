@@ -188,6 +188,15 @@ pub trait Backend: Send + Sync {
     /// Returns a topic's leaders, or `None` if the hosting broker does not know the topic. Needs Describe on the topic.
     fn routing(&self, topic: &str) -> Result<Option<TopicRouting>, Status>;
 
+    /// Waits up to `wait` until one of the partitions has a committed record at or after its offset. It may return sooner, for
+    /// example if a leader changes. Needs Read on the topic.
+    async fn await_records(
+        &self,
+        topic: &str,
+        positions: &[(u32, i64)],
+        wait: Duration,
+    ) -> Result<(), Status>;
+
     /// Runs a call and returns the encoded response. Fails with `UNAVAILABLE` if another broker does not respond.
     async fn call(&self, call: Call) -> Result<Bytes, Status>;
 }

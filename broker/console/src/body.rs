@@ -120,10 +120,21 @@ pub(crate) fn mark_strings(text: &[u8]) -> impl Iterator<Item = (u8, bool)> {
 
 /// Limits the nesting and the number of objects and arrays, before a parser allocates anything for them.
 pub(crate) fn check_shape(text: &[u8]) -> Result<()> {
+    // This count is vectorized, and suffices for a body that consists of a few large values.
+    let count = |chunk: &[u8]| chunk.iter().map(|byte| u8::from(matches!(byte, b'{' | b'['))).sum::<u8>();
+    if text.chunks(128).map(count).map(usize::from).sum::<usize>() <= DEPTH_MAX {
+        return Ok(());
+    }
     let mut depth = 0_usize;
     let mut containers = 0;
-    for (byte, _) in mark_strings(text).filter(|(_, in_string)| !in_string) {
+    let mut bytes = text.iter();
+    while let Some(byte) = bytes.next() {
         match byte {
+            b'"' => {
+                while bytes.find(|byte| matches!(byte, b'"' | b'\\')) == Some(&b'\\') {
+                    bytes.next();
+                }
+            }
             b'{' | b'[' => {
                 depth += 1;
                 containers += 1;

@@ -284,6 +284,16 @@ impl Backend for Caller {
         self.services.local.routing(&self.context, topic)
     }
 
+    async fn await_records(
+        &self,
+        topic: &str,
+        positions: &[(u32, i64)],
+        wait: Duration,
+    ) -> Result<(), Status> {
+        self.check_login().await?;
+        self.services.local.await_records(&self.context, topic, positions, wait).await
+    }
+
     async fn call(&self, call: Call) -> Result<Bytes, Status> {
         let Call { broker, method, request, timeout, transactional_id } = call;
         self.check_login().await?;

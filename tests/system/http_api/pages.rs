@@ -98,3 +98,18 @@ async fn record_browser_shows_each_record_once_and_the_newest_first() -> Result<
     assert_eq!(browse(&http, "?partitions=2&from=beginning").await?, [17, 18, 19]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forward_search_shows_each_match_once_if_a_large_step_has_too_many() -> Result<()> {
+    let fixture = fixture()?;
+    let (_cluster, [http]) = start(&fixture, &[]).await?;
+    create(&http, "t", 2).await?;
+    // The first step finds nothing, and the second finds more than it may show.
+    let record = |key: u32| json!({"key": key.to_string(), "value": if key < 600 { "hay" } else { "needle" }, "partition": key % 2});
+    let records = Vec::from_iter((0..1200).map(record));
+    http.ok("POST topics/t/records", &json!({"records": records}).to_string()).await?;
+    let mut keys = browse(&http, "?from=beginning&filter=needle").await?;
+    keys.sort_unstable();
+    assert_eq!(keys, Vec::from_iter(600..1200));
+    Ok(())
+}

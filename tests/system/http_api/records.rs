@@ -73,7 +73,7 @@ async fn reader_starts_anywhere_and_never_skips_a_lost_position() -> Result<()> 
     let (none, at_end) = read(&http, "t", "from=end").await?;
     assert_eq!(none, json!([]));
     http.ok("PATCH topics/t", r#"{"partitions": 20}"#).await?;
-    // With this many partitions, the reader polls the end offsets.
+    // With this many partitions, the reader waits before it reads.
     let waiting = format!("{at_end}&wait_ms=30000");
     let late = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -193,6 +193,72 @@ async fn stream_pushes_committed_records_and_resumes_at_the_last_event() -> Resu
     block_in_place(|| cluster.stop(1))?;
     let last = stream.paragraph().await?;
     assert!(last.starts_with("event: problem\n") && parse(&last).1["retryable"] == true, "{last}");
+    Ok(())
+}
+
+/// Returns how many calls of a gRPC method the broker has served.
+async fn calls(http: &Http, method: &str) -> Result<u64> {
+    let metrics = String::from_utf8(http.raw("GET /metrics", "\r\n").await?.bytes().await?)?;
+    let series = format!(r#"cairn_requests_total{{listener="grpc",api="{method}"}} "#);
+    Ok(metrics.lines().find_map(|line| line.strip_prefix(&series)).unwrap_or("0").parse()?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_reads_a_backlog_once_and_resumes_after_any_event() -> Result<()> {
+    let fixture = fixture()?;
+    let (_cluster, [http]) = start(&fixture, &[]).await?;
+    create(&http, "t", 3).await?;
+    let values: Vec<String> = (0..75).map(|n| n.to_string()).collect();
+    let values: Vec<&str> = values.iter().map(String::as_str).collect();
+    for (partition, values) in (0..).zip(values.chunks(25)) {
+        produce(&http, "t", partition, values).await?;
+    }
+    let sorted = |mut values: Vec<Value>| {
+        values.sort_by_key(|value| value.as_str().unwrap().parse::<u32>().unwrap());
+        Value::from(values)
+    };
+    let mut stream = http.send("GET topics/t/stream?limit=10", "").await?;
+    assert_eq!(calls(&http, "Read").await?, 3);
+    let mut seen = Vec::new();
+    while seen.len() < values.len() {
+        let (id, event) = parse(&stream.paragraph().await?);
+        let records = column(&event["records"], "/value/text").as_array().unwrap().clone();
+        assert!(records.len() <= 10 && event["cursor"] == id, "{event}");
+        seen.extend(records);
+        let rest = read(&http, "t", &format!("cursor={id}")).await?.0;
+        assert_eq!(sorted([&seen[..], rest.as_array().unwrap()].concat()), json!(values));
+    }
+
+    // A long poll reads one partition if that has enough records, and the next poll reads another.
+    let (first, cursor) = read(&http, "t", "limit=5").await?;
+    assert_eq!(first, json!(values[..5]));
+    assert_eq!(read(&http, "t", &format!("limit=5&{cursor}")).await?.0, json!(values[25..30]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_poll_of_many_partitions_makes_no_calls_until_any_leader_has_a_record() -> Result<()> {
+    let fixture = fixture()?;
+    let (_cluster, brokers) = start::<3>(&fixture, &[]).await?;
+    let http = &brokers[0];
+    create(http, "t", 18).await?;
+    wait_for_topic(&brokers, "t").await?;
+    let mut cursor = read(http, "t", "from=end").await?.1;
+    // Consecutive partitions have different leaders.
+    for partition in 15..18 {
+        let waiting = format!("{cursor}&wait_ms=60000");
+        let before = calls(http, "ListOffsets").await?;
+        let late = async {
+            tokio::time::sleep(Duration::from_millis(400)).await;
+            let lookups = calls(http, "ListOffsets").await? - before;
+            assert!(lookups <= 2, "{lookups} lookups");
+            produce(http, "t", partition, &["late"]).await
+        };
+        let woken = async { tokio::time::timeout(Duration::from_secs(30), read(http, "t", &waiting)).await? };
+        let ((values, next), _) = tokio::try_join!(woken, late)?;
+        assert_eq!(values, json!(["late"]));
+        cursor = next;
+    }
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use crate::{
     codec::{DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
-    reader::Reader,
+    reader::{Cursor, Found, Reader},
 };
 use axum::{
     body::Body,
@@ -19,12 +19,20 @@ use axum::{
 };
 use cairn_proto::v1::{self, read_records_request::Start};
 use futures_util::{StreamExt as _, stream as streams};
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
 const LIMIT_DEFAULT: u32 = 500;
 const LIMIT_MAX: u32 = 10_000;
+/// A stream reads up to [`LIMIT_MAX`] records at a time, and sends them in at most this many events. Each has two cursors.
+const EVENTS_MAX: u32 = 128;
+/// About the size of the field names and numbers of a record, and of a header.
+const RECORD_JSON_BYTES: usize = 128;
+const HEADER_JSON_BYTES: usize = 32;
+/// This much JSON takes well under a millisecond, so it needs no other thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 const WAIT_MS_MAX: u32 = 60_000;
 /// An idle stream gets a comment this often, which keeps proxies from closing it.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
@@ -61,6 +69,7 @@ enum Decode {
 struct Consumer {
     reader: Reader,
     limit: u32,
+    is_stream: bool,
     /// The sender and the topic, if the request is for decoded records.
     decodes_for: Option<(Caller, String)>,
 }
@@ -83,10 +92,10 @@ pub(super) struct Record {
     headers: Vec<Header>,
     /// With `decode=schema`, for a key that names a schema.
     #[serde(skip_serializing_if = "Option::is_none")]
-    decoded_key: Option<DecodedPayload>,
+    decoded_key: Option<Box<DecodedPayload>>,
     /// With `decode=schema`, for every value that is not null.
     #[serde(skip_serializing_if = "Option::is_none")]
-    decoded_value: Option<DecodedPayload>,
+    decoded_value: Option<Box<DecodedPayload>>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -116,17 +125,17 @@ impl Record {
         let without_id = || (decodes && record.value.is_some()).then(DecodedPayload::without_id);
         let header = |v1::RecordHeader { key, value, raw_key }| Header {
             key,
-            raw_key: (!raw_key.is_empty()).then(|| raw_key.into()),
-            value: value.map(Into::into),
+            raw_key: (!raw_key.is_empty()).then_some(Payload(raw_key)),
+            value: value.map(Payload),
         };
         Self {
             partition,
             offset: record.offset,
             timestamp_ms: present(record.timestamp_ms),
-            decoded_key: key.map(Into::into),
-            decoded_value: value.map(Into::into).or_else(without_id),
-            key: record.key.map(Into::into),
-            value: record.value.map(Into::into),
+            decoded_key: key.map(Into::into).map(Box::new),
+            decoded_value: value.map(Into::into).or_else(without_id).map(Box::new),
+            key: record.key.map(Payload),
+            value: record.value.map(Payload),
             headers: record.headers.into_iter().map(header).collect(),
         }
     }
@@ -149,35 +158,64 @@ impl ReadQuery {
             None => Reader::open(caller, topic, from, self.partitions.as_deref()).await?,
         };
         let reader = if is_stream || wait_ms > 0 { reader.waiting()? } else { reader };
-        Ok((Consumer { reader, limit, decodes_for }, Duration::from_millis(wait_ms.into())))
+        let consumer = Consumer { reader: reader.in_turn(), limit, is_stream, decodes_for };
+        Ok((consumer, Duration::from_millis(wait_ms.into())))
     }
 }
 
 impl Consumer {
-    /// Returns the next [`Records`] on one line, and their number.
-    async fn poll(&mut self, wait: Duration) -> Result<(String, usize)> {
+    /// Returns the next [`Records`], or a stream's next events, and the number of records.
+    async fn poll(&mut self, wait: Duration) -> Result<(Vec<u8>, usize)> {
+        let Self { limit, is_stream, .. } = *self;
+        let records_max = if is_stream { (limit * EVENTS_MAX).min(LIMIT_MAX) } else { limit };
         let decoder = self.decodes_for.as_ref().map(|(caller, topic)| Decoder::new(caller.clone(), topic));
-        let (found, decoded) = self.reader.poll_decoded(self.limit, wait, decoder.as_ref()).await?;
+        let (found, decoded) = self.reader.poll_decoded(records_max, wait, decoder.as_ref()).await?;
         // The client must not move past records that it could have decoded a moment later.
         if let Some(problem) = decoder.as_ref().and_then(Decoder::outage) {
             return Err(problem);
         }
-        let cursor = self.reader.cursor.to_text();
+        let cursors = cursors(self.reader.cursor.clone(), &found, limit as usize);
         let count = found.len();
         let decodes = decoder.is_some();
-        let encode = move || {
-            // The records count against the response memory until they are dropped, so keep them while their copies exist.
-            let records = found.iter().zip(decoded).map(|((partition, record), decoded)| {
-                Record::new(*partition, record.clone(), decoded, decodes)
-            });
-            serde_json::to_string(&Records { records: records.collect(), cursor })
+        let size = |(_, record): &Found| {
+            RECORD_JSON_BYTES + record.encoded_len() + record.headers.len() * HEADER_JSON_BYTES
         };
-        Ok((off_thread(encode).await?.map_err(Problem::internal)?, count))
+        let bytes =
+            found.iter().map(size).sum::<usize>() + cursors.iter().map(String::len).sum::<usize>() * 2;
+        let encode = move || {
+            let mut json = Vec::with_capacity(bytes + RECORD_JSON_BYTES);
+            // The records count against the response memory until the last of their payloads is dropped.
+            let mut records = found
+                .into_iter()
+                .zip(decoded)
+                .map(|((partition, record), decoded)| Record::new(partition, record, decoded, decodes));
+            for cursor in cursors {
+                if is_stream {
+                    json.extend_from_slice(["id: ", &cursor, "\ndata: "].concat().as_bytes());
+                }
+                let records = records.by_ref().take(limit as usize).collect();
+                serde_json::to_writer(&mut json, &Records { records, cursor }).map_err(Problem::internal)?;
+                if is_stream {
+                    json.extend_from_slice(b"\n\n");
+                }
+            }
+            Ok((json, count))
+        };
+        if bytes <= INLINE_BYTES_MAX && !decodes { encode() } else { off_thread(encode).await? }
     }
+}
 
-    fn event(&self, records: &str) -> String {
-        format!("id: {}\ndata: {records}\n\n", self.reader.cursor.to_text())
+/// Returns the cursor after each `limit` records. The last one is `cursor`, which is there even without records.
+fn cursors(mut cursor: Cursor, found: &[Found], limit: usize) -> Vec<String> {
+    let mut texts = vec![cursor.to_text()];
+    for records in found.chunks(limit).skip(1).rev() {
+        for (partition, first) in records.chunk_by(|left, right| left.0 == right.0).filter_map(<[_]>::first) {
+            cursor.rewind(*partition, first.offset);
+        }
+        texts.push(cursor.to_text());
     }
+    texts.reverse();
+    texts
 }
 
 /// Read records
@@ -211,15 +249,16 @@ pub(super) async fn stream(
         query.cursor = Some(String::from_utf8_lossy(id.as_bytes()).into());
     }
     let (mut consumer, _) = query.open(caller, topic, true).await?;
-    let (records, _) = consumer.poll(Duration::ZERO).await?;
-    let first = consumer.event(&records);
+    let (first, _) = consumer.poll(Duration::ZERO).await?;
     // The connection polls this only while the client accepts data, so a slow client holds one page and delays only itself.
     let rest = streams::unfold(Some(consumer), move |consumer| async move {
         let mut consumer = consumer?;
         Some(match consumer.poll(KEEPALIVE_INTERVAL).await {
-            Ok((_, 0)) => (": idle\n\n".to_owned(), Some(consumer)),
-            Ok((records, _)) => (consumer.event(&records), Some(consumer)),
-            Err(problem) => (format!("event: problem\ndata: {}\n\n", serde_json::json!(problem)), None),
+            Ok((_, 0)) => (b": idle\n\n".to_vec(), Some(consumer)),
+            Ok((events, _)) => (events, Some(consumer)),
+            Err(problem) => {
+                (format!("event: problem\ndata: {}\n\n", serde_json::json!(problem)).into(), None)
+            }
         })
     });
     let body = Body::from_stream(streams::iter([first]).chain(rest).map(Ok::<_, !>));

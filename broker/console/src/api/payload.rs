@@ -8,7 +8,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_proto::record::schema_id::{Guid, SchemaId};
 use serde::{
-    Deserialize, Deserializer, Serialize,
+    Deserialize, Deserializer, Serialize, Serializer,
     de::{self, MapAccess, Visitor, value::MapAccessDeserializer},
 };
 use serde_json::value::RawValue;
@@ -74,11 +74,15 @@ enum TaggedPayload {
     Json(Box<RawValue>),
 }
 
+/// A key or value, which is serialized as a [`PayloadForm`] without a copy.
+#[derive(Debug)]
+pub(super) struct Payload(pub(super) Bytes);
+
 /// Stored bytes: text if they are UTF-8, otherwise base64.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Payload {
-    Text(String),
+enum PayloadForm<'a> {
+    Text(&'a str),
     Base64(String),
 }
 
@@ -211,9 +215,17 @@ impl PartialSchema for NewPayload {
 
 impl ToSchema for NewPayload {}
 
-impl From<Bytes> for Payload {
-    fn from(bytes: Bytes) -> Self {
-        String::from_utf8(bytes.into())
-            .map_or_else(|error| Self::Base64(STANDARD.encode(error.as_bytes())), Self::Text)
+impl Serialize for Payload {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let base64 = |_| PayloadForm::Base64(STANDARD.encode(&self.0));
+        str::from_utf8(&self.0).map_or_else(base64, PayloadForm::Text).serialize(serializer)
     }
 }
+
+impl PartialSchema for Payload {
+    fn schema() -> RefOr<Schema> {
+        PayloadForm::schema()
+    }
+}
+
+impl ToSchema for Payload {}

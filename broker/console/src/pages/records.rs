@@ -13,7 +13,7 @@ use crate::{
     caller::{Caller, off_thread},
     codec::{DecodedRecord, Decoder},
     problem::{Problem, Result},
-    reader::{BackwardReader, Found, PARTITIONS_MAX, Reader, Select},
+    reader::{BackwardReader, Cursor, Found, PARTITIONS_MAX, Reader, Select},
 };
 use axum::extract::{Path, Query};
 use cairn_proto::v1::ErrorCode;
@@ -23,8 +23,12 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 const EXAMPLE: &str = r#".amount > 100 and .region == "eu""#;
 const PAGE_RECORDS: usize = 50;
-/// One forward step of a search or of the live tail reads this many records.
+/// A step of the live tail and the first forward step of a search read this many records. No step shows more.
 const SCAN_RECORDS: usize = 500;
+/// Each further step of a search grows by this factor, up to the maximum. A step decompresses whole batches, however few of
+/// their records it reads.
+const SCAN_GROWTH: usize = 8;
+const SCAN_RECORDS_MAX: usize = 32_000;
 /// The first backward step of a search reads this many records.
 const SEARCH_RECORDS: usize = 8192;
 /// A request takes steps for this long, and the script continues an incomplete page. A search responds sooner, to show progress.
@@ -215,8 +219,9 @@ async fn scan_forward(
     let mut rows = Vec::new();
     let mut deadline = None;
     let start = reader.cursor.offset_sum();
+    let mut step = SCAN_RECORDS;
     while rows.len() < PAGE_RECORDS && deadline.is_none_or(|end| caller.backend.elapsed() < end) {
-        let limit = if query.is_search() || query.tail { SCAN_RECORDS } else { PAGE_RECORDS - rows.len() };
+        let limit = if query.is_search() || query.tail { step } else { PAGE_RECORDS - rows.len() };
         let wait = if query.tail && deadline.is_none() { TAIL_WAIT } else { Duration::ZERO };
         let (records, decoded) =
             reader.poll_decoded(u32::try_from(limit).unwrap_or(1), wait, decoder).await?;
@@ -224,14 +229,13 @@ async fn scan_forward(
         if records.is_empty() {
             break;
         }
+        step = (step * SCAN_GROWTH).min(SCAN_RECORDS_MAX);
         let select = Arc::clone(&select);
-        let render = move |((partition, record), decoded): (Found, DecodedRecord)| {
-            Some((partition, record.timestamp_ms, select(partition, &record, &decoded)?))
-        };
-        rows.extend(
-            off_thread(move || records.into_iter().zip(decoded).filter_map(render).collect::<Vec<_>>())
-                .await?,
-        );
+        let mut cursor = reader.cursor.clone();
+        let (selected, cursor) =
+            off_thread(move || (select_rows(&records, &decoded, &select, &mut cursor), cursor)).await?;
+        reader.cursor = cursor;
+        rows.extend(selected);
     }
     // Order by time, but keep the order within each partition, whose timestamps need not increase.
     let mut latest = HashMap::new();
@@ -250,4 +254,33 @@ async fn scan_forward(
         remaining,
         next: format!("cursor={}", reader.cursor.to_text()),
     })
+}
+
+/// Returns the rows of one step with their partitions and timestamps. The partitions share [`SCAN_RECORDS`] rows, and `cursor`
+/// moves back to the records that did not fit.
+fn select_rows(
+    records: &[Found],
+    decoded: &[DecodedRecord],
+    select: &Select<Html>,
+    cursor: &mut Cursor,
+) -> Vec<(u32, i64, Html)> {
+    let runs: Vec<_> = records.chunk_by(|left, right| left.0 == right.0).collect();
+    let share = if records.len() <= SCAN_RECORDS { SCAN_RECORDS } else { SCAN_RECORDS / runs.len() };
+    let mut decoded = decoded;
+    let mut rows = Vec::new();
+    for run in runs {
+        let rows_max = rows.len() + share;
+        for ((partition, record), decoded) in
+            run.iter().zip(decoded.split_off(..run.len()).unwrap_or_default())
+        {
+            if rows.len() == rows_max {
+                cursor.rewind(*partition, record.offset);
+                break;
+            }
+            rows.extend(
+                select(*partition, record, decoded).map(|row| (*partition, record.timestamp_ms, row)),
+            );
+        }
+    }
+    rows
 }

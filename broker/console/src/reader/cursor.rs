@@ -58,6 +58,10 @@ impl Cursor {
         self.positions.iter().map(|position| position.partition).collect()
     }
 
+    pub(super) fn offsets(&self) -> Vec<(u32, i64)> {
+        self.positions.iter().map(|position| (position.partition, position.offset)).collect()
+    }
+
     /// The sum of the positions. Its change measures a reader's progress.
     pub(crate) fn offset_sum(&self) -> u64 {
         self.positions.iter().map(|position| position.offset.unsigned_abs()).fold(0, u64::saturating_add)
@@ -69,15 +73,40 @@ impl Cursor {
         self.positions.push(position);
     }
 
-    /// Divides `limit` records among the partitions that have unread ones. `ends` has each position's end offset, if known.
-    pub(super) fn plan(&self, ends: &[Option<i64>], limit: u32) -> Vec<(Position, u32)> {
+    /// Moves a partition back to a record of the last poll.
+    ///
+    /// The epoch stays that of the poll's last record. A leader that has this epoch up to `offset` also has the same records
+    /// before it, so no truncation goes unnoticed.
+    pub(crate) fn rewind(&mut self, partition: u32, offset: i64) {
+        if let Some(position) = self.positions.iter_mut().rfind(|position| position.partition == partition) {
+            position.offset = offset;
+        }
+    }
+
+    /// Lists the first partitions that have unread records, with their number. `ends` has each position's end offset, if known.
+    fn backlogs(&self, ends: &[Option<i64>], limit: u32) -> impl Iterator<Item = (Position, u32)> {
         // If the end is unknown or before the position, a read reports why.
         let unread = self.positions.iter().zip(ends).map(|(position, end)| {
             let backlog = end.map(|end| end - position.offset).filter(|backlog| *backlog >= 0);
             (*position, backlog.map_or(1, |backlog| u32::try_from(backlog).unwrap_or(u32::MAX)))
         });
-        let reads_max = READS_MAX.min(limit as usize);
-        let mut shares: Vec<_> = unread.filter(|(_, backlog)| *backlog > 0).take(reads_max).collect();
+        unread.filter(|(_, backlog)| *backlog > 0).take(READS_MAX.min(limit as usize))
+    }
+
+    /// Takes `limit` records from the first partitions that have unread ones.
+    pub(super) fn plan_in_turn(&self, ends: &[Option<i64>], limit: u32) -> Vec<(Position, u32)> {
+        let mut left = limit;
+        let take = |(position, backlog): (Position, u32)| {
+            let share = backlog.min(left);
+            left -= share;
+            (share > 0).then_some((position, share))
+        };
+        self.backlogs(ends, limit).map_while(take).collect()
+    }
+
+    /// Divides `limit` records evenly among the partitions that have unread ones.
+    pub(super) fn plan(&self, ends: &[Option<i64>], limit: u32) -> Vec<(Position, u32)> {
+        let mut shares: Vec<_> = self.backlogs(ends, limit).collect();
         shares.sort_by_key(|(_, backlog)| *backlog);
         let mut left = limit;
         let count = u32::try_from(shares.len()).unwrap_or(u32::MAX);
@@ -107,6 +136,13 @@ mod tests {
     fn small_backlogs_leave_their_share_to_large_ones() {
         let ends = [Some(1000), Some(10), Some(12), None, Some(4)];
         assert_eq!(shares(&cursor(5), &ends, 100), [(3, 1), (4, 1), (2, 2), (0, 96)]);
+    }
+
+    #[test]
+    fn plan_in_turn_stops_at_the_partition_that_fills_the_limit() {
+        let plan = cursor(5).plan_in_turn(&[Some(12), Some(10), None, Some(1000), Some(1000)], 100);
+        let shares: Vec<_> = plan.into_iter().map(|(position, share)| (position.partition, share)).collect();
+        assert_eq!(shares, [(0, 2), (2, 1), (3, 97)]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ mod offsets;
 mod start;
 
 pub(crate) use backward::{BackwardReader, Select};
-pub(crate) use cursor::PARTITIONS_MAX;
+pub(crate) use cursor::{Cursor, PARTITIONS_MAX};
 pub(crate) use offsets::leader;
 pub(crate) use start::invalid_position;
 
@@ -20,7 +20,7 @@ use crate::{
 };
 use axum::http::StatusCode;
 use cairn_proto::v1::{self, ErrorCode, offset_query::At, read_records_request};
-use cursor::{Cursor, Position, READS_MAX};
+use cursor::{Position, READS_MAX};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use start::Start;
 use std::{sync::Arc, time::Duration};
@@ -31,8 +31,8 @@ use tokio::{
 
 /// The size of the records of one poll, unless single records are larger.
 const POLL_BYTES_MAX: usize = 4 << 20;
-/// How often a reader with too many partitions to wait on each of them checks their end offsets.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a poll waits again, after a wait that ended early and brought no record.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Once one read has ended, how long a poll waits for the others: if they have records, and if they are waiting for some.
 const BACKLOG_GRACE: Duration = Duration::from_secs(1);
 const WAITING_GRACE: Duration = Duration::from_millis(2);
@@ -47,13 +47,21 @@ pub(crate) struct Reader {
     caller: Caller,
     topic: String,
     pub(crate) cursor: Cursor,
+    /// Whether a poll takes its records from as few partitions as possible.
+    is_in_turn: bool,
+    /// Limits a poll after a page was too large to decode. It doubles with each page that fits.
+    decodable_max: u32,
     _wait: Option<OwnedSemaphorePermit>,
 }
 
 impl Reader {
+    fn new(caller: Caller, topic: String, cursor: Cursor) -> Self {
+        Self { caller, topic, cursor, is_in_turn: false, decodable_max: u32::MAX, _wait: None }
+    }
+
     /// Continues at a cursor.
     pub(crate) fn resume(caller: Caller, topic: String, cursor: &str) -> Result<Self> {
-        Ok(Self { caller, topic, cursor: Cursor::parse(cursor)?, _wait: None })
+        Ok(Self::new(caller, topic, Cursor::parse(cursor)?))
     }
 
     /// Starts at a position in the listed partitions, or in all.
@@ -91,7 +99,7 @@ impl Reader {
         let located = caller.locate(&topic, &partitions, at).await?;
         let positions = partitions.into_iter().zip(located).map(position).collect();
         let cursor = Cursor { topic_id: routing.topic_id, positions, has_all_partitions };
-        Ok(Self { caller, topic, cursor, _wait: None })
+        Ok(Self::new(caller, topic, cursor))
     }
 
     /// Counts this reader against the limit of long polls and streams.
@@ -100,62 +108,94 @@ impl Reader {
         Ok(Self { _wait: Some(permit.or(Err(Problem::busy("long polls and streams")))?), ..self })
     }
 
-    /// Returns at most `limit` records, and waits up to `wait` if there are none. After an error, discard the reader.
-    pub(crate) async fn poll(&mut self, limit: u32, wait: Duration) -> Result<Vec<Found>> {
+    /// Makes the partitions take turns at filling a poll, instead of sharing each poll. A read decompresses whole batches however
+    /// few records it keeps, so one large read costs much less than many small ones.
+    pub(crate) fn in_turn(self) -> Self {
+        Self { is_in_turn: true, ..self }
+    }
+
+    /// Returns at most `limit` records, and waits up to `wait` if there are none. The records of each partition are adjacent.
+    /// After an error, discard the reader.
+    async fn poll(&mut self, limit: u32, wait: Duration) -> Result<Vec<Found>> {
         let deadline = self.caller.backend.elapsed() + wait;
+        let mut has_waited = false;
         loop {
-            let routing = self.follow_topic().await?;
-            let partitions = self.cursor.partitions();
-            let ends = self
-                .caller
-                .try_offsets(&routing, &partitions, At::Latest(true), v1::Isolation::ReadCommitted)
-                .await;
-            if let Some(problem) =
-                ends.iter().filter_map(|end| end.as_ref().err()).find(|problem| !problem.retryable)
-            {
-                return Err(problem.clone());
-            }
-            let shares = self.cursor.plan(&ends.into_iter().map(Result::ok).collect::<Vec<_>>(), limit);
-            let before = self.cursor.clone();
-            let left = deadline.saturating_sub(self.caller.backend.elapsed());
-            let records = if shares.is_empty() && partitions.len() <= READS_MAX {
-                let share = (limit / u32::try_from(partitions.len()).unwrap_or(1)).max(1);
-                let shares = self.cursor.positions.iter().map(|position| (*position, share)).collect();
-                self.read(shares, limit, left).await?
-            } else {
-                self.read(shares, limit, Duration::ZERO).await?
-            };
+            let before = self.cursor.offset_sum();
+            let records = self.read_next(limit, deadline).await?;
             // Reads name the topic, so they may have reached a new one of the same name.
             self.follow_topic().await?;
-            let left = deadline.saturating_sub(self.caller.backend.elapsed());
-            if !records.is_empty() || (left.is_zero() && self.cursor == before) {
+            let now = self.caller.backend.elapsed();
+            if !records.is_empty() {
                 return Ok(records);
             }
-            if self.cursor == before {
-                sleep(left.min(POLL_INTERVAL)).await;
-            } else if self.caller.backend.elapsed() > deadline + BACKLOG_GRACE {
-                // The cursor is passing a long run of aborted records.
+            if self.cursor.offset_sum() != before {
+                // The cursor is passing aborted records, of which there may be a long run.
+                if now > deadline + BACKLOG_GRACE {
+                    return Ok(records);
+                }
+                continue;
+            }
+            if now >= deadline {
                 return Ok(records);
+            }
+            if std::mem::replace(&mut has_waited, true) {
+                sleep(deadline.saturating_sub(now).min(RETRY_INTERVAL)).await;
+            }
+            let left = deadline.saturating_sub(self.caller.backend.elapsed());
+            self.caller.backend.await_records(&self.topic, &self.cursor.offsets(), left).await?;
+        }
+    }
+
+    /// Reads the partitions that have unread records. If none has, and they are few, the reads wait until `deadline`.
+    async fn read_next(&mut self, limit: u32, deadline: Duration) -> Result<Vec<Found>> {
+        let routing = self.follow_topic().await?;
+        let partitions = self.cursor.partitions();
+        let ends = self
+            .caller
+            .try_offsets(&routing, &partitions, At::Latest(true), v1::Isolation::ReadCommitted)
+            .await;
+        if let Some(problem) =
+            ends.iter().filter_map(|end| end.as_ref().err()).find(|problem| !problem.retryable)
+        {
+            return Err(problem.clone());
+        }
+        let ends: Vec<_> = ends.into_iter().map(Result::ok).collect();
+        let shares = self.cursor.plan(&ends, limit);
+        if shares.is_empty() && partitions.len() <= READS_MAX {
+            let share = (limit / u32::try_from(partitions.len()).unwrap_or(1)).max(1);
+            let shares = self.cursor.positions.iter().map(|position| (*position, share)).collect();
+            return self.read(shares, limit, deadline.saturating_sub(self.caller.backend.elapsed())).await;
+        }
+        let first = self.cursor.plan_in_turn(&ends, limit);
+        if self.is_in_turn && first.len() < shares.len() {
+            let before = self.cursor.offset_sum();
+            match self.read(first, limit, Duration::ZERO).await {
+                // A partition that cannot be read now must not block the others.
+                Ok(records) if records.is_empty() && self.cursor.offset_sum() == before => {}
+                Err(problem) if problem.retryable && self.cursor.offset_sum() == before => {}
+                outcome => return outcome,
             }
         }
+        self.read(shares, limit, Duration::ZERO).await
     }
 
     /// Like [`Self::poll`], and decodes the records if there is a decoder. Returns no more records than fit its budget.
     pub(crate) async fn poll_decoded(
         &mut self,
-        mut limit: u32,
+        limit: u32,
         wait: Duration,
         decoder: Option<&Decoder>,
     ) -> Result<(Vec<Found>, Vec<DecodedRecord>)> {
         loop {
             let before = self.cursor.clone();
-            let records = self.poll(limit, wait).await?;
+            let records = self.poll(limit.min(self.decodable_max), wait).await?;
             let stored = records.iter().map(|(_, record)| record).collect();
             if let Some(decoded) = decode(decoder, stored, POLL_BYTES_MAX).await? {
+                self.decodable_max = self.decodable_max.saturating_mul(2);
                 return Ok((records, decoded));
             }
             self.cursor = before;
-            limit = u32::try_from(records.len()).unwrap_or(limit).div_ceil(SHRINK_FACTOR.into());
+            self.decodable_max = u32::try_from(records.len()).unwrap_or(limit).div_ceil(SHRINK_FACTOR.into());
         }
     }
 
@@ -198,6 +238,8 @@ impl Reader {
         let caller = &self.caller;
         let mut reads = FuturesUnordered::new();
         for (position, max_records) in shares {
+            // A partition uses up its turn even if the read fails.
+            self.cursor.advance(position);
             let request = v1::ReadRecordsRequest {
                 topic: self.topic.clone(),
                 partition: position.partition,

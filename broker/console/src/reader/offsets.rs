@@ -111,12 +111,19 @@ impl Caller {
         position: Position,
     ) -> Result<Vec<i64>> {
         let look_up = |at| self.offsets(topic, partitions, at, Isolation::ReadCommitted);
-        let starts = look_up(At::Earliest(true)).await?;
+        let unused = || vec![NO_OFFSET; partitions.len()];
+        let starts = match position {
+            Position::End => unused(),
+            _ => look_up(At::Earliest(true)).await?,
+        };
         // Look up the end before the time. The other order would skip a record that arrives between the two lookups.
-        let ends = look_up(At::Latest(true)).await?;
+        let ends = match position {
+            Position::Beginning => unused(),
+            _ => look_up(At::Latest(true)).await?,
+        };
         let found = match position {
             Position::Time(time_ms) => look_up(at_time(time_ms)).await?,
-            _ => vec![NO_OFFSET; partitions.len()],
+            _ => unused(),
         };
         let offsets = starts.into_iter().zip(ends).zip(found).map(|((start, end), found)| match position {
             Position::Beginning => start,

@@ -87,6 +87,23 @@ impl DelegatedServices {
         Ok(message)
     }
 
+    /// Waits up to `wait` for committed records at the offsets of some partitions. Fails only if the caller may not read the
+    /// topic. Any other failure ends the wait, and the caller's next read reports it.
+    pub async fn await_records(
+        &self,
+        context: &Context,
+        topic: &str,
+        positions: &[(u32, i64)],
+        wait: Duration,
+    ) -> Result<(), Status> {
+        match self.broker.leaders().await_records(context, topic, positions, wait).await {
+            Err(denied) if denied.code == v1::ErrorCode::NotAuthorized => {
+                Err(Status::permission_denied(denied.message))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the leaders of a topic's partitions, or `None` if this broker does not know the topic.
     pub fn routing(&self, context: &Context, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
         let view = self.broker.view(context).map_err(|rejection| rejection_status(&rejection))?;

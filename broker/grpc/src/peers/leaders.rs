@@ -106,25 +106,33 @@ impl LeaderPeers for LeaderClient {
     fn fetch<'a>(
         &'a self,
         peer: &'a PeerAddress,
-        subscribe: v1::Subscribe,
+        subscribe: Vec<v1::Subscribe>,
         wait: Duration,
     ) -> BoxFuture<'a, Result<v1::FetchResponse, ForwardError>> {
         Box::pin(async move {
             let mut log = self.connect(peer)?;
-            let add_credit_bytes = subscribe.batch_bytes_max.into();
-            let request =
-                v1::FetchRequest { subscribe: vec![subscribe], unsubscribe: Vec::new(), add_credit_bytes };
+            let add_credit_bytes = subscribe.first().map_or(0, |first| first.batch_bytes_max.into());
+            let request = v1::FetchRequest { subscribe, unsubscribe: Vec::new(), add_credit_bytes };
             let mut responses =
                 log.fetch(tokio_stream::once(request)).await.map_err(unreachable)?.into_inner();
             let ended = || ForwardError::Unreachable("the stream ended without a response".into());
             let first = responses.message().await.map_err(unreachable)?.ok_or_else(ended)?;
-            if first.error() != v1::ErrorCode::None || !first.batches.is_empty() || wait.is_zero() {
+            let is_idle = |response: &v1::FetchResponse| {
+                response.error() == v1::ErrorCode::None && response.batches.is_empty()
+            };
+            if !is_idle(&first) || wait.is_zero() {
                 return Ok(first);
             }
-            match timeout(wait, responses.message()).await {
-                Ok(next) => next.map_err(unreachable)?.ok_or_else(ended),
-                Err(_elapsed) => Ok(first),
-            }
+            // Each subscription's first response may have only the partition's offsets.
+            let next = async {
+                loop {
+                    let response = responses.message().await.map_err(unreachable)?.ok_or_else(ended)?;
+                    if !is_idle(&response) {
+                        return Ok(response);
+                    }
+                }
+            };
+            timeout(wait, next).await.unwrap_or(Ok(first))
         })
     }
 

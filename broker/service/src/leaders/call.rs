@@ -133,7 +133,7 @@ impl LeaderCall<'_> {
     }
 
     /// Returns the route to the leader, or `None` while there is no leader.
-    fn route(&self, partition: TopicPartition) -> Result<Option<Route>, Failure> {
+    pub(super) fn route(&self, partition: TopicPartition) -> Result<Option<Route>, Failure> {
         let base = &self.leaders.base;
         let view = base.view(self.context)?;
         let deleted = || Failure::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");

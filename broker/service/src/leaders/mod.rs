@@ -12,6 +12,7 @@ mod failure;
 mod peers;
 mod read;
 mod take;
+mod wait;
 
 pub use append::Appended;
 pub use call::LeaderCall;

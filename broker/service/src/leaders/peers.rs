@@ -55,11 +55,11 @@ pub trait LeaderPeers: Send + Sync {
         batch: ConditionalBatch,
     ) -> BoxFuture<'a, Result<ConditionalResult, ForwardError>>;
 
-    /// Reads one run of batches. If the partition has none, waits up to `wait` for some.
+    /// Reads one run of batches from any of the partitions. If they have none, waits up to `wait` for some.
     fn fetch<'a>(
         &'a self,
         leader: &'a PeerAddress,
-        subscribe: v1::Subscribe,
+        subscribe: Vec<v1::Subscribe>,
         wait: Duration,
     ) -> BoxFuture<'a, Result<v1::FetchResponse, ForwardError>>;
 

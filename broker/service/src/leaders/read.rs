@@ -90,7 +90,7 @@ impl LeaderCall<'_> {
                         batch_bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX),
                         ..v1::Subscribe::default()
                     };
-                    let response = self.leaders.peers.fetch(&leader, subscribe, wait());
+                    let response = self.leaders.peers.fetch(&leader, vec![subscribe], wait());
                     let response = self.leaders.base.admission.draining().run_until_cancelled(response).await;
                     response
                         .ok_or(AdmissionError::ShuttingDown)?

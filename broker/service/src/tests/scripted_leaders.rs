@@ -68,7 +68,7 @@ impl LeaderPeers for ScriptedLeaders {
     fn fetch<'a>(
         &'a self,
         _: &'a PeerAddress,
-        _: v1::Subscribe,
+        _: Vec<v1::Subscribe>,
         _: Duration,
     ) -> BoxFuture<'a, Result<v1::FetchResponse, ForwardError>> {
         unreachable!()

@@ -1,5 +1,5 @@
-//! The partitions that a Kafka consumer has read to their end. They keep waiting on their replicas between its fetches, so a
-//! fetch visits only those that have woken.
+//! The partitions that a consumer has read to their end. Those of a Kafka consumer keep waiting on their replicas between its
+//! fetches, so a fetch visits only those that have woken.
 //!
 //! Neither a new log start nor a high watermark beyond the last stable offset wakes a reader, so a wide session reports
 //! those late.
@@ -49,6 +49,11 @@ impl IdleReads {
                 return Some((token, request));
             }
         }
+    }
+
+    /// Waits until a read has woken. Cancel-safe.
+    pub(crate) async fn woken(&self) {
+        self.ready.pushed().await;
     }
 
     pub(super) fn is_empty(&self) -> bool {
