@@ -4,8 +4,8 @@
 //! panic *and* the consumer was polled afterwards. A drop alone proves nothing, because an error or a cancelled future
 //! also drops the record.
 //!
-//! A poll is weak evidence for a record that another task dropped: a shutdown cancels the workers and the polling task in
-//! no fixed order. Such a record is finished only if the consumer is still polled after a [`GRACE_PERIOD`].
+//! The polling task knows how its own work ended, and polls again only if it means to go on. It has not waited for work
+//! that is still running at a poll. So a record that was held during a poll is never finished if another task drops it.
 //!
 //! Only unfinished records are stored, so memory follows what the application holds.
 
@@ -19,9 +19,6 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-
-/// The minimum time between the two polls that finish a record that another task dropped.
-const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The consumer's index of a partition, and a serial number. An offset is not unique, because a seek repeats it.
 type RecordId = (usize, u64);
@@ -37,24 +34,30 @@ pub(super) struct Unfinished {
     pub(super) returned_at: Instant,
 }
 
+/// Why a dropped record is not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// A panic dropped one of its tokens.
+    Panicked,
+    /// It was held during a poll, and a task that does not poll dropped its last token.
+    DroppedElsewhere,
+}
+
 #[derive(Debug)]
 struct Entry {
     record: Unfinished,
     tokens: usize,
-    has_panicked: bool,
+    doubt: Option<Doubt>,
 }
 
 #[derive(Debug, Default)]
 struct Records {
     entries: BTreeMap<RecordId, Entry>,
-    /// The records whose last token was dropped since the last poll.
-    dropped: Vec<(RecordId, Caller)>,
-    /// Of the records that other tasks dropped before the current grace period, the first in each partition.
-    in_grace: BTreeMap<usize, RecordId>,
-    /// The same for the records that wait for the next grace period.
-    before_grace: BTreeMap<usize, RecordId>,
-    grace_ends: Option<Instant>,
+    /// The records whose last token was dropped since the last poll. One that was held during a poll has the task that did it.
+    dropped: Vec<(RecordId, Option<Caller>)>,
     next_serial: u64,
+    /// The value of `next_serial` at the last poll.
+    polled_serial: u64,
 }
 
 fn ids_of(index: usize) -> RangeInclusive<RecordId> {
@@ -126,41 +129,21 @@ impl Records {
     fn on_drop(&mut self, id: RecordId, is_panicking: bool) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.tokens -= 1;
-        entry.has_panicked |= is_panicking;
+        if is_panicking {
+            entry.doubt = Some(Doubt::Panicked);
+        }
         if entry.tokens == 0 {
-            self.dropped.push((id, Caller::current()));
+            self.dropped.push((id, (id.1 < self.polled_serial).then(Caller::current)));
         }
     }
 
-    /// Keeps a dropped record for the next grace period, unless an earlier one of its partition already waits for it.
-    fn defer(&mut self, id: RecordId, entry: Entry) {
-        let first = self.before_grace.entry(id.0).or_insert(id);
-        if self.entries.get(first).is_none_or(|first| entry.record.position < first.record.position) {
-            self.entries.remove(&std::mem::replace(first, id));
-            self.entries.insert(id, entry);
-        }
-    }
-
-    /// Finishes the records whose grace period has ended, and starts the next period if records wait for it.
-    fn advance_grace(&mut self, now: Instant) {
-        if self.grace_ends.take_if(|ends| now >= *ends).is_some() {
-            for id in std::mem::take(&mut self.in_grace).values() {
-                self.entries.remove(id);
-            }
-        }
-        if self.grace_ends.is_none() && !self.before_grace.is_empty() {
-            self.in_grace = std::mem::take(&mut self.before_grace);
-            self.grace_ends = Some(now + GRACE_PERIOD);
-        }
-    }
-
-    /// Keeps only the first of a partition's panicked records, which is enough to hold back its commits.
-    fn merge_panicked(&mut self, index: usize) {
-        let is_panicked = |entry: &Entry| entry.has_panicked && entry.tokens == 0;
-        let panicked = self.entries.range(ids_of(index)).filter(|(_, entry)| is_panicked(entry));
-        let first = panicked.min_by_key(|(_, entry)| entry.record.position).map(|(id, _)| *id);
+    /// Keeps only the first of a partition's doubtful records, which is enough to hold back its commits.
+    fn merge_doubtful(&mut self, index: usize) {
+        let is_doubtful = |entry: &Entry| entry.doubt.is_some() && entry.tokens == 0;
+        let doubtful = self.entries.range(ids_of(index)).filter(|(_, entry)| is_doubtful(entry));
+        let first = doubtful.min_by_key(|(_, entry)| entry.record.position).map(|(id, _)| *id);
         self.entries
-            .extract_if(ids_of(index), |id, entry| is_panicked(entry) && Some(*id) != first)
+            .extract_if(ids_of(index), |id, entry| is_doubtful(entry) && Some(*id) != first)
             .for_each(drop);
     }
 }
@@ -177,27 +160,27 @@ impl Tracker {
         let mut records = self.records.lock();
         let id = (record.index, records.next_serial);
         records.next_serial += 1;
-        records.entries.insert(id, Entry { record, tokens: 1, has_panicked: false });
+        records.entries.insert(id, Entry { record, tokens: 1, doubt: None });
         Token(Some((Arc::clone(&self.records), id)))
     }
 
-    /// Finishes the records that the caller has dropped, and those whose grace period has ended. Returns one that a panic
-    /// dropped instead, if any.
-    pub(super) fn on_poll(&self, now: Instant) -> Option<Unfinished> {
+    /// Finishes the dropped records. Returns the first one that was dropped and is not finished, if any.
+    pub(super) fn on_poll(&self) -> Option<(Unfinished, Doubt)> {
         let mut records = self.records.lock();
-        let mut panicked = None;
+        records.polled_serial = records.next_serial;
+        let mut doubtful = None;
         while let Some((id, dropped_by)) = records.dropped.pop() {
-            let Some(entry) = records.entries.remove(&id) else { continue };
-            if entry.has_panicked {
-                panicked = Some(entry.record);
+            let Some(mut entry) = records.entries.remove(&id) else { continue };
+            if dropped_by.is_some_and(|task| task != Caller::current()) {
+                entry.doubt.get_or_insert(Doubt::DroppedElsewhere);
+            }
+            if let Some(doubt) = entry.doubt {
+                doubtful = Some((entry.record, doubt));
                 records.entries.insert(id, entry);
-                records.merge_panicked(id.0);
-            } else if dropped_by != Caller::current() {
-                records.defer(id, entry);
+                records.merge_doubtful(id.0);
             }
         }
-        records.advance_grace(now);
-        panicked
+        doubtful
     }
 
     /// Returns the highest position that a commit of this partition may have, or `None` if all its records are finished.
@@ -205,10 +188,10 @@ impl Tracker {
         self.records.lock().entries.range(ids_of(index)).map(|(_, entry)| entry.record.position).min()
     }
 
-    /// Returns the oldest record that is held or has panicked, if it was returned at least `timeout` ago.
+    /// Returns the oldest record that is held or doubtful, if it was returned at least `timeout` ago.
     pub(super) fn overdue(&self, now: Instant, timeout: Duration) -> Option<Unfinished> {
         let records = self.records.lock();
-        let blocking = records.entries.iter().filter(|(_, entry)| entry.tokens > 0 || entry.has_panicked);
+        let blocking = records.entries.iter().filter(|(_, entry)| entry.tokens > 0 || entry.doubt.is_some());
         let oldest = blocking.min_by_key(|((_, serial), _)| *serial)?.1.record;
         (now.saturating_duration_since(oldest.returned_at) >= timeout).then_some(oldest)
     }
@@ -295,7 +278,7 @@ mod tests {
                         drop_in_panic(token);
                     }
                     Step::Poll => {
-                        tracker.on_poll(crate::clock::now());
+                        tracker.on_poll();
                         for (number, record) in model.iter_mut().enumerate() {
                             let is_held = held.iter().any(|(held, _)| *held == number);
                             record.is_finished |= !is_held && !record.has_panicked;
@@ -320,25 +303,22 @@ mod tests {
     }
 
     #[test]
-    fn record_that_another_thread_dropped_is_finished_after_a_grace_period() {
+    fn another_thread_finishes_a_record_only_before_the_next_poll() {
         let tracker = Tracker::default();
-        let drop_elsewhere = |offsets: &[i64]| {
-            let tokens: Vec<Token> = offsets.iter().map(|offset| tracker.track(record(0, *offset))).collect();
-            std::thread::spawn(move || drop(tokens)).join().unwrap();
-        };
-        // The period starts at the first poll, however long ago the drop was.
-        let start = crate::clock::now() + 10 * GRACE_PERIOD;
-        let limit_after = |half_periods: u32| {
-            tracker.on_poll(start + GRACE_PERIOD / 2 * half_periods);
-            tracker.limit(0)
-        };
-        drop_elsewhere(&[1, 0, 2]);
-        assert_eq!(limit_after(0), Some(0));
-        assert_eq!(tracker.overdue(start, GRACE_PERIOD), None);
-        drop_elsewhere(&[3, 4]);
-        assert_eq!(limit_after(1), Some(0));
-        assert_eq!(tracker.records.lock().entries.len(), 2, "one entry for each period");
-        assert_eq!([2, 3, 4].map(limit_after), [Some(3), Some(3), None]);
+        let drop_elsewhere = |token: Token| std::thread::spawn(move || drop(token)).join().unwrap();
+        drop_elsewhere(tracker.track(record(0, 0)));
+        assert_eq!(tracker.on_poll(), None);
+        assert_eq!(tracker.limit(0), None);
+
+        for offset in [1, 2] {
+            let spawned = record(0, offset);
+            let token = tracker.track(spawned);
+            assert_eq!(tracker.on_poll(), None);
+            drop_elsewhere(token);
+            assert_eq!(tracker.on_poll(), Some((spawned, Doubt::DroppedElsewhere)));
+            assert_eq!(tracker.limit(0), Some(1));
+            assert_eq!(tracker.records.lock().entries.len(), 1);
+        }
     }
 
     #[test]
@@ -348,7 +328,7 @@ mod tests {
         let minute = Duration::from_secs(60);
         drop_in_panic(tracker.track(first));
         let _later = tracker.track(record(0, 3));
-        assert_eq!([(); 2].map(|()| tracker.on_poll(first.returned_at)), [Some(first), None]);
+        assert_eq!([(); 2].map(|()| tracker.on_poll()), [Some((first, Doubt::Panicked)), None]);
         assert_eq!(tracker.overdue(first.returned_at + minute / 2, minute), None);
         assert_eq!(tracker.overdue(first.returned_at + minute, minute), Some(first));
     }

@@ -158,6 +158,21 @@ pub enum ConsumeError {
         /// The record's offset.
         offset: i64,
     },
+    /// The application passed a record or its value to another task, and polled while that task held it. The consumer cannot
+    /// see whether the task succeeded. It keeps returning records, but automatic commits of the partition cannot pass this one.
+    #[error(
+        "another task dropped offset {offset} of {topic}/{partition} and may have failed, so automatic commits stop \
+         there: handle records concurrently with `process`, use `manual_commit`, or pass on `record.untracked()` \
+         if that work may be lost"
+    )]
+    RecordDroppedElsewhere {
+        /// The topic name.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The record's offset.
+        offset: i64,
+    },
     /// The consumer could not join its group, or its membership has ended.
     #[error(transparent)]
     Group(#[from] GroupError),

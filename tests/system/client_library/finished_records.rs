@@ -9,7 +9,7 @@ use cairn_tests::{fixture::Fixture, process::BrokerProcess};
 use futures_util::{StreamExt as _, stream};
 use std::{future::pending, time::Duration};
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::{Notify, mpsc, oneshot},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -149,18 +149,45 @@ async fn concurrent_handlers_are_committed_up_to_the_first_unfinished_one() -> R
         () = records.for_each_concurrent(16, hang_on_third) => bail!("the consumer failed"),
         settled = scenario.settles_at("stream", &[3]) => settled?,
     }
+    Ok(())
+}
 
-    let mut consumer = scenario.member("tasks").build().await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spawned_task_finishes_a_record_only_if_the_loop_waits_for_it() -> Result<()> {
+    let scenario = Scenario::start(1, 10).await?;
+    let mut consumer = scenario.member("g").build().await?;
     let mut tasks = JoinSet::new();
-    for _ in 0..10 {
-        tasks.spawn(hang_on_third(next(&mut consumer).await?));
+    for _ in 0..3 {
+        let record = next(&mut consumer).await?;
+        tasks.spawn_blocking(move || {
+            drop(record);
+            anyhow::Ok(())
+        });
+        tasks.join_next().await.context("a task")???;
     }
-    scenario.poll_until(&mut consumer, "tasks", 3).await?;
-    tasks.shutdown().await;
-    // A `select!` may poll the consumer once more before it sees the stop signal.
-    ensure!(timeout(Duration::ZERO, consumer.next_record()).await.is_err());
+
+    // This task fails while the loop goes on.
+    let value = next(&mut consumer).await?.value;
+    let (reply, database) = oneshot::channel::<()>();
+    tasks.spawn(async move {
+        database.await?;
+        drop(value);
+        anyhow::Ok(())
+    });
+    next(&mut consumer).await?;
+    drop(reply);
+    ensure!(tasks.join_next().await.context("a task")??.is_err());
+    let result = timeout(TIMEOUT, consumer.next_record()).await?;
+    ensure!(
+        matches!(result, Some(Err(ConsumeError::RecordDroppedElsewhere { offset: 3, .. }))),
+        "{result:?}"
+    );
+
+    // A program that ignores the error commits nothing more.
+    while next(&mut consumer).await?.offset != 9 {}
+    scenario.poll_until(&mut consumer, "g", 3).await?;
     consumer.close().await?;
-    scenario.expect_committed("tasks", &[3]).await
+    scenario.expect_committed("g", &[3]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

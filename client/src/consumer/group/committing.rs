@@ -12,7 +12,7 @@ use crate::{
     ConsumeError, ConsumedRecord, GroupError, clock,
     consumer::{
         position::Position,
-        unfinished::{Tracker, Unfinished},
+        unfinished::{Doubt, Tracker, Unfinished},
     },
 };
 use bytes::Bytes;
@@ -69,9 +69,13 @@ impl GroupConsumer {
         if self.shared.options.auto_commit.is_none() {
             return Ok(());
         }
-        if let Some(record) = self.commits.unfinished.on_poll(now) {
+        if let Some((record, doubt)) = self.commits.unfinished.on_poll() {
             let (topic, partition) = self.name_of(record);
-            return Err(ConsumeError::RecordPanicked { topic, partition, offset: record.offset });
+            let offset = record.offset;
+            return Err(match doubt {
+                Doubt::Panicked => ConsumeError::RecordPanicked { topic, partition, offset },
+                Doubt::DroppedElsewhere => ConsumeError::RecordDroppedElsewhere { topic, partition, offset },
+            });
         }
         if let Some(outcome) = self.commits.automatic.as_mut().and_then(Commit::outcome) {
             self.commits.automatic = None;
@@ -184,8 +188,8 @@ impl GroupConsumer {
     /// reports the loss. After any other error, some offsets may have been committed, and the commit can be retried.
     ///
     /// With manual commits, it fails with [`GroupError::RewindRequired`] if a transaction has ended without a commit while
-    /// the consumer had uncommitted records. This counts the producers that were given this consumer, and this client's
-    /// transactions in the calling task.
+    /// the consumer had uncommitted records. This counts the producers that were given this consumer, and all others of
+    /// its [`Client`](crate::Client). Give unrelated transactions a client of their own.
     pub fn commit(&self) -> Commit {
         if !self.shared.reads.lock().aborts.admit_plain_commit(&self.shared.core().aborts) {
             return Commit::failed(GroupError::RewindRequired);

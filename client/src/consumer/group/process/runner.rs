@@ -75,7 +75,7 @@ pub(super) async fn run(
     })
     .await;
     // The schedule and `abandoned` still hold every record that is not finished.
-    runner.consumer.commits.unfinished.on_poll(clock::now());
+    runner.consumer.commits.unfinished.on_poll();
     let closed = runner.consumer.close().await.map_err(ProcessError::Commit);
     runner.error.map_or(closed, Err)
 }
