@@ -5,21 +5,13 @@
 //! record. If the record came first, its results may be lost, and the consumer must rewind before its offsets are committed.
 //!
 //! A consumer checks every producer that has asked for its offsets. A new producer may replace one that failed before it asked,
-//! so it starts with the latest abort of its client. A plain commit names no producer, so it also checks those of its client
-//! that have aborted in the calling task. Other tasks' transactions are taken to be unrelated.
+//! so it starts with the latest abort of its client. A plain commit names no producer, so it checks all those of its client.
 
-use crate::caller::Caller;
 use parking_lot::Mutex;
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
 };
-
-/// How many pairs of a task and a producer a client remembers.
-const RECENT_MAX: usize = 64;
 
 /// Shared by the process, because a producer and a consumer may belong to different clients.
 static CLOCK: AtomicU64 = AtomicU64::new(0);
@@ -33,31 +25,16 @@ fn advance() -> u64 {
 #[derive(Debug)]
 struct LatestAbort(AtomicU64);
 
-/// The aborts of all producers of a client.
+/// The time of the latest abort of any producer of a client, or 0.
 #[derive(Debug, Default)]
-pub(crate) struct ClientAborts {
-    latest: AtomicU64,
-    /// The producers that aborted last, each with the task in which it did. The newest is first.
-    recent: Mutex<VecDeque<(Caller, Arc<LatestAbort>)>>,
-}
+pub(crate) struct ClientAborts(Mutex<u64>);
 
-impl ClientAborts {
-    fn record(&self, producer: &Arc<LatestAbort>, now: u64) {
-        self.latest.fetch_max(now, Relaxed);
-        let current = Caller::current();
-        let mut recent = self.recent.lock();
-        recent.retain(|(caller, known)| *caller != current || !Arc::ptr_eq(known, producer));
-        recent.push_front((current, Arc::clone(producer)));
-        recent.truncate(RECENT_MAX);
-    }
-
-    /// Returns the latest abort of the producers that have aborted in the calling task, or 0.
-    fn latest_of_caller(&self) -> u64 {
-        let current = Caller::current();
-        let recent = self.recent.lock();
-        let own = recent.iter().filter(|(caller, _)| *caller == current);
-        own.map(|(_, producer)| producer.0.load(Relaxed)).max().unwrap_or(0)
-    }
+/// The time of an abort, and the times that it replaced.
+#[derive(Clone, Copy, Debug)]
+struct Abort {
+    at: u64,
+    producer_before: u64,
+    client_before: u64,
 }
 
 /// The state of a producer's newest transaction.
@@ -65,10 +42,8 @@ impl ClientAborts {
 enum Stage {
     Open,
     Committing,
-    /// It counts as aborted until its commit is confirmed, which restores the `previous` time.
-    InDoubt {
-        previous: u64,
-    },
+    /// It counts as aborted until its commit is confirmed, which restores the earlier times.
+    InDoubt(Abort),
     Ended,
 }
 
@@ -82,7 +57,7 @@ pub(crate) struct AbortLog {
 
 impl AbortLog {
     pub(crate) fn new(client: Arc<ClientAborts>) -> Self {
-        let latest = Arc::new(LatestAbort(client.latest.load(Relaxed).into()));
+        let latest = Arc::new(LatestAbort(AtomicU64::new(*client.0.lock())));
         Self { latest, client, stage: Stage::Ended }
     }
 
@@ -105,7 +80,7 @@ impl AbortLog {
     pub(crate) fn on_committed(&mut self) {
         match self.stage {
             Stage::Open => return,
-            Stage::InDoubt { previous } => self.latest.0.store(previous, Relaxed),
+            Stage::InDoubt(abort) => self.retract(abort),
             Stage::Committing | Stage::Ended => {}
         }
         self.stage = Stage::Ended;
@@ -118,16 +93,26 @@ impl AbortLog {
                 self.record();
                 Stage::Ended
             }
-            Stage::Committing => Stage::InDoubt { previous: self.record() },
+            Stage::Committing => Stage::InDoubt(self.record()),
             ended => ended,
         };
     }
 
-    /// Records an abort, and returns the time of the previous one.
-    fn record(&self) -> u64 {
-        let now = advance();
-        self.client.record(&self.latest, now);
-        self.latest.0.swap(now, Relaxed)
+    fn record(&self) -> Abort {
+        let mut client = self.client.0.lock();
+        let at = advance();
+        let producer_before = self.latest.0.swap(at, Relaxed);
+        let client_before = std::mem::replace(&mut *client, at);
+        Abort { at, producer_before, client_before }
+    }
+
+    fn retract(&self, abort: Abort) {
+        self.latest.0.store(abort.producer_before, Relaxed);
+        let mut client = self.client.0.lock();
+        // A later abort of another producer still counts.
+        if *client == abort.at {
+            *client = abort.client_before;
+        }
     }
 }
 
@@ -162,7 +147,7 @@ impl AbortWatch {
 
     /// Returns whether a commit outside a transaction may cover all returned records. If so, they count as committed.
     pub(crate) fn admit_plain_commit(&mut self, client: &ClientAborts) -> bool {
-        if self.needs_rewind() || self.oldest.is_some_and(|oldest| oldest < client.latest_of_caller()) {
+        if self.needs_rewind() || self.oldest.is_some_and(|oldest| oldest < *client.0.lock()) {
             return false;
         }
         self.oldest = None;
@@ -288,17 +273,13 @@ mod tests {
         assert!(!is_blocked(&mut consumer, &producer));
     }
 
-    #[tokio::test]
-    async fn plain_commit_checks_only_the_aborts_of_its_own_task() {
+    #[test]
+    fn plain_commit_checks_the_aborts_of_its_client() {
         let (mut producer, mut consumer) = pair();
         let client = Arc::clone(&producer.client);
         consumer.on_record();
-        for _ in 0..=RECENT_MAX {
-            let mut other = AbortLog::new(Arc::clone(&client));
-            tokio::task::JoinSet::from_iter([async move { abort(&mut other) }]).join_all().await;
-        }
-        assert_eq!(client.recent.lock().len(), RECENT_MAX);
-        assert!(consumer.admit_plain_commit(&client));
+        abort(&mut AbortLog::new(Arc::default()));
+        assert!(consumer.admit_plain_commit(&client), "the abort was another client's");
 
         abort(&mut producer);
         consumer.on_record();
@@ -311,6 +292,14 @@ mod tests {
         assert!(!consumer.admit_plain_commit(&client));
         producer.on_committed();
         assert!(consumer.admit_plain_commit(&client));
+
+        consumer.on_record();
+        producer.on_begin();
+        producer.on_commit_requested();
+        producer.on_end();
+        abort(&mut AbortLog::new(Arc::clone(&client)));
+        producer.on_committed();
+        assert!(!consumer.admit_plain_commit(&client));
     }
 
     #[test]

@@ -43,7 +43,8 @@ pub enum GroupError {
     },
     /// A transaction ended without a commit after the consumer had returned records, so no offset was committed.
     #[error(
-        "the consumer's offsets would pass the input of a transaction that did not commit: call `rewind` to read it again"
+        "the consumer's offsets would pass the input of a transaction that did not commit: call `rewind` to read it \
+         again, or give unrelated transactions a client of their own"
     )]
     RewindRequired,
     /// The broker rejected the request and changed nothing.

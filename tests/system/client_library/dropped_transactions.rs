@@ -7,12 +7,12 @@ use cairn_client::{
     TransactionalProducer,
 };
 use cairn_tests::{fixture::Fixture, process::BrokerProcess};
-use tokio::time::timeout;
+use tokio::{task::JoinSet, time::timeout};
 
 /// One broker with the records "0" to "9" in the topic "in", and an empty topic "out".
 struct Scenario {
     client: Client,
-    _broker: BrokerProcess,
+    broker: BrokerProcess,
     _fixture: Fixture,
 }
 
@@ -29,7 +29,7 @@ impl Scenario {
             drop(producer.send(Record::to("in").value(number.to_string())).await?);
         }
         producer.close(TIMEOUT).await?;
-        Ok(Self { client, _broker: broker, _fixture: fixture })
+        Ok(Self { client, broker, _fixture: fixture })
     }
 
     async fn producer(&self, id: &str) -> Result<TransactionalProducer> {
@@ -123,18 +123,19 @@ async fn empty_transaction_blocks_a_new_producer_and_plain_commits() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn first_transaction_blocks_plain_commits_of_its_own_task() -> Result<()> {
+async fn first_transaction_blocks_plain_commits_of_its_client() -> Result<()> {
     let scenario = Scenario::start().await?;
     let mut producer = scenario.producer("p").await?;
     let mut consumer = scenario.consumer("g").await?;
     next(&mut consumer).await?;
-    drop(producer.begin());
+    JoinSet::from_iter([async move { drop(producer.begin()) }]).join_all().await;
     assert_eq!(consumer.commit().await, Err(GroupError::RewindRequired));
     consumer.rewind().await?;
     assert_eq!(next(&mut consumer).await?.offset, 0);
 
-    let mut unrelated = scenario.producer("unrelated").await?;
-    tokio::task::JoinSet::from_iter([async move { drop(unrelated.begin()) }]).join_all().await;
+    let other = Client::connect(scenario.broker.grpc_address()).await?;
+    let mut unrelated = other.producer().transactional("unrelated").build().await?;
+    drop(unrelated.begin());
     Ok(consumer.commit().await?)
 }
 
