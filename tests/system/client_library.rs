@@ -8,7 +8,7 @@ mod process;
 mod producing;
 mod service;
 mod slow_link;
-mod subscriptions;
+pub(crate) mod subscriptions;
 mod typed;
 
 use crate::fixture;

@@ -14,6 +14,7 @@ mod kafka_rules;
 mod logins;
 mod mutation_quota;
 mod names;
+mod patterns;
 mod permissions;
 mod pools;
 mod queues;

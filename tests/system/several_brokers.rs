@@ -13,6 +13,7 @@ mod health;
 mod kafka;
 mod kafka_group;
 mod misrouted;
+mod patterns;
 mod probes;
 mod rebuild;
 mod recovery;

@@ -68,6 +68,7 @@ impl ConsumerBuilder {
     /// The options set so far carry over. [`from`](Self::from) sets where the group starts in a partition without a
     /// committed offset, and must be `Beginning` (a group's default) or `End`. `build` fails for any other start, and if
     /// partitions were assigned. With `End`, topics and partitions that are created after `build` start at their beginning.
+    /// So does a topic without committed offsets that a [pattern](GroupConsumerBuilder::pattern) adds to a group that has some.
     pub fn group(self, name: impl Into<String>) -> GroupConsumerBuilder {
         let has_partitions = !self.topics.is_empty() || !self.resumed.is_empty();
         let Self { client, start, out_of_range, read_options, .. } = self;

@@ -65,6 +65,16 @@ impl Consumer {
         self.shared.notify_all();
     }
 
+    /// Restarts a partition that an error has stopped, at its position and after a backoff.
+    pub(super) fn retry_later(&self, topic: &str, partition: u32) {
+        if let Some(index) = self.find(topic, partition)
+            && let Some(position) = self.positions.get(index).and_then(Progress::position)
+        {
+            self.shared.state.lock().retry_later(index, position, crate::clock::now());
+            self.shared.notify_all();
+        }
+    }
+
     /// Stops returning records from this partition until [`resume`](Self::resume) is called. The position is unchanged.
     ///
     /// Buffered records are kept for the resumption, and do not block other partitions. All paused partitions together

@@ -20,12 +20,12 @@ async fn start(fixture: &Fixture) -> Result<(BrokerProcess, Client)> {
 }
 
 /// Creates a topic with one partition and one record.
-async fn create(client: &Client, topic: &str) -> Result<()> {
+pub(crate) async fn create(client: &Client, topic: &str) -> Result<()> {
     client.admin().create_topic(NewTopic::named(topic).partitions(1)).await?;
     write(client, topic).await
 }
 
-async fn write(client: &Client, topic: &str) -> Result<()> {
+pub(crate) async fn write(client: &Client, topic: &str) -> Result<()> {
     let producer = client.producer().build().await?;
     producer.send_and_wait(Record::to(topic).value("value")).await?;
     Ok(())
@@ -36,7 +36,7 @@ fn member(client: &Client) -> GroupConsumerBuilder {
 }
 
 /// Expects the next event, written as `orders at 0` for a record and as `assigned orders/0` for a change.
-async fn expect(consumer: &mut GroupConsumer, expected: &str) -> Result<()> {
+pub(crate) async fn expect(consumer: &mut GroupConsumer, expected: &str) -> Result<()> {
     let next = timeout(TIMEOUT, consumer.next_event()).await.with_context(|| format!("no {expected}"))?;
     let (change, partitions) = match next.context("the consumer has ended")?? {
         GroupEvent::Record(record) => {
@@ -55,7 +55,7 @@ async fn expect(consumer: &mut GroupConsumer, expected: &str) -> Result<()> {
     Ok(())
 }
 
-async fn expect_first_record(consumer: &mut GroupConsumer, topic: &str) -> Result<()> {
+pub(crate) async fn expect_first_record(consumer: &mut GroupConsumer, topic: &str) -> Result<()> {
     expect(consumer, &format!("assigned {topic}/0")).await?;
     expect(consumer, &format!("{topic} at 0")).await
 }
@@ -145,6 +145,26 @@ async fn pattern_follows_created_and_deleted_topics() -> Result<()> {
     expect(&mut consumer, "revoked orders-eu/0").await?;
     write(&client, "orders-us").await?;
     expect(&mut consumer, "orders-us at 1").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pattern_from_the_end_reads_a_topic_that_was_created_between_two_runs() -> Result<()> {
+    let fixture = fixture()?;
+    let (_broker, client) = start(&fixture).await?;
+    create(&client, "orders-eu").await?;
+    let builder = client.consumer().from(StartAt::End).group(GROUP).pattern("orders-.*");
+    let mut consumer = builder.clone().build().await?;
+    expect(&mut consumer, "assigned orders-eu/0").await?;
+    ensure!(consumer.position("orders-eu", 0) == Some(1));
+    consumer.close().await?;
+
+    create(&client, "orders-us").await?;
+    let mut consumer = builder.build().await?;
+    while consumer.position("orders-us", 0).is_none() {
+        timeout(TIMEOUT, consumer.next_event()).await?.context("the consumer has ended")??;
+    }
+    ensure!(consumer.position("orders-us", 0) == Some(0));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

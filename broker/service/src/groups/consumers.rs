@@ -29,7 +29,7 @@ impl Groups {
             given => given.clone(),
         };
         if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
-            heartbeat.matched = Some(self.matching_topics(context, &pattern).await?);
+            heartbeat.matched = Some(self.matching_topics(context, &pattern, Operation::Describe).await?);
         }
         let client = context.client();
         let update = self
@@ -39,16 +39,18 @@ impl Groups {
         Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
-    /// Returns the names of the topics that match the pattern and that the caller may describe.
+    /// Returns the names of the topics that match the pattern, and on which the caller may perform `operation`.
     pub(super) async fn matching_topics(
         &self,
         context: &Context,
         pattern: &str,
+        operation: Operation,
     ) -> Result<BTreeSet<String>, GroupCallError> {
         let view = self.base.view(context)?;
         let matches = self.topic_patterns.resolve(pattern, &view.image, &*self.base.host).await;
         let matches = matches.map_err(GroupCallError::InvalidPattern)?;
-        Ok(matches.iter().filter_map(|id| Some(view.visible_topic_by_id(*id)?.name.clone())).collect())
+        let names = matches.iter().filter_map(|id| Some(&view.visible_topic_by_id(*id)?.name));
+        Ok(names.filter(|name| view.permissions.allows(Access::topic(operation, name))).cloned().collect())
     }
 
     /// Describes a group in the terms of KIP-848. Returns `None` if it does not exist or is a classic group.

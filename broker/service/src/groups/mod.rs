@@ -201,7 +201,7 @@ impl Groups {
     }
 
     /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
-    /// The member also subscribes to the topics that now match `pattern` and that the caller may describe.
+    /// The member also subscribes to the topics that now match `pattern` and that the caller may read.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -216,7 +216,7 @@ impl Groups {
         self.base.admission.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
         self.coordinator.prove(group).await?;
         if let Some(pattern) = pattern {
-            let mut topics = self.matching_topics(context, pattern).await?;
+            let mut topics = self.matching_topics(context, pattern, Operation::Read).await?;
             topics.extend(heartbeat.profile.topics.iter().cloned());
             heartbeat.profile.topics = topics.into();
         }

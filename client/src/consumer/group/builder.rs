@@ -91,8 +91,8 @@ impl GroupConsumerBuilder {
     /// `orders\..*`. A later call replaces the pattern.
     ///
     /// The coordinator matches new topics within about a second. It skips internal topics and those that the client may
-    /// not describe. A new topic starts as [`offset_reset`](Self::offset_reset) says, so by default none of its records
-    /// is skipped. The deletion of a matching topic is not an error. More than 1,000 topics end the membership.
+    /// not read. A new topic starts at its beginning, unless you set [`offset_reset`](Self::offset_reset). A topic that is
+    /// deleted or may no longer be read is revoked without an error. More than 1,000 topics end the membership.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.subscription.pattern = Some(pattern.into());
         self

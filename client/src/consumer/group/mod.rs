@@ -106,14 +106,14 @@ struct Demand {
 /// # When a record is finished
 /// Automatic commits stop before each partition's first unfinished record. A record is finished once the application has
 /// dropped it, its value and all their clones, and has polled [`next_record`](Self::next_record) or [`next_event`](Self::next_event)
-/// afterwards. If another task dropped it, polling must continue for one to two seconds, so that a shutdown that cancels
-/// the workers does not commit their records. After the workers have succeeded, [`commit`](Self::commit) covers the rest.
+/// afterwards. So finish a record's work before you poll again, or keep the record in the polling task until then.
 ///
-/// The consumer cannot see work that goes on with data parsed from a record, or that a task has returned an error. Use
-/// [`process`](Self::process) to work on records concurrently: it commits by the handler's result.
+/// Use [`process`](Self::process) to work on records concurrently: it commits by the handler's result. The consumer cannot see
+/// the result of a task that you spawn, so a record that such a task drops after a later poll causes
+/// [`ConsumeError::RecordDroppedElsewhere`]. It cannot see a task that has only data parsed from the record at all.
 ///
 /// A record that a panic drops, or that is kept for longer than the
-/// [`processing_timeout`](GroupConsumerBuilder::processing_timeout), causes an error. A rebalance does not wait for
+/// [`processing_timeout`](GroupConsumerBuilder::processing_timeout), also causes an error. A rebalance does not wait for
 /// unfinished records: the partition's next owner receives them again.
 ///
 /// # Examples
@@ -269,7 +269,7 @@ impl GroupConsumer {
             if let Some(Ok(record)) = &mut next {
                 self.track(record, now);
             }
-            if next.as_ref().is_none_or(|next| self.shared.admit(next)) {
+            if next.as_ref().is_none_or(|next| self.admit(next)) {
                 return Poll::Ready(next.map(|next| next.map(GroupEvent::Record)));
             }
         }

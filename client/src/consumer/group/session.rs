@@ -10,7 +10,7 @@ use super::{
     watchdog::{CHECKS_PER_TIMEOUT, TIMEOUTS_MAX, Watchdog},
 };
 use crate::{
-    Admin, AdminError, ConsumeError, GroupError,
+    ConsumeError, GroupError,
     client_core::Handle,
     clock,
     consumer::{Consumer, ReadOptions},
@@ -53,12 +53,7 @@ pub(super) async fn join(
     let (commit_queue, requests) = mpsc::unbounded_channel();
     let coordinator = Coordinator::new(Arc::clone(core), group);
     if let Some(existing) = &mut options.existing {
-        let topics = Admin::new(Arc::clone(&client)).list_topics().await.map_err(|error| match error {
-            AdminError::Closed => GroupError::Closed,
-            AdminError::Rejected { code, reason, .. } => coordinator.rejection(code, reason),
-            error => GroupError::Unreachable(error.to_string()),
-        })?;
-        existing.extend(topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)));
+        *existing = start_offsets::existing_topics(&client, &coordinator, &subscription).await?;
     }
     let shared = Arc::new(Shared::new(coordinator, options, subscription, &consumer));
     let sent = clock::now();

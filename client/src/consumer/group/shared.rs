@@ -9,7 +9,7 @@ use super::{
     watchdog::Activity,
 };
 use crate::{
-    ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetReset, OutOfRange,
+    GroupError, Isolation, OffsetReset, OutOfRange,
     client_core::{Core, Handle},
     consumer::{Consumer, state::AssignedPartition},
     coordinator::Coordinator,
@@ -88,7 +88,7 @@ pub(super) enum Inbound {
 #[derive(Debug)]
 pub(super) struct GroupState {
     pub(super) membership: Membership,
-    subscription: Subscription,
+    pub(super) subscription: Subscription,
     pub(super) proposal: Option<Proposal>,
     pub(super) inbox: VecDeque<Inbound>,
     /// The final offsets of released partitions, and the epoch to confirm after committing them.
@@ -198,19 +198,6 @@ impl Shared {
             state.inbox.push_back(Inbound::Lost(lost));
         }
         self.wake();
-    }
-
-    /// Decides whether the application receives this result. Topics that match a pattern come and go, so the deletion
-    /// of one is not an error.
-    pub(super) fn admit(&self, next: &Result<ConsumedRecord, ConsumeError>) -> bool {
-        match next {
-            Ok(_) => {
-                self.activity.on_record();
-                true
-            }
-            Err(ConsumeError::UnknownTopic { topic }) => !self.state.lock().subscription.is_by_pattern(topic),
-            Err(_) => true,
-        }
     }
 
     /// Builds the next heartbeat request.

@@ -4,10 +4,12 @@
 use super::{
     Inbound, ResolvedPartition, Shared,
     membership::{AssignmentId, PartitionKey},
+    subscription::Subscription,
 };
 use crate::{
-    ConsumeError, GroupError, OffsetAt, OffsetReset,
+    Admin, AdminError, ConsumeError, GroupError, OffsetAt, OffsetReset,
     admin::{Lookup, query_topics},
+    client_core::Handle,
     clock,
     connection::transactions_client,
     consumer::{
@@ -15,15 +17,47 @@ use crate::{
         start::{COMBINED_LOOKUP_TIMEOUT, routes},
         state::AssignedPartition,
     },
+    coordinator::Coordinator,
     retry::RETRY_BACKOFF,
     routing::TopicRoute,
 };
 use bytes::Bytes;
 use cairn_proto::v1::{FetchOffsetsRequest, FetchedOffset, TopicPartitions};
 use futures_util::future::join_all;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+};
 
 pub(super) type Added = Vec<(PartitionKey, AssignmentId)>;
+
+/// Returns the partition counts, by topic id, of the topics whose records `from(StartAt::End)` skips.
+pub(super) async fn existing_topics(
+    client: &Arc<Handle>,
+    coordinator: &Coordinator,
+    subscription: &Subscription,
+) -> Result<HashMap<String, u32>, GroupError> {
+    let mut topics = Admin::new(Arc::clone(client)).list_topics().await.map_err(|error| match error {
+        AdminError::Closed => GroupError::Closed,
+        AdminError::Rejected { code, reason, .. } => coordinator.rejection(code, reason),
+        error => GroupError::Unreachable(error.to_string()),
+    })?;
+    if subscription.pattern.is_some() {
+        let deadline = clock::after(client.core.options.request_timeout);
+        let response = coordinator.request(deadline, |mut groups| {
+            let request = FetchOffsetsRequest { group: coordinator.name.clone(), topics: Vec::new() };
+            async move { groups.fetch_offsets(request).await }
+        });
+        let committed: HashSet<String> =
+            response.await?.offsets.into_iter().map(|entry| entry.topic).collect();
+        // If the group has run before, a match without offsets has appeared since then.
+        if !committed.is_empty() {
+            topics
+                .retain(|topic| committed.contains(&topic.name) || !subscription.is_by_pattern(&topic.name));
+        }
+    }
+    Ok(topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)).collect())
+}
 
 pub(super) async fn run(shared: Arc<Shared>, added: Added) {
     tokio::select! {

@@ -1,7 +1,8 @@
 //! A member's subscription, and how a running consumer changes it. The coordinator matches the pattern.
 
 use super::{GroupConsumer, Inbound};
-use crate::GroupError;
+use crate::{ConsumeError, ConsumedRecord, GroupError};
+use cairn_proto::v1::ErrorCode;
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
@@ -87,6 +88,28 @@ impl GroupConsumer {
     /// Also fails if the pattern is invalid, or the coordinator is too old to support patterns.
     pub async fn subscribe_pattern(&mut self, pattern: impl Into<String>) -> Result<(), GroupError> {
         self.propose(Subscription { topics: BTreeSet::new(), pattern: Some(pattern.into()) }).await
+    }
+
+    /// Decides whether the application receives this result. Topics that match a pattern come and go, so it is not an error
+    /// that one is deleted or may no longer be read. The coordinator revokes it at the next heartbeat.
+    pub(super) fn admit(&mut self, next: &Result<ConsumedRecord, ConsumeError>) -> bool {
+        let is_by_pattern = |topic: &str| self.shared.state.lock().subscription.is_by_pattern(topic);
+        match next {
+            Ok(_) => {
+                self.shared.activity.on_record();
+                true
+            }
+            Err(ConsumeError::UnknownTopic { topic }) => !is_by_pattern(topic),
+            Err(error @ ConsumeError::Rejected { topic, partition, code: ErrorCode::NotAuthorized, .. })
+                if is_by_pattern(topic) =>
+            {
+                tracing::debug!(%error, "waiting for the partition's revocation");
+                // It stays assigned if the permission returns first, or if the leader has not applied a new ACL yet.
+                self.consumer.retry_later(topic, *partition);
+                false
+            }
+            Err(_) => true,
+        }
     }
 
     async fn propose(&mut self, subscription: Subscription) -> Result<(), GroupError> {

@@ -54,6 +54,15 @@ impl State {
         self.mark_stale(index);
     }
 
+    /// Like [`seek`](Self::seek), but subscribes only after a backoff.
+    pub(in crate::consumer) fn retry_later(&mut self, index: usize, position: Position, now: Instant) {
+        self.seek(index, position);
+        if let Some(entry) = self.partitions.get_mut(index) {
+            entry.retry_at = Some(now + entry.backoff.next_jittered(rand::random()));
+            self.retrying.insert(index);
+        }
+    }
+
     /// Switches to the recreated topic if the topic id has changed, and returns whether it has. The partition stays
     /// stopped until the next seek.
     pub(in crate::consumer) fn adopt(&mut self, index: usize, topic: &TopicRoute) -> bool {
