@@ -112,6 +112,12 @@ struct Demand {
 /// the result of a task that you spawn, so a record that such a task drops after a later poll causes
 /// [`ConsumeError::RecordDroppedElsewhere`]. It cannot see a task that has only data parsed from the record at all.
 ///
+/// The consumer is not a `Stream`, whose combinators poll ahead of their handlers:
+/// ```compile_fail,E0277
+/// fn is_stream<T: futures_core::Stream>() {}
+/// is_stream::<cairn_client::GroupConsumer>();
+/// ```
+///
 /// A record that a panic drops, or that is kept for longer than the
 /// [`processing_timeout`](GroupConsumerBuilder::processing_timeout), also causes an error. A rebalance does not wait for
 /// unfinished records: the partition's next owner receives them again.
