@@ -260,6 +260,22 @@ impl AclFilter {
     }
 }
 
+/// The filter that selects exactly this ACL.
+impl From<Acl> for AclFilter {
+    fn from(acl: Acl) -> Self {
+        Self {
+            principal: Some(acl.principal),
+            resource_type: Some(acl.pattern.resource_type),
+            name: Some(acl.pattern.name),
+            includes_covering: false,
+            pattern_type: Some(acl.pattern.pattern_type),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+            host: Some(acl.host),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -65,7 +65,7 @@ impl Services {
             .map_err(SecurityError::from);
         Ok(self.acls(state.and_then(|state| {
             let filter = AclFilter::try_from(request.into_inner())?;
-            Ok((state.acls.iter().filter(|acl| filter.selects(acl)).cloned().collect(), Notes::new()))
+            Ok((state.acls.select(&filter).into_iter().cloned().collect(), Notes::new()))
         })))
     }
 

@@ -36,7 +36,7 @@ pub(super) async fn describe(call: &Call, request: DescribeAclsRequest) -> Descr
         }
     };
     let mut by_pattern: BTreeMap<&Pattern, Vec<AclDescription>> = BTreeMap::new();
-    for acl in state.acls.iter().filter(|acl| filter.selects(acl)) {
+    for acl in state.acls.select(&filter) {
         by_pattern.entry(&acl.pattern).or_default().push(AclDescription {
             principal: acl.principal.clone(),
             host: acl.host.clone(),

@@ -1,5 +1,7 @@
 //! The cluster's ACLs, indexed so that a decision visits only those of the caller that cover the resource. Pure.
 
+mod selection;
+
 use cairn_access::{Acl, Operation, Pattern, PatternType, Permission, ResourceType};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -100,7 +100,7 @@ impl Admin {
         self.alter_security(context, change, mode).await
     }
 
-    /// Deletes the ACLs that each filter selects, and returns them by filter.
+    /// Deletes the ACLs that each filter selects, and returns each under the first filter that selects it.
     pub async fn delete_acls(
         &self,
         context: &Context,
@@ -111,18 +111,7 @@ impl Admin {
         self.base.admission.check_item_count(filters.len())?;
         let state = self.base.security().state();
         let filters = filters.to_vec();
-        // Each ACL counts for the first filter that selects it, which bounds the response.
-        let select = move || {
-            let mut selected = vec![Vec::new(); filters.len()];
-            for acl in state.acls.iter() {
-                if let Some((_, list)) =
-                    filters.iter().zip(&mut selected).find(|(filter, _)| filter.selects(acl))
-                {
-                    list.push(acl.clone());
-                }
-            }
-            selected
-        };
+        let select = move || state.acls.select_each(&filters);
         let selected =
             tokio::task::spawn_blocking(select).await.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         let notes = self.alter_security(context, SecurityChange::DeleteAcls(selected.concat()), mode).await?;
