@@ -24,9 +24,11 @@ use cairn_metadata::{
     Backup, ClusterState, Command, Generation, ProposeError, RestoreStep, RestoredTopic, SCHEMAS_TOPIC,
     SecurityChange, TierKind, TierPointer, TierPolicy, Topic,
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::try_join_all, stream};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// The most topics that are created at once. Their commands share the quorum's syncs.
+const TOPICS_IN_FLIGHT: usize = 64;
 const READ_ONLY_NOTE: &str = "this cluster cannot write to the store, so it has no backup: unless this is a rehearsal, see cairn tier status";
 
 /// How to restore.
@@ -341,7 +343,8 @@ async fn create_topics(
 ) -> Result<(), ProposeError> {
     let counter = Counter::new(on_progress, "topics created", backup.topics.len() as u64);
     let epoch_gap = Generation(1).epoch_gap_since(Generation(0));
-    for mut topic in backup.topics.iter().cloned() {
+    let counter = &counter;
+    let create = |mut topic: RestoredTopic| async move {
         for (partition, restored) in partitions_of(&topic).into_iter().zip(&mut topic.partitions) {
             restored.pointer = pointers.get(&partition).copied();
             if let Some(manifest) = restored.pointer.as_mut().and_then(|pointer| pointer.manifest.as_mut()) {
@@ -354,6 +357,10 @@ async fn create_topics(
             commit(context, command).await?;
         }
         counter.add(1);
+        Ok::<_, ProposeError>(())
+    };
+    for topics in backup.topics.chunks(TOPICS_IN_FLIGHT) {
+        try_join_all(topics.iter().cloned().map(create)).await?;
     }
     commit(context, Command::Restore(RestoreStep::End)).await
 }
