@@ -203,6 +203,30 @@ fn setting_rules() -> Vec<Rule> {
     ]
 }
 
+fn batch_rules() -> Vec<Rule> {
+    let topic = &Pattern::topic(TOPIC);
+    let creation = v1::proposed_change::Kind::CreateTopic(m!(CreateTopicRequest { name: "batched" }));
+    let change = m!(GroupOrOtherChange { other: m!(ProposedChange { kind: creation }) });
+    let names = [TOPIC.to_owned()];
+    vec![
+        rule(
+            "Batches/MakeChanges",
+            m!(MakeChangesRequest { changes: [change] }),
+            [(Create, &Pattern::cluster())],
+        ),
+        rule(
+            "Batches/DescribeTopics",
+            m!(DescribeTopicsRequest { names: names.clone() }),
+            [(Describe, topic)],
+        ),
+        rule(
+            "Batches/DescribeTopics",
+            m!(DescribeTopicsRequest { names: names, detail: v1::TopicDetail::OwnSettings }),
+            [(Describe, topic), (DescribeConfigs, topic)],
+        ),
+    ]
+}
+
 fn group_rules() -> Vec<Rule> {
     let topic = &Pattern::topic(TOPIC);
     let group = &Pattern::group(GROUP);
@@ -493,6 +517,7 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
         topic_rules(&id)?,
         link_rules(&id),
         setting_rules(),
+        batch_rules(),
         group_rules(),
         queue_rules(),
         transaction_rules(),

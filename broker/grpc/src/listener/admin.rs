@@ -324,7 +324,10 @@ fn summary(topic: &Topic) -> v1::TopicSummary {
     }
 }
 
-fn description(described: &DescribedTopic, configs: &[DescribedConfig]) -> v1::DescribeTopicResponse {
+pub(super) fn description(
+    described: &DescribedTopic,
+    configs: &[DescribedConfig],
+) -> v1::DescribeTopicResponse {
     let numbered = described.topic.numbered().zip(described.partitions.iter().zip(&described.reasons));
     v1::DescribeTopicResponse {
         error: ErrorCode::None.into(),

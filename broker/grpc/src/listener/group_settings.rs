@@ -1,7 +1,9 @@
 //! The `GroupSettings` service: lists the settings of groups, and validates changes that include them.
 
 use super::{
-    SMALL_REQUEST_BYTES_MAX, Services, configuration::proposed_change, error_code::ToErrorCode as _,
+    SMALL_REQUEST_BYTES_MAX, Services,
+    configuration::proposed_change,
+    error_code::{CodeAndMessage, ToErrorCode as _},
     service_macro::grpc_service,
 };
 use cairn_proto::v1::{
@@ -47,12 +49,17 @@ impl Services {
         request: Request<v1::ValidateWithGroupSettingsRequest>,
     ) -> Result<Response<v1::ValidateChangesResponse>, Status> {
         let context = self.call_context(&request);
-        let convert = |change: v1::GroupOrOtherChange| match change.group {
-            Some(request) => Ok(group_change(request)),
-            None => proposed_change(change.other.unwrap_or_default()),
-        };
-        let changes = request.into_inner().changes.into_iter().map(convert).collect();
+        let changes = request.into_inner().changes.into_iter().map(group_or_other_change).collect();
         Ok(self.validation_response(&context, changes).await)
+    }
+}
+
+pub(super) fn group_or_other_change(
+    change: v1::GroupOrOtherChange,
+) -> Result<ProposedChange, CodeAndMessage> {
+    match change.group {
+        Some(request) => Ok(group_change(request)),
+        None => proposed_change(change.other.unwrap_or_default()),
     }
 }
 

@@ -4,6 +4,7 @@
 mod activity;
 mod admin;
 mod backups;
+mod batches;
 mod call;
 mod cluster;
 mod configuration;
@@ -159,6 +160,7 @@ impl ClientServices {
             .add_service(group_settings::server(&services))
             .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
+            .add_service(batches::server(&services))
             .add_service(lineage::server(&services))
             .add_service(links::server(&services))
             .add_service(imports::ImportsService { services: services.clone(), bytes_max: batches_max })

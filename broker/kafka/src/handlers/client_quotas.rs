@@ -1,6 +1,6 @@
 //! `DescribeClientQuotas` and `AlterClientQuotas`.
 
-use super::{Call, alter_configs::error_fields, create_topics::CONCURRENCY};
+use super::{Call, alter_configs::error_fields};
 use crate::error_code::{ApiError, api_error};
 use cairn_access::{EntityName, Operation, QuotaEntity, QuotaKey, QuotaValue};
 use cairn_metadata::SecurityChange;
@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
         ValueData,
     },
 };
-use cairn_service::admin::security::ChangeMode;
+use cairn_service::admin::{batches::CONCURRENT_CHANGES, security::ChangeMode};
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 
@@ -106,7 +106,7 @@ pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> Alt
         let (error_code, error_message) = error_fields(outcome.await);
         EntryResult { error_code, error_message, entity: entry.entity }
     };
-    let entries = stream::iter(request.entries).map(alter_one).buffered(CONCURRENCY).collect().await;
+    let entries = stream::iter(request.entries).map(alter_one).buffered(CONCURRENT_CHANGES).collect().await;
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 

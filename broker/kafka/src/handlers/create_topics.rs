@@ -16,16 +16,15 @@ use cairn_proto::kafka::{
         CreateTopicsRequest, CreateTopicsResponse,
     },
 };
-use cairn_service::{Access, AdmissionError, Context, CreatedTopic, DescribedConfig, NewTopic};
+use cairn_service::{
+    Access, AdmissionError, Context, CreatedTopic, DescribedConfig, NewTopic,
+    admin::batches::CONCURRENT_CHANGES,
+};
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The partition count and replication factor; `None` selects the default.
 type Counts = (Option<u32>, Option<u32>);
-
-/// Maximum topics created or deleted concurrently. Their commands share the quorum's syncs, so a request for thousands
-/// completes within the client's timeout.
-pub(super) const CONCURRENCY: usize = 256;
 
 /// The protocol's value for "use the default".
 const DEFAULT: i32 = -1;
@@ -68,7 +67,7 @@ pub(super) async fn handle(
             ..Default::default()
         })
     };
-    let topics = stream::iter(distinct).map(create_one).buffered(CONCURRENCY).collect().await;
+    let topics = stream::iter(distinct).map(create_one).buffered(CONCURRENT_CHANGES).collect().await;
     Ok(CreateTopicsResponse { topics, ..Default::default() })
 }
 

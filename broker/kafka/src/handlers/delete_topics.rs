@@ -1,6 +1,6 @@
 //! `DeleteTopics`: deletes topics concurrently, by name or id. A topic that is named more than once is not deleted.
 
-use super::{Call, create_topics::CONCURRENCY};
+use super::Call;
 use crate::error_code::ToErrorCode as _;
 use cairn_access::Operation;
 use cairn_base::ids::TopicId;
@@ -9,7 +9,7 @@ use cairn_proto::kafka::{
     ErrorCode,
     delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse},
 };
-use cairn_service::{Access, AdmissionError, ClusterView, Context};
+use cairn_service::{Access, AdmissionError, ClusterView, Context, admin::batches::CONCURRENT_CHANGES};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc};
 use uuid::Uuid;
@@ -49,7 +49,9 @@ pub(super) async fn handle(
         }
         result
     };
-    responses.extend(stream::iter(requested).map(delete_one).buffered(CONCURRENCY).collect::<Vec<_>>().await);
+    responses.extend(
+        stream::iter(requested).map(delete_one).buffered(CONCURRENT_CHANGES).collect::<Vec<_>>().await,
+    );
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 

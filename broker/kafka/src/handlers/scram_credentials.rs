@@ -4,7 +4,7 @@
 //! otherwise keep the old password working: users that Cairn creates have both, and the broker cannot tell whether two verifiers
 //! belong to one password. Setting the stored verifier again, as a retry does, replaces nothing.
 
-use super::{Call, acls::outcome_fields, create_topics::CONCURRENCY};
+use super::{Call, acls::outcome_fields};
 use crate::error_code::{ApiError, api_error};
 use cairn_access::{Mechanism, Operation, check_name};
 use cairn_metadata::{SecurityChange, SecurityState, User};
@@ -17,7 +17,7 @@ use cairn_proto::kafka::{
     },
 };
 use cairn_security::scram;
-use cairn_service::admin::security::ChangeMode;
+use cairn_service::admin::{batches::CONCURRENT_CHANGES, security::ChangeMode};
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,7 +100,7 @@ pub(super) async fn alter(
         let (error_code, error_message) = outcome_fields(outcome.await);
         AlteredUser { name, error_code, error_message }
     };
-    let results = stream::iter(by_user).map(alter_one).buffered(CONCURRENCY).collect().await;
+    let results = stream::iter(by_user).map(alter_one).buffered(CONCURRENT_CHANGES).collect().await;
     AlterUserScramCredentialsResponse { results, ..Default::default() }
 }
 

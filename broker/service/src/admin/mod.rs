@@ -2,6 +2,7 @@
 
 mod acl_review;
 pub mod balancer;
+pub mod batches;
 pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;

@@ -14,13 +14,23 @@ use cairn_metadata::{
     BrokerSet, ClusterState, Command, ProposeError, Reason, Rejection, Topic, explain,
     throttles::only_selects_replicas,
 };
-use cairn_replication::PartitionStatus;
-use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+use cairn_replication::{PartitionStatus, Replicas};
+use futures_util::future::join_all;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
 
 /// The default number of topics per response.
 const LIST_LIMIT: usize = 1000;
 /// The maximum number of topics per response.
 const LIST_LIMIT_MAX: usize = 10_000;
+/// The maximum number of topic descriptions per response.
+const DESCRIBED_TOPICS_MAX: usize = 1000;
+/// A response that describes this many partitions gets no further topic.
+const DESCRIBED_PARTITIONS_MAX: usize = 10_000;
 
 /// An atomic change to a topic.
 #[derive(Clone, Debug)]
@@ -240,29 +250,55 @@ impl Admin {
     /// # Errors
     /// See [`TopicError`].
     pub async fn describe_topic(&self, context: &Context, name: &str) -> Result<DescribedTopic, TopicError> {
-        self.base.admission.admit(context, Access::topic(Operation::Describe, name))?;
-        let topic = self.topics.await_topic(name).await?;
+        let topic = self.topic_to_describe(context, name).await?;
         let replicas = self.replicas.clone();
-        let target = Arc::clone(&topic);
-        let described = tokio::task::spawn_blocking(move || {
-            let describe = |(partition, _)| {
-                let id = TopicPartition { topic: target.id, partition };
-                let mut status = replicas.describe(id)?;
-                if status.leading && replicas.is_cut_off(id) {
-                    let problem = "writes fail: its leader is cut off from the quorum and from a follower";
-                    status.problems.push(format!("{problem}. Run `cairn doctor`."));
-                }
-                Some(status)
-            };
-            target.numbered().map(describe).collect()
-        });
-        // The task is cancelled only when the process exits.
-        let partitions = described.await.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         let image = self.base.image();
-        let explain_partition =
-            |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
-        let reasons = topic.numbered().map(explain_partition).collect();
-        Ok(DescribedTopic { topic, partitions, reasons })
+        let described = tokio::task::spawn_blocking(move || describe(topic, &replicas, &image));
+        // The task is cancelled only when the process exits.
+        Ok(described.await.map_err(|_cancelled| AdmissionError::ShuttingDown)?)
+    }
+
+    /// Describes the topics in order. To bound the response, it stops before a repeated name, after 1,000 topics, and once it has
+    /// 10,000 partitions. Unless `with_partitions` is set, the descriptions have no partitions.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub async fn describe_topics(
+        &self,
+        context: &Context,
+        names: &[String],
+        with_partitions: bool,
+    ) -> Result<Vec<Result<DescribedTopic, TopicError>>, AdmissionError> {
+        self.base.admission.admit(context, Access::Authenticated)?;
+        let mut seen = BTreeSet::new();
+        let names = names.iter().take(DESCRIBED_TOPICS_MAX).take_while(|name| seen.insert(*name));
+        // The lookups of missing topics wait at the same time.
+        let lookups = join_all(names.map(|name| self.topic_to_describe(context, name)));
+        let topics = lookups.await;
+        let replicas = self.replicas.clone();
+        let image = self.base.image();
+        let described = tokio::task::spawn_blocking(move || {
+            let mut results = Vec::with_capacity(topics.len());
+            let mut partitions = 0;
+            for found in topics {
+                let result = found.map(|topic| match with_partitions {
+                    true => describe(topic, &replicas, &image),
+                    false => DescribedTopic { topic, partitions: Vec::new(), reasons: Vec::new() },
+                });
+                partitions += result.as_ref().map_or(0, |described| described.partitions.len());
+                results.push(result);
+                if partitions >= DESCRIBED_PARTITIONS_MAX {
+                    break;
+                }
+            }
+            results
+        });
+        described.await.map_err(|_cancelled| AdmissionError::ShuttingDown)
+    }
+
+    async fn topic_to_describe(&self, context: &Context, name: &str) -> Result<Arc<Topic>, TopicError> {
+        self.base.admission.admit(context, Access::topic(Operation::Describe, name))?;
+        self.topics.await_topic(name).await
     }
 
     pub(crate) fn alteration_command(
@@ -282,4 +318,19 @@ impl Admin {
         let set = self.topics.supported_settings(image, normalized(set))?;
         Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset })
     }
+}
+
+/// Adds the state of this broker's replicas, which may wait for a disk, and the problems of each partition.
+fn describe(topic: Arc<Topic>, replicas: &Replicas, image: &ClusterState) -> DescribedTopic {
+    let status_of = |id| {
+        let mut status = replicas.describe(id)?;
+        if status.leading && replicas.is_cut_off(id) {
+            let problem = "writes fail: its leader is cut off from the quorum and from a follower";
+            status.problems.push(format!("{problem}. Run `cairn doctor`."));
+        }
+        Some(status)
+    };
+    let ids = topic.numbered().map(|(partition, _)| TopicPartition { topic: topic.id, partition });
+    let (partitions, reasons) = ids.map(|id| (status_of(id), explain(image, id))).unzip();
+    DescribedTopic { topic, partitions, reasons }
 }

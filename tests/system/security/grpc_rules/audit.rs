@@ -29,8 +29,17 @@ fn topic_steps(id: uuid::Uuid) -> Vec<Step> {
     }));
     let link = m!(ChangeLinkRequest { link: "old", topic: TOPIC, topic_id: id.as_bytes().to_vec() });
     let new = |name: &str| m!(CreateTopicRequest { name: name, partitions: 1, replication_factor: 1 });
+    let creations = ["c", "d", "a"].map(|name| {
+        let creation = v1::proposed_change::Kind::CreateTopic(new(name));
+        m!(GroupOrOtherChange { other: m!(ProposedChange { kind: creation }) })
+    });
     vec![
         step("Admin/CreateTopic", new("a"), "create_topic topic:a succeeded {partitions:1}"),
+        step(
+            "Batches/MakeChanges",
+            m!(MakeChangesRequest { changes: creations }),
+            "create_topic topic:c succeeded & create_topic topic:d succeeded & create_topic topic:a error",
+        ),
         step(
             "Admin/AlterTopic",
             m!(AlterTopicRequest { name: "a", partitions: 2, set: retention("7000") }),
