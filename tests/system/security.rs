@@ -4,6 +4,7 @@ mod acl_forms;
 mod apply;
 mod audit;
 mod bad_input;
+mod batches;
 mod before_login;
 mod command_line;
 mod functions;

@@ -48,12 +48,10 @@ impl Listing {
         let admin = &context.source.admin();
         let selected =
             admin.list_topics().await.on(Source)?.into_iter().filter(|topic| context.options.selects(topic));
-        let described = stream::iter(selected).map(|topic| async move {
-            (admin.describe_topic(&topic.name).await, Arc::<str>::from(topic.name))
-        });
-        let mut described = described.buffered(CONCURRENT_REQUESTS);
+        let names = Vec::from_iter(selected.map(|topic| topic.name));
+        let described = admin.describe_topics(&names).await;
         let mut listing = Self::default();
-        while let Some((result, name)) = described.next().await {
+        for (name, result) in names.into_iter().map(Arc::<str>::from).zip(described) {
             match result {
                 Ok(found) => {
                     let leaderless = found.partitions.iter().find(|partition| partition.leader.is_none());

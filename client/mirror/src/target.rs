@@ -48,10 +48,11 @@ pub(crate) async fn reconcile(
         skipped.insert(Arc::clone(&topic.name));
     }
     *context.skipped.lock() = skipped;
+    let mut failures = create_missing(context, &copied, existing).await;
+    copied.retain(|topic| !failures.contains_key(&topic.name));
     let prepared = stream::iter(copied).map(|topic| async move {
-        let exists = existing.contains(&context.options.target_name(&topic.name));
         let prepared = async {
-            let route = prepare(context, topic, state.topics.get(&*topic.name), exists).await?;
+            let route = prepare(context, topic, state.topics.get(&*topic.name)).await?;
             let mut corrections = Box::pin(restored::correct(context, state, topic, &route)).await?;
             Box::pin(restored::truncated::correct(context, state, topic, &route, &mut corrections)).await?;
             Ok::<_, Interruption>((route, corrections))
@@ -61,7 +62,6 @@ pub(crate) async fn reconcile(
     let mut prepared = prepared.buffered(CONCURRENT_REQUESTS);
     let mut routes = Routes::new();
     let mut changes = Changes::default();
-    let mut failures = TopicFailures::new();
     while let Some((topic, route)) = prepared.next().await {
         match route {
             Ok((route, corrections)) => {
@@ -123,24 +123,40 @@ pub(crate) fn require_proved_end(consumer: &Consumer) -> Result<(), Interruption
     Ok(())
 }
 
-/// Creates or alters one target topic.
+/// Creates the copies that the target lacks. Returns the topics that failed.
+async fn create_missing(
+    context: &Context,
+    topics: &[&SourceTopic],
+    existing: &BTreeSet<String>,
+) -> TopicFailures {
+    let mut sources = Vec::new();
+    let mut copies = Vec::new();
+    for topic in topics {
+        let name = context.options.target_name(&topic.name);
+        if !existing.contains(&name) {
+            let new = NewTopic::named(name).partitions(topic.partitions);
+            let settings = settings::initial(&topic.settings, &context.options.settings).into_iter();
+            copies.push(settings.fold(new, |new, (key, value)| new.config(key, value)));
+            sources.push(Arc::clone(&topic.name));
+        }
+    }
+    let results = context.target.admin().create_topics(copies).await;
+    sources
+        .into_iter()
+        .zip(results)
+        .filter_map(|(name, result)| Some((name, result.on(Target).err()?)))
+        .collect()
+}
+
+/// Checks and alters one target topic.
 async fn prepare(
     context: &Context,
     topic: &SourceTopic,
     known: Option<&TopicState>,
-    exists: bool,
 ) -> Result<Route, Interruption> {
     let admin = context.target.admin();
     let options = &context.options;
     let name = options.target_name(&topic.name);
-    if !exists {
-        let new = NewTopic::named(&name).partitions(topic.partitions);
-        let settings = settings::initial(&topic.settings, &options.settings).into_iter();
-        admin
-            .create_topic(settings.fold(new, |new, (key, value)| new.config(key, value)))
-            .await
-            .on(Target)?;
-    }
     let mut target = admin.describe_topic(&name).await.on(Target)?;
     if target.summary.internal && name == SCHEMAS_TOPIC {
         let reason = format!(

@@ -126,7 +126,7 @@ impl Admin {
             Change::DeleteUser(name) => AccessChange::DeleteUser(name),
             Change::CreateAcls(acls) => AccessChange::CreateAcls(acls),
             Change::DeleteAcl(acl) => {
-                filter = exact_filter(acl.clone());
+                filter = AclFilter::from(acl.clone());
                 AccessChange::DeleteAcls(&filter)
             }
         };
@@ -154,7 +154,7 @@ impl Admin {
     }
 }
 
-fn proposed(change: Change) -> Result<v1::GroupOrOtherChange, AdminError> {
+pub(super) fn proposed(change: Change) -> Result<v1::GroupOrOtherChange, AdminError> {
     let is_new = matches!(change, Change::CreateUser(..));
     let kind = match change {
         Change::CreateTopic(topic) => Kind::CreateTopic(creation_request(topic)?),
@@ -175,16 +175,4 @@ fn proposed(change: Change) -> Result<v1::GroupOrOtherChange, AdminError> {
         }
     };
     Ok(v1::GroupOrOtherChange { group: None, other: Some(v1::ProposedChange { kind: Some(kind) }) })
-}
-
-fn exact_filter(acl: Acl) -> AclFilter {
-    let mut filter = AclFilter::default();
-    filter.principal = Some(acl.principal);
-    filter.host = Some(acl.host);
-    filter.operation = Some(acl.operation);
-    filter.permission = Some(acl.permission);
-    filter.resource_type = Some(acl.pattern.resource_type);
-    filter.pattern_type = Some(acl.pattern.pattern_type);
-    filter.name = Some(acl.pattern.name);
-    filter
 }

@@ -15,50 +15,31 @@ use futures_util::future::join_all;
 use std::{collections::BTreeSet, time::Duration};
 
 /// Timeout for a leader's description of its partitions.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     /// Replaces descriptions that came from a follower or a non-replica with the leader's. If a leader does not
     /// respond, adds a problem to each of its partitions so that they do not appear healthy.
-    pub(super) async fn describe_at_leaders(
-        &self,
-        topic: &str,
-        mut partitions: Vec<PartitionDescription>,
-    ) -> Vec<PartitionDescription> {
-        let is_unreplicated =
-            |entry: &PartitionDescription| entry.replicas.len() <= 1 && entry.log_end_offset >= 0;
-        let leaders: BTreeSet<u32> = partitions
-            .iter()
-            .filter(|entry| !is_unreplicated(entry))
-            .filter_map(|entry| u32::try_from(entry.leader).ok())
-            .collect();
+    pub(super) async fn describe_at_leaders(&self, topic: &str, partitions: &mut [PartitionDescription]) {
+        let leaders = leaders_to_query(partitions);
         if leaders.is_empty() || self.handle.core.route(topic).await.is_err() {
-            return partitions;
+            return;
         }
         let responses = join_all(leaders.iter().map(|leader| self.describe_at(*leader, topic))).await;
         for (leader, response) in leaders.into_iter().zip(responses) {
-            let Some(described) = response else {
-                mark_unresponsive(&mut partitions, leader);
-                continue;
-            };
-            for entry in described {
-                if let Some(known) = partitions.iter_mut().find(|known| known.partition == entry.partition) {
-                    *known = entry;
-                }
-            }
+            merge_from_leader(partitions, leader, response);
         }
-        partitions
     }
 
-    /// Returns this broker's description of the topic's partitions that it leads. The list is empty if the broker has
-    /// no gRPC address. Returns `None` if the request fails.
+    /// Returns this broker's description of the topic's partitions. The list is empty if the broker has no gRPC address.
+    /// Returns `None` if the request fails.
     async fn describe_at(&self, broker: u32, topic: &str) -> Option<Vec<PartitionDescription>> {
         let core = &self.handle.core;
         let Some(address) = core.routing.table().address(broker).cloned() else { return Some(Vec::new()) };
         let mut client = admin_client(core.connections.channel_to(broker, &address).ok()?);
         let request = DescribeTopicRequest { name: topic.to_owned() };
         let reply = call(&address, DESCRIBE_TIMEOUT, client.describe_topic(request)).await.ok()?;
-        Some(reply.partitions.into_iter().filter(|entry| is_led_by(entry, broker)).collect())
+        Some(reply.partitions)
     }
 
     /// Sends a `DeleteRecords` request to the partition's leader. Retries only if the request had no effect: it was not
@@ -118,6 +99,27 @@ impl Admin {
             async move { admin_client(channel).delete_records(request).await }
         };
         self.handle.core.request_any(false, send).await
+    }
+}
+
+/// Returns the leaders whose descriptions may differ from these.
+pub(super) fn leaders_to_query(partitions: &[PartitionDescription]) -> BTreeSet<u32> {
+    let others = partitions.iter().filter(|entry| entry.replicas.len() > 1 || entry.log_end_offset < 0);
+    others.filter_map(|entry| u32::try_from(entry.leader).ok()).collect()
+}
+
+/// Takes the descriptions of the partitions that `leader` leads from its `response`, which is `None` if it did not respond.
+pub(super) fn merge_from_leader(
+    partitions: &mut [PartitionDescription],
+    leader: u32,
+    response: Option<Vec<PartitionDescription>>,
+) {
+    let Some(described) = response else { return mark_unresponsive(partitions, leader) };
+    for entry in described.into_iter().filter(|entry| is_led_by(entry, leader)) {
+        // A broker lists all partitions in order.
+        if let Some(known) = partitions.get_mut(entry.partition as usize) {
+            *known = entry;
+        }
     }
 }
 

@@ -3,10 +3,12 @@
 
 mod backups;
 mod balancer;
+mod batches;
 mod cluster;
 mod configuration;
 pub(crate) mod convert;
 mod dead_jobs;
+mod descriptions;
 mod feature_level;
 mod group_settings;
 mod groups;
@@ -71,8 +73,8 @@ use crate::{
     routing::RouteError,
 };
 use cairn_proto::v1::{
-    AlterTopicRequest, CreateTopicRequest, DeleteRecordsRequest, DeleteTopicRequest, DescribeTopicRequest,
-    ErrorCode, ListTopicsRequest, admin_client::AdminClient,
+    AlterTopicRequest, CreateTopicRequest, DeleteRecordsRequest, DeleteTopicRequest, ErrorCode,
+    ListTopicsRequest, admin_client::AdminClient,
 };
 use std::sync::{Arc, OnceLock};
 use tonic::{Response, Status};
@@ -226,26 +228,6 @@ impl Admin {
         }
     }
 
-    /// Returns a topic's configuration and the state of its partitions.
-    ///
-    /// # Errors
-    /// See [`AdminError`].
-    pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
-        let reply = self
-            .request(true, |mut client| {
-                let request = DescribeTopicRequest { name: name.to_owned() };
-                async move { client.describe_topic(request).await }
-            })
-            .await?;
-        check_code(name, reply.error, reply.message)?;
-        let partitions = self.describe_at_leaders(name, reply.partitions).await;
-        Ok(TopicDescription {
-            summary: convert::summary(reply.topic.unwrap_or_default()),
-            configs: reply.configs.into_iter().map(convert::config).collect(),
-            partitions: partitions.into_iter().map(convert::partition).collect(),
-        })
-    }
-
     /// Permanently deletes the records before the offset `before`, or all records if it is `None`. Returns the new log
     /// start offset once it is durable on all in-sync replicas. The request is rejected while too few replicas are in
     /// sync, because the records could reappear.
@@ -375,6 +357,12 @@ pub(crate) fn invalid(reason: String) -> AdminError {
 
 fn denied(reason: String) -> AdminError {
     rejection("", ErrorCode::NotAuthorized, reason)
+}
+
+/// Whether the broker rejected a batch as a whole, because it exceeds a limit, has an invalid item, or is unknown to the broker's
+/// version. Requests for single items then get each item's own result.
+fn is_batch_rejection(error: &AdminError) -> bool {
+    matches!(error, AdminError::Rejected { code, retryable: false, .. } if *code != ErrorCode::Unauthenticated)
 }
 
 fn call_error(error: &CallError) -> AdminError {

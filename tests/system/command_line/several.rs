@@ -36,6 +36,9 @@ fn topics_are_created_read_purged_and_deleted_together() -> Result<()> {
     let deleted = json(&cairn, "topic rm a1 missing a2 --if-exists")?;
     ensure!(deleted.iter().map(|topic| &topic["deleted"]).eq([true, false, true].iter()), "{deleted:?}");
     expect_message(&cairn, "topic describe a2", 4, "does not exist")?;
+    text(&cairn, "topic create kept -c deletion.protection=true")?;
+    expect_message(&cairn, "topic rm kept ba1", 1, "1 of 2 topics failed: 'kept'")?;
+    expect_message(&cairn, "topic describe ba1", 4, "does not exist")?;
     stop_cleanly(broker)
 }
 

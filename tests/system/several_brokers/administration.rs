@@ -45,6 +45,16 @@ fn topic_is_created_reassigned_and_drained_through_any_broker() -> Result<()> {
     cli2.run_with_input(["produce", "t", "--partition", "0"], b"a\nb\n")?.expect_code(0)?;
     let first = wait_for_partition(&cli3, "t", |state| state["high_watermark"] == 2)?;
     ensure!(numbers(&first["replicas"]).len() == 2, "{first}");
+    // A broker lacks replicas of some of these partitions, so their counts come from the leaders.
+    json(&cli1, "topic create single --partitions 3 --replication-factor 1")?;
+    for cli in [&cli1, &cli2, &cli3] {
+        let counted = cli.run("--output json topic delete single t --dry-run".split(' '))?.expect_code(0)?;
+        let counted = counted.json_lines()?;
+        let deletion = &counted[1]["deletions"][0];
+        ensure!(counted[0]["deletions"][0].is_null(), "{counted:?}");
+        ensure!(deletion["records"] == 2 && deletion["uncounted_partitions"] == 0, "{counted:?}");
+    }
+    json(&cli1, "topic delete single")?;
 
     let moved = json(&cli2, "topic reassign t --partition 0 --replicas 3,2,1")?;
     ensure!(moved["state"] == "moved", "{moved}");

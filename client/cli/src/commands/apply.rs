@@ -1,6 +1,7 @@
 //! `cairn apply` makes topics, schemas, functions, tables, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
 
 mod access_file;
+mod changes;
 mod current;
 mod data_loss;
 mod difference;
@@ -25,12 +26,13 @@ use crate::support::{
     credentials, deletions, exit::Exit, failure::Failure, output::print_text, schemas::copy::RegistryCopy,
     session::Session, table::counted,
 };
-use cairn_client::{Change, SettingsChange};
+use cairn_client::Change;
 use cairn_values::text::printable;
+use changes::{stopped, subject};
 use clap::{Args, ValueEnum as _};
 use functions::FunctionPlan;
 use group_entry::Groups;
-use plan::{Options, Plan, Step};
+use plan::{Options, Plan};
 use serde_json::json;
 use state::{PasswordSource, Section, State};
 use std::{
@@ -185,7 +187,8 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
     let mut plan = Box::pin(prepare(args, session)).await?;
     validate(&plan, session).await?;
     let deletions = Box::pin(data_loss::count(&mut plan, session)).await;
-    let is_confirmed = plan.data_loss.iter().all(|topic| args.allow_data_loss.contains(topic));
+    let allowed: BTreeSet<&String> = args.allow_data_loss.iter().collect();
+    let is_confirmed = plan.data_loss.iter().all(|topic| allowed.contains(topic));
     let differences = plan.differences();
     if !session.output.is_json() {
         print_text(&differences.iter().map(ToString::to_string).collect::<String>())?;
@@ -324,18 +327,11 @@ async fn validate(plan: &Plan, session: &Session) -> Result<(), Failure> {
     Err(Failure::failed(message).advise(lines.join("\n")).detail("problems", problems))
 }
 
-fn subject(step: &Step) -> String {
-    match step.differences.as_slice() {
-        [only] => format!("{} {}", only.kind, only.name),
-        _ => "new ACLs".into(),
-    }
-}
-
-/// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
+/// Makes the changes in stages, and stops at the first one that fails. Returns the broker's notes.
 async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Failure> {
     let [grants, changes, deletions] = plan.stages();
     let mut made = 0;
-    let mut notes = execute_steps(grants, plan, &mut made, session).await?;
+    let mut notes = changes::execute(grants, plan, &mut made, session).await?;
     let registry = session.client.schemas();
     let mut registered = BTreeMap::new();
     for step in &plan.schemas.steps {
@@ -343,7 +339,7 @@ async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Fai
         result.map_err(|error| stopped(&format!("schema {}", step.difference.name), &error.into(), made))?;
         made += 1;
     }
-    notes.extend(execute_steps(changes, plan, &mut made, session).await?);
+    notes.extend(changes::execute(changes, plan, &mut made, session).await?);
     for step in &plan.functions.steps {
         let result = Box::pin(step.execute(session)).await;
         notes.extend(
@@ -358,38 +354,8 @@ async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Fai
         );
         made += 1;
     }
-    notes.extend(execute_steps(deletions, plan, &mut made, session).await?);
+    notes.extend(changes::execute(deletions, plan, &mut made, session).await?);
     Ok(notes)
-}
-
-async fn execute_steps(
-    steps: &[Step],
-    plan: &Plan,
-    made: &mut u64,
-    session: &Session,
-) -> Result<BTreeSet<String>, Failure> {
-    let admin = session.client.admin();
-    let mut notes = BTreeSet::new();
-    for step in steps {
-        let is_confirmed =
-            step.differences.iter().any(|difference| plan.data_loss.contains(&difference.name));
-        let result = match &step.change {
-            Change::AlterTopic(alteration) if is_confirmed => {
-                let change = SettingsChange::topic(alteration.clone()).allow_data_loss(true);
-                Box::pin(admin.change_settings(change)).await.map(|_| BTreeSet::new())
-            }
-            change => Box::pin(admin.make_change(change)).await,
-        };
-        notes.extend(result.map_err(|error| stopped(&subject(step), &error.into(), *made))?);
-        *made += step.differences.len() as u64;
-    }
-    Ok(notes)
-}
-
-fn stopped(subject: &str, cause: &Failure, made: u64) -> Failure {
-    Failure::new(cause.exit, format!("{subject}: {}", cause.message))
-        .advise(format!("stopped after {}; run the command again to make the rest", counted(made, "change")))
-        .detail("changes_made", made)
 }
 
 #[cfg(test)]

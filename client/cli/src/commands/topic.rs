@@ -7,6 +7,7 @@ mod describe;
 mod elect;
 mod reassign;
 mod settings;
+mod several;
 mod throttles;
 
 use crate::support::{
@@ -32,7 +33,7 @@ pub(crate) enum TopicCommand {
     /// List all topics
     #[command(visible_alias = "ls")]
     List {
-        /// Also show each topic's size, which takes one request per topic
+        /// Also show each topic's size
         #[arg(short, long)]
         sizes: bool,
     },
@@ -159,13 +160,7 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
         TopicCommand::Create(args) => {
             let topics =
                 args.names.iter().map(|name| new_topic(name, args)).collect::<Result<Vec<_>, _>>()?;
-            if topics.len() > 1 {
-                checks::creation(&topics, args.if_not_exists, session).await?;
-            }
-            for (name, topic) in args.names.iter().zip(topics) {
-                create(name, topic, args, session).await?;
-            }
-            Ok(())
+            Box::pin(several::create(&args.names, topics, args.if_not_exists, session)).await
         }
         TopicCommand::List { sizes } => list(*sizes, session).await,
         TopicCommand::Describe { names, all } => {
@@ -184,10 +179,10 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
         TopicCommand::Config(args) => Box::pin(settings::run(args, session)).await,
         TopicCommand::Alter(args) => alter(args, session).await,
         TopicCommand::Delete { names, if_exists, dry_run: true, .. } => {
-            Box::pin(preview_deletion(names, *if_exists, session)).await
+            Box::pin(several::preview_deletion(names, *if_exists, session)).await
         }
         TopicCommand::Delete { names, if_exists, yes, .. } => {
-            Box::pin(delete(names, *if_exists, *yes, session)).await
+            Box::pin(several::delete(names, *if_exists, *yes, session)).await
         }
         TopicCommand::Purge { names, confirmation } => Box::pin(purge(names, *confirmation, session)).await,
         TopicCommand::DeleteRecords(args) => Box::pin(delete_records(args, session)).await,
@@ -210,66 +205,10 @@ fn new_topic(name: &str, args: &CreateArgs) -> Result<NewTopic, Failure> {
     Ok(topic)
 }
 
-async fn create(name: &str, topic: NewTopic, args: &CreateArgs, session: &Session) -> Result<(), Failure> {
-    let created = match session.client.admin().create_topic(topic).await {
-        Err(AdminError::TopicExists { .. }) if args.if_not_exists => {
-            let value = json!({ "topic": name, "created": false });
-            return session.output.print(&value, || format!("topic '{name}' already exists\n"));
-        }
-        created => created?,
-    };
-    let value = json!({
-        "topic": name,
-        "created": true,
-        "topic_id": created.topic_id,
-        "partitions": created.partitions,
-        "replication_factor": created.replication_factor,
-    });
-    session.output.print(&value, || {
-        let partitions = table::counted(created.partitions.into(), "partition");
-        let replicas = table::counted(created.replication_factor.into(), "replica");
-        let next = format!("echo hello | cairn produce {}", operand(name));
-        format!("created topic '{name}' with {partitions}, {replicas} each\nnext: {next}\n")
-    })
-}
-
-async fn preview_deletion(names: &[String], if_exists: bool, session: &Session) -> Result<(), Failure> {
-    checks::deletion(names, if_exists, session).await?;
-    for name in names {
-        let deletions = Vec::from_iter(Deletion::of_topic(name, session).await);
-        deletions::print(session, json!({ "topic": name, "deleted": false }), &deletions, true, String::new)?;
-    }
-    Ok(())
-}
-
-async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session) -> Result<(), Failure> {
-    if names.len() > 1 {
-        checks::deletion(names, if_exists, session).await?;
-    }
-    if !yes && prompt::is_interactive() {
-        Box::pin(confirm::deletion(names, session)).await?;
-    }
-    for name in names {
-        let deletions = Vec::from_iter(Deletion::of_topic(name, session).await);
-        let (deleted, text) = match session.client.admin().delete_topic(name).await {
-            Ok(()) => (true, format!("deleted topic '{name}'\n")),
-            Err(AdminError::UnknownTopic { .. }) if if_exists => {
-                (false, format!("topic '{name}' does not exist\n"))
-            }
-            Err(error) => return Err(error.into()),
-        };
-        deletions::print(session, json!({ "topic": name, "deleted": deleted }), &deletions, false, || text)?;
-    }
-    Ok(())
-}
-
 async fn purge(names: &[String], confirmation: ConfirmationArgs, session: &Session) -> Result<(), Failure> {
     let dry_run = confirmation.dry_run;
     let topics = checks::purge(names, session).await?;
-    let mut counted = Vec::new();
-    for topic in &topics {
-        counted.extend(Deletion::of_topic(&topic.name, session).await);
-    }
+    let mut counted = Vec::from_iter(Deletion::of_topics(names, session).await.into_iter().flatten());
     confirmation.confirm(&counted).await?;
     for TopicSummary { name, partitions, .. } in topics {
         let deletions = Vec::from_iter(counted.extract_if(.., |deletion| deletion.topic == name));
@@ -286,18 +225,21 @@ async fn purge(names: &[String], confirmation: ConfirmationArgs, session: &Sessi
 }
 
 async fn list(with_sizes: bool, session: &Session) -> Result<(), Failure> {
+    let admin = session.client.admin();
+    let listed = admin.list_topics().await?;
     let mut topics = Vec::new();
-    for topic in session.client.admin().list_topics().await? {
-        if !with_sizes {
-            topics.push((topic, None));
-            continue;
+    if with_sizes {
+        let names = Vec::from_iter(listed.iter().map(|topic| topic.name.clone()));
+        for (topic, described) in listed.into_iter().zip(admin.describe_partitions(&names).await) {
+            match described {
+                Ok(description) => topics.push((topic, Some(describe::size_bytes(&description)))),
+                // The topic was deleted after it was listed.
+                Err(AdminError::UnknownTopic { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
-        match session.client.admin().describe_topic(&topic.name).await {
-            Ok(description) => topics.push((topic, Some(describe::size_bytes(&description)))),
-            // The topic was deleted after it was listed.
-            Err(AdminError::UnknownTopic { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
+    } else {
+        topics.extend(listed.into_iter().map(|topic| (topic, None)));
     }
     if session.output.is_json() {
         for (topic, size_bytes) in &topics {
@@ -355,7 +297,7 @@ async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(
     let name = &args.name;
     let partition = args.partition;
     let before = (args.before >= 0).then_some(args.before);
-    let deletions = Vec::from_iter(Deletion::of_records(name, Some(partition), before, session).await);
+    let deletions = Vec::from_iter(Deletion::of_records(name, partition, before, session).await);
     args.confirmation.confirm(&deletions).await?;
     if args.confirmation.dry_run {
         session.describe(name, Some(partition)).await?;

@@ -1,7 +1,7 @@
 //! Counts the records that a command deletes, and adds them to its output.
 
 use crate::support::{failure::Failure, prompt, session::Session};
-use cairn_client::{RecordDeletion, SettingsChange};
+use cairn_client::{AdminError, RecordDeletion, SettingsChange, TopicDescription};
 use cairn_values::{setting::describe_deletion, text::printable};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -74,19 +74,28 @@ impl From<RecordDeletion> for Deletion {
 }
 
 impl Deletion {
-    /// Counts the records of a whole topic. Returns `None` if it has none, or if this user cannot describe it.
-    pub(crate) async fn of_topic(topic: &str, session: &Session) -> Option<Self> {
-        Self::of_records(topic, None, None, session).await
+    /// Counts the records of whole topics. An entry is `None` if its topic has none, or if this user cannot describe it.
+    pub(crate) async fn of_topics(topics: &[String], session: &Session) -> Vec<Option<Self>> {
+        Self::of_descriptions(&session.client.admin().describe_partitions(topics).await)
     }
 
-    /// Like [`Self::of_topic`], for the records of one `partition` and those `before` an offset.
+    /// Like [`Self::of_topics`], for topics that are described already.
+    pub(crate) fn of_descriptions(topics: &[Result<TopicDescription, AdminError>]) -> Vec<Option<Self>> {
+        topics.iter().map(|described| Self::count(described.as_ref().ok()?, None, None)).collect()
+    }
+
+    /// Like [`Self::of_topics`], for the records of one `partition` and those `before` an offset.
     pub(crate) async fn of_records(
         topic: &str,
-        partition: Option<u32>,
+        partition: u32,
         before: Option<i64>,
         session: &Session,
     ) -> Option<Self> {
         let described = Box::pin(session.client.admin().describe_topic(topic)).await.ok()?;
+        Self::count(&described, Some(partition), before)
+    }
+
+    fn count(described: &TopicDescription, partition: Option<u32>, before: Option<i64>) -> Option<Self> {
         let mut records = 0;
         let mut uncounted_partitions = 0;
         for found in
@@ -100,7 +109,7 @@ impl Deletion {
             }
         }
         (records > 0 || uncounted_partitions > 0).then(|| Self {
-            topic: topic.to_owned(),
+            topic: described.summary.name.clone(),
             records,
             uncounted_partitions,
             settings: Vec::new(),

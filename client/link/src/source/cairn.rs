@@ -1,8 +1,6 @@
 //! A Cairn cluster as a [`Source`].
 
-use super::{
-    Acls, Bound, CONCURRENT_REQUESTS, EpochEnd, Fetched, Members, Replies, Reply, Source, Topic, Wanted,
-};
+use super::{Acls, Bound, EpochEnd, Fetched, Members, Replies, Reply, Source, Topic, Wanted};
 use crate::{
     error::{LinkError, OnSide as _, only},
     settings::is_copied,
@@ -14,7 +12,6 @@ use cairn_client::{
 };
 use cairn_link_state::{Committed, SourceKind};
 use cairn_mirror::Side;
-use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, time::Duration};
 
 pub(crate) struct CairnSource {
@@ -42,7 +39,14 @@ impl CairnSource {
 
     /// Returns `None` if the topic does not exist.
     pub(crate) async fn description(&self, name: &str) -> Result<Option<TopicDescription>, LinkError> {
-        match Box::pin(self.client.admin().describe_topic(name)).await {
+        self.unless_missing(Box::pin(self.client.admin().describe_topic(name)).await)
+    }
+
+    fn unless_missing(
+        &self,
+        result: Result<TopicDescription, AdminError>,
+    ) -> Result<Option<TopicDescription>, LinkError> {
+        match result {
             Err(AdminError::UnknownTopic { .. }) => Ok(None),
             described => described.map(Some).on(self.side),
         }
@@ -99,10 +103,10 @@ impl Source for CairnSource {
     }
 
     fn describe<'a>(&'a self, names: &'a [String]) -> Replies<'a, Option<Topic>> {
-        let described = stream::iter(names).map(move |name| async move {
-            self.description(name).await.map(|found| found.as_ref().map(topic_of))
-        });
-        Box::pin(described.buffered(CONCURRENT_REQUESTS).collect::<Vec<_>>())
+        Box::pin(async move {
+            let described = self.client.admin().describe_topics(names).await.into_iter();
+            described.map(|result| Ok(self.unless_missing(result)?.as_ref().map(topic_of))).collect()
+        })
     }
 
     fn sync_leaders<'a>(&'a self, topic: &'a str) -> Reply<'a, ()> {
@@ -244,16 +248,12 @@ impl Source for CairnSource {
 
     fn remove_acls<'a>(&'a self, acls: &'a [Acl]) -> Reply<'a, ()> {
         Box::pin(async move {
-            for acl in acls {
-                let mut filter = AclFilter::default();
-                filter.principal = Some(acl.principal.clone());
-                filter.resource_type = Some(acl.pattern.resource_type);
-                filter.name = Some(acl.pattern.name.clone());
-                filter.pattern_type = Some(acl.pattern.pattern_type);
-                filter.operation = Some(acl.operation);
-                filter.permission = Some(acl.permission);
-                filter.host = Some(acl.host.clone());
-                self.client.admin().delete_acls(filter).await.on(self.side)?;
+            // A batch has no order, so allowances and denials stay in separate ones.
+            for acls in acls.chunk_by(|first, second| first.permission == second.permission) {
+                let changes = Vec::from_iter(acls.iter().cloned().map(Change::DeleteAcl));
+                for result in self.client.admin().make_changes(&changes).await {
+                    result.on(self.side)?;
+                }
             }
             Ok(())
         })

@@ -5,11 +5,8 @@ use super::{
     state::{Section, State, Topic, Topics, User, is_managed_acl, is_managed_topic},
 };
 use crate::support::failure::Failure;
-use cairn_client::{AclFilter, Admin, AdminError, ConfigSource, Quota, TopicDescription};
-use futures_util::{StreamExt as _, stream};
+use cairn_client::{AclFilter, Admin, AdminError, ErrorCode, Quota, TopicDescription};
 use std::collections::BTreeSet;
-
-const DESCRIPTIONS_IN_FLIGHT: usize = 16;
 
 /// Moves the client to a broker that reaches the quorum. A broker that is cut off would return stale metadata.
 pub(super) async fn check_view(admin: &Admin, needs_all_topics: bool) -> Result<(), Failure> {
@@ -92,26 +89,21 @@ async fn topics(admin: &Admin, need_details: impl Fn(&str) -> bool) -> Result<To
         admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name);
     let (detailed, listed): (Vec<String>, Vec<String>) = names.partition(|name| need_details(name));
     let mut topics: Topics = listed.into_iter().map(|name| (name, Topic::default())).collect();
-    let mut descriptions =
-        stream::iter(&detailed).map(|name| admin.describe_topic(name)).buffered(DESCRIPTIONS_IN_FLIGHT);
-    while let Some(description) = descriptions.next().await {
+    for (name, description) in detailed.iter().zip(admin.describe_own_settings(&detailed).await) {
         let TopicDescription { summary, configs, .. } = match description {
             // The topic was deleted after it was listed.
             Err(AdminError::UnknownTopic { .. }) => continue,
+            Err(AdminError::Rejected { code: ErrorCode::NotAuthorized, .. }) => {
+                return Err(Failure::failed(format!(
+                    "reading the settings of topic '{name}' needs the operation describe-configs"
+                )));
+            }
             description => description?,
         };
-        // The broker omits the settings for a caller that may not read them.
-        if configs.is_empty() {
-            return Err(Failure::failed(format!(
-                "reading the settings of topic '{}' needs the operation describe-configs",
-                summary.name
-            )));
-        }
-        let own = configs.into_iter().filter(|entry| entry.source == ConfigSource::Topic);
         let topic = Topic {
             partitions: Some(summary.partitions),
             replication_factor: Some(summary.replication_factor),
-            config: own.map(|entry| (entry.name, entry.value)).collect(),
+            config: configs.into_iter().map(|entry| (entry.name, entry.value)).collect(),
         };
         topics.insert(summary.name, topic);
     }

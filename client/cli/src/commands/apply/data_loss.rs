@@ -1,29 +1,36 @@
 //! Counts the records that a plan deletes, and gets the consent for that.
 
-use super::{groups::DATA_LOSS_PREFIX, plan::Plan};
+use super::{changes::CONCURRENT_REQUESTS, groups::DATA_LOSS_PREFIX, plan::Plan};
 use crate::support::{deletions::Deletion, failure::Failure, prompt, session::Session, table::counted};
 use cairn_client::{Change, SettingsChange};
 use cairn_values::text::{printable, shell_word};
+use futures_util::{StreamExt as _, stream};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Returns what the plan deletes, and adds the topics that lose records to its `data_loss`.
 pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
-    let mut deletions = Vec::new();
+    let admin = session.client.admin();
+    let mut previews = Vec::new();
+    let mut deleted = Vec::new();
     for step in &plan.steps {
         match &step.change {
-            Change::DeleteTopic(name) => deletions.extend(Deletion::of_topic(name, session).await),
             Change::AlterTopic(alteration) => {
-                let preview = SettingsChange::topic(alteration.clone()).dry_run(true);
-                // The plan is valid. This can still fail, as when an earlier step grants the permission. The plan's
-                // own list of settings then decides the consent.
-                let previewed = session.client.admin().change_settings(preview).await;
-                deletions.extend(previewed.into_iter().flatten().map(Deletion::from));
+                previews.push(SettingsChange::topic(alteration.clone()).dry_run(true))
             }
+            Change::DeleteTopic(name) => deleted.push(name.clone()),
             _ => {}
         }
     }
+    let previews = stream::iter(previews).map(|preview| admin.change_settings(preview));
+    let previewed: Vec<_> = previews.buffered(CONCURRENT_REQUESTS).collect().await;
+    // The plan is valid. A preview can still fail, as when an earlier step grants the permission. The plan's own list of
+    // settings then decides the consent.
+    let mut deletions = Vec::from_iter(previewed.into_iter().flatten().flatten().map(Deletion::from));
+    deletions.extend(Deletion::of_topics(&deleted, session).await.into_iter().flatten());
+    let mut listed: BTreeSet<String> = plan.data_loss.iter().cloned().collect();
     for deletion in &mut deletions {
-        if !plan.data_loss.contains(&deletion.topic) {
+        if listed.insert(deletion.topic.clone()) {
             plan.data_loss.push(deletion.topic.clone());
         }
         deletion.needs_consent = true;

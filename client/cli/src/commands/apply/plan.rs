@@ -15,7 +15,10 @@ use super::{
 };
 use cairn_client::{Acl, Change, NewTopic, Permission, ResourceType, TopicAlteration};
 use cairn_values::text::operand_with;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+};
 
 /// The settings whose defaults may keep fewer records than a topic's own values do. Pruning one needs a confirmation even
 /// if the broker finds no record to delete today.
@@ -40,7 +43,7 @@ pub(super) struct Options<'a> {
     pub(super) password: &'a dyn Fn(&PasswordSource) -> Result<String, String>,
 }
 
-/// One request, and what it changes.
+/// One change, and the differences that it removes.
 pub(super) struct Step {
     pub(super) change: Change,
     pub(super) differences: Vec<Difference>,
@@ -78,6 +81,16 @@ impl Plan {
         let (creations, deletions) = self.steps.split_at(end_of(2));
         let (grants, changes) = creations.split_at(end_of(1));
         [grants, changes, deletions]
+    }
+
+    /// Whether two steps may run in either order, which holds for changes of one kind in one phase.
+    pub(super) fn are_independent(&self, first: &Step, second: &Step) -> bool {
+        let changes = [&first.change, &second.change];
+        let [first_phase, second_phase] = changes.map(|change| phase(change, self.caller.as_deref()));
+        let are_topics =
+            changes.iter().all(|change| matches!(change, Change::CreateTopic(_) | Change::AlterTopic(_)));
+        first_phase == second_phase
+            && (are_topics || discriminant(&first.change) == discriminant(&second.change))
     }
 
     /// Returns all differences, in the order of execution.

@@ -1,6 +1,6 @@
 //! Checks all topics of a command before it changes the first.
 
-use crate::support::{exit::Exit, failure::Failure, session::Session};
+use crate::support::{failure::Failure, session::Session};
 use cairn_client::{AdminError, NewTopic, OffsetAt, TopicDescription, TopicSummary};
 
 /// Fails unless the broker would accept each topic.
@@ -9,8 +9,9 @@ pub(super) async fn creation(
     if_not_exists: bool,
     session: &Session,
 ) -> Result<(), Failure> {
-    for topic in topics {
-        match session.client.admin().create_topic(topic.clone().validate_only()).await {
+    let trials = topics.iter().cloned().map(NewTopic::validate_only).collect();
+    for result in session.client.admin().create_topics(trials).await {
+        match result {
             Ok(_) => {}
             Err(AdminError::TopicExists { .. }) if if_not_exists => {}
             Err(error) => return Err(error.into()),
@@ -20,11 +21,15 @@ pub(super) async fn creation(
 }
 
 /// Fails if a topic is missing or internal.
-pub(super) async fn deletion(names: &[String], if_exists: bool, session: &Session) -> Result<(), Failure> {
-    for name in names {
-        match session.describe(name, None).await {
-            Err(failure) if if_exists && failure.exit == Exit::NotFound => {}
-            described => require_user_topic(&described?.summary)?,
+pub(super) fn deletion(
+    topics: &[Result<TopicDescription, AdminError>],
+    if_exists: bool,
+) -> Result<(), Failure> {
+    for described in topics {
+        match described {
+            Ok(topic) => require_user_topic(&topic.summary)?,
+            Err(AdminError::UnknownTopic { .. }) if if_exists => {}
+            Err(error) => return Err(error.clone().into()),
         }
     }
     Ok(())

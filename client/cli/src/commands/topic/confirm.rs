@@ -15,8 +15,7 @@ pub(crate) async fn deletion(names: &[String], session: &Session) -> Result<(), 
         .await
         .unwrap_or_else(|_| Err(Failure::failed(format!("no response within {CHECK_TIMEOUT:?}"))));
     let mut warnings = Vec::new();
-    for name in names {
-        let deletion = Deletion::of_topic(name, session).await;
+    for (name, deletion) in names.iter().zip(Deletion::of_topics(names, session).await) {
         warnings.extend(deletion.map(|deletion| format!("this permanently deletes {}", deletion.describe())));
         warnings.extend(consumer_warnings(name, &groups));
     }
