@@ -43,6 +43,11 @@ impl ReplicaSender {
         self.queue.is_blocked()
     }
 
+    /// Returns `true` if [`ReplicaSender::next`] has no work until the next [`StreamWaker::wake`].
+    pub fn sleep_if_idle(&self) -> bool {
+        self.queue.sleep_if_idle()
+    }
+
     /// The bytes of records that the follower has yet to report.
     pub fn bytes_in_flight(&self) -> u64 {
         self.queue.bytes_in_flight()

@@ -326,6 +326,18 @@ impl<P: PartitionHandle> SenderQueue<P> {
         next
     }
 
+    /// Marks the sender as asleep if another pass would find nothing to do. Returns whether it did.
+    pub(crate) fn sleep_if_idle(&self) -> bool {
+        let mut queues = self.queues.lock();
+        queues.asleep = !queues.ended
+            && !queues.scheduler.has_next()
+            && queues.replies.is_empty()
+            && queues.cold_next.is_empty()
+            && queues.blocked.is_empty()
+            && queues.retries.is_empty();
+        queues.asleep
+    }
+
     pub(crate) fn record_sent(&self, bytes: usize, priority: Priority, now: Monotonic) {
         self.queues.lock().scheduler.record_sent(bytes as u64, priority, now);
     }

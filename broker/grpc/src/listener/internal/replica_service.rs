@@ -207,7 +207,19 @@ async fn send_from_memory(
         let has_sent = !pushes.is_empty();
         send(to_follower, pushes).await?;
         if has_sent && (1..=SMALL_ROUND_BYTES).contains(&sender.bytes_in_flight()) {
-            let _ = tokio::time::timeout(REPORT_WAIT, drained.notified()).await;
+            let limit = tokio::time::sleep(REPORT_WAIT);
+            let overdue = async {
+                // Registering the timer wakes another thread, so that waits until there is more to send.
+                if sender.sleep_if_idle() {
+                    waker.notified().await;
+                }
+                limit.await;
+            };
+            tokio::select! {
+                biased;
+                () = drained.notified() => {}
+                () = overdue => {}
+            }
         }
     }
 }
