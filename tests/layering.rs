@@ -99,7 +99,7 @@ const CRATES: &[Layers] = &[
             &["admission"],
             &["security"],
             &["connection_memory", "image_cache", "response_memory", "topic_patterns"],
-            &["admin_threads", "host", "part", "planted", "re2"],
+            &["admin_threads", "host", "part", "planted", "re2", "wake_relay"],
         ],
     },
     Layers {

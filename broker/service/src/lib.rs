@@ -59,6 +59,7 @@ mod topic_patterns;
 mod topics;
 mod transactions;
 mod view;
+pub mod wake_relay;
 
 pub use admin::Admin;
 pub use admin::broker_configs::{BrokerConfigError, KAFKA_NAMES};

@@ -141,8 +141,10 @@ fn serve(resolved: &Resolved, notices: &Notices) -> Exit {
         .thread_name("cairn-async")
         .enable_all()
         .build();
-    let runtimes =
-        runtime.and_then(|runtime| Ok((runtime, cairn_service::admin_threads::start(config.async_threads)?)));
+    let runtimes = runtime.and_then(|runtime| {
+        cairn_service::wake_relay::start(&runtime)?;
+        Ok((runtime, cairn_service::admin_threads::start(config.async_threads)?))
+    });
     let (runtime, admin_threads) = match runtimes {
         Ok(runtimes) => runtimes,
         Err(error) => {

@@ -3,7 +3,7 @@
 //!
 //! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
-use crate::{Access, AdmissionError, Context, Host, Partitions};
+use crate::{Access, AdmissionError, Context, Host, Partitions, wake_relay};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
 use std::{
@@ -79,7 +79,7 @@ fn record_outcome(shared: &Mutex<Shared>, index: usize, outcome: Outcome) {
     let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
     drop(shared);
     if let Some(waker) = finished {
-        waker.wake();
+        wake_relay::wake(waker);
     }
 }
 
