@@ -1,12 +1,15 @@
 //! `controller_mutation_rate` limits the partitions that a client creates and deletes, through every interface.
 
-use super::{Secured, TOPIC, USER};
+use super::{PASSWORD, Secured, TOPIC, USER};
 use anyhow::{Result, ensure};
 use cairn_client::{NewTopic, Operation, Pattern, QuotaEntity, QuotaKey, TopicAlteration};
-use cairn_proto::kafka::{
-    ErrorCode,
-    create_topics::{CreatableTopic, CreateTopicsRequest},
-    delete_topics::DeleteTopicsRequest,
+use cairn_proto::{
+    kafka::{
+        ErrorCode,
+        create_topics::{CreatableTopic, CreateTopicsRequest},
+        delete_topics::DeleteTopicsRequest,
+    },
+    v1::{self, batches_client::BatchesClient, proposed_change::Kind},
 };
 use cairn_tests::kafka::{KafkaConnection, metadata_request};
 use std::time::{Duration, Instant};
@@ -90,5 +93,26 @@ async fn grpc_call_waits_for_a_small_debt() -> Result<()> {
     admin.create_topic(NewTopic::named("a").partitions(12)).await?;
     admin.delete_topic("a").await?;
     ensure!(started.elapsed() >= Duration::from_secs(1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn batch_does_not_wait_for_a_debt_and_the_client_completes_it() -> Result<()> {
+    let secured = start(2.0).await?;
+    let creation = |name: &str, partitions| {
+        let request = v1::CreateTopicRequest { name: name.into(), partitions, ..Default::default() };
+        let other = Some(v1::ProposedChange { kind: Some(Kind::CreateTopic(request)) });
+        v1::GroupOrOtherChange { group: None, other }
+    };
+    let channel = secured.files.login(USER, PASSWORD)?.channel(secured.broker.grpc_address(), "test")?;
+    let request = v1::MakeChangesRequest { changes: vec![creation("a", 24), creation("b", 1)] };
+    let response = BatchesClient::new(channel).make_changes(request).await?.into_inner();
+    let codes = Vec::from_iter(response.results.iter().map(v1::ChangeResult::error));
+    assert_eq!(codes, [v1::ErrorCode::None, v1::ErrorCode::Throttled]);
+
+    let topics = Vec::from(["b", "c"].map(|name| NewTopic::named(name).partitions(1)));
+    for result in secured.user_client().await?.admin().create_topics(topics).await {
+        result?;
+    }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! request of its own, which authorizes, charges and audits it.
 
 use super::{
+    mutation_quota::without_waits,
     security::{ChangeMode, Notes, SecurityError},
     validation::ProposedChange,
 };
@@ -43,7 +44,7 @@ impl Admin {
         };
         let concurrency = self.concurrency_for(&changes);
         let results = stream::iter(changes).map(|change| self.make_change(context, change, acl_deletion));
-        Ok(results.buffered(concurrency).collect().await)
+        Ok(without_waits(results.buffered(concurrency).collect()).await)
     }
 
     fn concurrency_for(&self, changes: &[ProposedChange]) -> usize {

@@ -7,14 +7,28 @@ use std::time::Duration;
 
 const KEY: QuotaKey = QuotaKey::ControllerMutationRate;
 
+/// What happens to a change of a client that is in debt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InDebt {
+    Charge,
+    Reject,
+    /// Waits if that leaves half of the timeout for the change, and otherwise rejects it.
+    Wait,
+}
+
 tokio::task_local! {
-    /// Set within [`without_rejections`].
-    static NEVER_REJECTS: ();
+    /// Replaces the listener's default for one request.
+    static IN_DEBT: InDebt;
 }
 
 /// Runs a request whose changes are charged even if the client is in debt. The caller must pause the client afterwards.
 pub async fn without_rejections<F: Future>(request: F) -> F::Output {
-    NEVER_REJECTS.scope((), request).await
+    IN_DEBT.scope(InDebt::Charge, request).await
+}
+
+/// Runs a request with many changes. It rejects those that exceed the quota, because their waits would add up beyond its timeout.
+pub(super) async fn without_waits<F: Future>(request: F) -> F::Output {
+    IN_DEBT.scope(InDebt::Reject, request).await
 }
 
 impl Admin {
@@ -22,8 +36,8 @@ impl Admin {
         self.base.security().quota(context, KEY).is_some()
     }
 
-    /// Charges a change of this many partitions, and returns what is left of `timeout`. A Kafka client in debt is rejected,
-    /// and retries by itself. Another client waits here, if that leaves half of its timeout for the change.
+    /// Charges a change of this many partitions, and returns what is left of `timeout`. By default, a Kafka client in debt is
+    /// rejected and retries by itself, and another client waits.
     pub(super) async fn charge_mutations(
         &self,
         context: &Context,
@@ -32,14 +46,16 @@ impl Admin {
     ) -> Result<Duration, TopicError> {
         let security = self.base.security();
         let amount = f64::from(partitions.try_into().unwrap_or(u32::MAX));
-        if NEVER_REJECTS.try_with(|()| ()).is_ok() {
+        let default = if context.listener == ListenerKind::Kafka { InDebt::Reject } else { InDebt::Wait };
+        let in_debt = IN_DEBT.try_with(|chosen| *chosen).unwrap_or(default);
+        if in_debt == InDebt::Charge {
             security.charge(context, KEY, amount);
             return Ok(timeout);
         }
         let started = self.base.clock.now();
         let mut waited = Duration::ZERO;
         while let Err(debt) = security.try_charge(context, KEY, amount) {
-            if context.listener == ListenerKind::Kafka || waited + debt > timeout / 2 {
+            if in_debt == InDebt::Reject || waited + debt > timeout / 2 {
                 return Err(TopicError::Throttled { retry_after: debt });
             }
             let pause = security.pause(context, security.pause_for(debt));
