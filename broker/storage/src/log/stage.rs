@@ -19,6 +19,9 @@ use std::sync::Arc;
 
 /// Larger appends are not staged. Copying them would cost more than a write of their own.
 pub const STAGED_APPEND_BYTES_MAX: usize = 4 << 10;
+/// A log that was idle for longer may have lost its last page from the cache. A write must then read that page first, and on the
+/// committer's thread every log would wait for the read.
+const IDLE_MS_MAX: i64 = 5_000;
 
 impl Log {
     /// Like [`Log::append`], but never waits for the disk. Returns `None` if the caller must use that method instead.
@@ -85,8 +88,13 @@ impl Log {
         if needs_new_segment(state, base, bytes, time) {
             return Ok(false);
         }
-        let active = state.segments.last().filter(|active| !active.trim_due && !active.needs_space(bytes));
-        let Some(open) = active.and_then(Segment::opened) else { return Ok(false) };
+        let is_ready = |active: &&Segment| {
+            let idle_ms = time.now_ms.saturating_sub(active.index.last_append_ms());
+            !active.trim_due && !active.needs_space(bytes) && idle_ms <= IDLE_MS_MAX
+        };
+        let Some(open) = state.segments.last().filter(is_ready).and_then(Segment::opened) else {
+            return Ok(false);
+        };
         let location = self.location_in(state, &open);
         if may_bypass
             && !location.is_deferrable()

@@ -1,15 +1,22 @@
 //! Staged appends do no disk I/O, share one write, and are otherwise like any append.
 
 use super::*;
+use cairn_base::testing::ManualClock;
 use cairn_disk::testing::{DiskOp, HookedDisk, Stall};
 use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
+    time::Duration,
 };
 
 /// Opens a store whose log has one synced record, and so has a segment with free space.
 fn open_log(disk: SharedDisk, path: &Path, options: LogOptions) -> (Store, Log) {
-    let (store, _) = Store::open(setup_on(disk, path, small_options())).expect("the store opens");
+    open_log_at(&Arc::new(ManualClock::at(1_700_000_000_000)), disk, path, options)
+}
+
+fn open_log_at(clock: &Arc<ManualClock>, disk: SharedDisk, path: &Path, options: LogOptions) -> (Store, Log) {
+    let setup = StoreSetup { clock: Arc::clone(clock) as _, ..setup_on(disk, path, small_options()) };
+    let (store, _) = Store::open(setup).expect("the store opens");
     let log = store.create_log(LOG, Offset::ZERO, options).expect("created");
     fill(&log, 1);
     store.sync().expect("synced");
@@ -92,6 +99,38 @@ fn staging_and_reads_continue_while_the_write_is_blocked() {
     });
     store.sync().expect("synced");
     assert_eq!(check_all(&log), log.durable().get());
+}
+
+#[test]
+fn first_batch_after_a_pause_is_not_staged() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let (_store, log) = open_log_at(&clock, OsDisk::shared(), directory.path(), LogOptions::default());
+    clock.advance(Duration::from_secs(1));
+    assert!(try_stage(&log));
+    clock.advance(Duration::from_secs(10));
+    assert!(!try_stage(&log), "the last page may have to be read");
+    fill(&log, 1);
+    assert!(try_stage(&log));
+}
+
+#[test]
+fn commit_does_not_write_to_a_segment_during_an_allocation() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let operations = Arc::new(Mutex::new(Vec::new()));
+    let recorder = Arc::clone(&operations);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |operation, path| {
+        if path.extension().is_some_and(|extension| extension == "log") {
+            recorder.lock().push(operation);
+        }
+        Ok(())
+    });
+    let (store, log) = open_log(disk, directory.path(), LogOptions::default());
+    operations.lock().clear();
+    assert!(try_stage(&log));
+    log.preallocate(512 << 10).expect("allocated");
+    store.sync().expect("synced");
+    assert_eq!(*operations.lock(), [DiskOp::Write, DiskOp::Allocate]);
 }
 
 #[test]

@@ -240,6 +240,8 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
+        // The kernel blocks writes to the file meanwhile, so leave none to the committer.
+        self.write_staged()?;
         self.file.allocate(position, length)
     }
 
