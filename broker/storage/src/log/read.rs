@@ -181,7 +181,9 @@ impl Log {
             return Err(WalkError::WouldBlock);
         }
         let copy = CopiedRange::read(&*file, plan.byte_range.position..plan.byte_range.limit);
-        let run = self.scan_run(plan, request, &copy, plan.byte_range)?;
+        // A scan assumes that recently written pages are in memory. Touching an unreadable one would end the process.
+        let trusted_from = if copy.is_empty() { u64::MAX } else { plan.byte_range.trusted_from };
+        let run = self.scan_run(plan, request, &copy, ByteRange { trusted_from, ..plan.byte_range })?;
         // The range starts at an index entry, so a slice could keep far more memory than the caller accounts for.
         Ok(ReadRun { bytes: Bytes::copy_from_slice(&run.bytes), ..run })
     }

@@ -67,6 +67,11 @@ impl<'a> CopiedRange<'a> {
         Self { file, start, bytes: bytes.into() }
     }
 
+    /// Whether nothing could be read.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     /// Returns where the copy holds a range of the file, if it holds all of it.
     fn locate(&self, position: u64, length: usize) -> Option<Range<usize>> {
         let start = usize::try_from(position.checked_sub(self.start)?).ok()?;

@@ -66,6 +66,24 @@ fn read_and_truncation_fail_and_succeed_later() {
 }
 
 #[test]
+fn failed_copy_of_a_closed_tail_does_not_touch_its_pages() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let reads = ReadsLeft::unlimited("log");
+    let (store, _) = reads.open(directory.path()).expect("opens");
+    let [closed, ..] = [1, 2, 3, 4, 5].map(|id| {
+        let log = store.create_log(LogId(id), Offset::ZERO, small_log()).expect("created");
+        fill(&log, 3);
+        store.sync().expect("synced");
+        log
+    });
+    reads.set(0);
+    let read = closed.read(Offset::ZERO, closed.end(), 1 << 20, Residency::MayBlock);
+    assert!(matches!(read, Err(ReadError::Disk(_))), "{read:?}");
+    reads.set(i64::MAX);
+    assert_eq!(check_all(&closed), 3);
+}
+
+#[test]
 fn corrupt_range_does_not_grow_over_batches_that_could_not_be_loaded() {
     for allowed in 0..10 {
         let directory = tempfile::tempdir().expect("a directory");
