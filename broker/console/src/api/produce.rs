@@ -13,8 +13,8 @@ use crate::{
     safety::NOTE_HEADER,
 };
 use axum::{
-    Json,
     extract::Path,
+    http::header,
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_proto::v1::{self, ErrorCode};
@@ -153,7 +153,10 @@ pub(super) async fn produce(
         let records = codec::encode(&caller, &topic, records, encodings).await?;
         conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?
     };
-    Ok((AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning))), Json(produced)).into_response())
+    // `axum::Json` writes to a `BytesMut`, which is slow for the many short pieces of a result.
+    let json = serde_json::to_vec(&produced).map_err(Problem::internal)?;
+    let note = AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning)));
+    Ok((note, [(header::CONTENT_TYPE, "application/json")], json).into_response())
 }
 
 #[cfg(test)]
