@@ -149,6 +149,11 @@ pub(crate) trait Source {
     /// Describes topics. `None` means that the topic does not exist.
     fn describe<'a>(&'a self, names: &'a [String]) -> Replies<'a, Option<Topic>>;
 
+    /// Prepares requests for many topics. A Kafka client has their leaders from [`describe`](Self::describe).
+    fn load_routes<'a>(&'a self, _names: &'a [String]) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// Makes the next requests go to the topic's current leaders. For Kafka, [`Origin::confirming_leaders`] does that instead.
     fn sync_leaders<'a>(&'a self, _topic: &'a str) -> Reply<'a, ()> {
         Box::pin(async { Ok(()) })

@@ -116,6 +116,10 @@ impl<'a> Watcher<'a> {
         let linked = &context.linked_topics().await?;
         let names: Vec<String> = selection.keys().cloned().collect();
         let described = source.describe(&names).await;
+        let found = described.iter().flatten().flatten();
+        source.load_routes(&Vec::from_iter(found.map(|topic| topic.name.clone()))).await;
+        let copies = linked.values().filter(|copy| !copy.is_promoted);
+        context.target.load_routes(&Vec::from_iter(copies.map(|copy| copy.name.clone()))).await;
         let checks =
             stream::iter(selection.iter().zip(described)).map(|((name, is_selected), topic)| async move {
                 Box::pin(check_topic(context, source, name, topic?, *is_selected, linked.get(name))).await

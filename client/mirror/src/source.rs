@@ -85,7 +85,9 @@ impl Listing {
         isolation: Isolation,
         is_wanted: impl Fn(&str) -> bool,
     ) -> (Ends, TopicFailures) {
-        let wanted = self.topics.iter().filter(|topic| is_wanted(&topic.name));
+        let wanted = Vec::from_iter(self.topics.iter().filter(|topic| is_wanted(&topic.name)));
+        let names = Vec::from_iter(wanted.iter().map(|topic| topic.name.to_string()));
+        context.source.admin().load_routes(&names).await;
         let lookups = stream::iter(wanted).map(|topic| async move {
             let name = &topic.name;
             let result = match self.leaderless.get(name) {

@@ -50,6 +50,8 @@ pub(crate) async fn reconcile(
     *context.skipped.lock() = skipped;
     let mut failures = create_missing(context, &copied, existing).await;
     copied.retain(|topic| !failures.contains_key(&topic.name));
+    let names = Vec::from_iter(copied.iter().map(|topic| context.options.target_name(&topic.name)));
+    context.target.admin().load_routes(&names).await;
     let prepared = stream::iter(copied).map(|topic| async move {
         let prepared = async {
             let route = prepare(context, topic, state.topics.get(&*topic.name)).await?;

@@ -5,6 +5,7 @@ use crate::{
     AdminError,
     routing::{RouteError, TopicRoute},
 };
+use futures_util::future::join_all;
 use std::sync::Arc;
 
 impl Admin {
@@ -23,6 +24,12 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn routed_partition_count(&self, name: &str) -> Result<Option<u32>, AdminError> {
         Ok(self.route_if_any(name).await?.map(|route| route.partition_count()))
+    }
+
+    /// Looks up the routes of these topics together. Call it before working on many topics in turn: each first use of a topic
+    /// otherwise makes a broker send the routes of all earlier ones again. A failure is left for that first use to report.
+    pub async fn load_routes(&self, names: &[String]) {
+        join_all(names.iter().map(|name| self.handle.core.route(name))).await;
     }
 
     async fn route_if_any(&self, name: &str) -> Result<Option<Arc<TopicRoute>>, AdminError> {

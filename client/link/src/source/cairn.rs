@@ -12,6 +12,7 @@ use cairn_client::{
 };
 use cairn_link_state::{Committed, SourceKind};
 use cairn_mirror::Side;
+use futures_util::future::LocalBoxFuture;
 use std::{collections::BTreeMap, time::Duration};
 
 pub(crate) struct CairnSource {
@@ -107,6 +108,10 @@ impl Source for CairnSource {
             let described = self.client.admin().describe_topics(names).await.into_iter();
             described.map(|result| Ok(self.unless_missing(result)?.as_ref().map(topic_of))).collect()
         })
+    }
+
+    fn load_routes<'a>(&'a self, names: &'a [String]) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move { self.client.admin().load_routes(names).await })
     }
 
     fn sync_leaders<'a>(&'a self, topic: &'a str) -> Reply<'a, ()> {
