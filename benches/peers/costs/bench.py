@@ -115,11 +115,12 @@ class Shared:
     def s3(self) -> list[str]:
         return self.stack.enter_context(distant_s3(self.scratch / "s3"))
 
-    def lines(self, count: int, template: bytes = b"%s") -> Path:
+    def lines(self, count: int, encode: Callable[[bytes], bytes] = bytes) -> Path:
         """A file with one order in each line."""
-        file = self.scratch / f"{count}-{template.hex()}"
+        block = b"".join(encode(order(number)) + b"\n" for number in range(BATCH_RECORDS))
+        file = self.scratch / f"lines-{count}-{hash(block):x}"
         if not file.exists():
-            file.write_bytes(b"".join(template % order(number) + b"\n" for number in range(BATCH_RECORDS)) * (count // BATCH_RECORDS))
+            file.write_bytes(block * (count // BATCH_RECORDS))
         return file
 
 

@@ -105,10 +105,10 @@ def search(query: str, bench: Bench, size: int) -> Cost:
     return bench.measure(work, size)
 
 
-def wait_idly(bench: Bench, partitions: int) -> Cost:
+def wait_idly(query: str, bench: Bench, size: int) -> Cost:
     """One second of waiting, without the start of the polls. Each poll must then get a new record."""
-    topic = bench.topic(partitions)
-    polls = [bench.node.begin_get(f"/api/v1/topics/{topic}/records?from=end&wait_ms=60000") for _ in range(POLLS)]
+    topic = bench.topic(size)
+    polls = [bench.node.begin_get(f"/api/v1/topics/{topic}/records?from=end&wait_ms=60000{query}") for _ in range(POLLS)]
     time.sleep(0.3)
     cost = bench.measure(lambda: len(select.select([poll.socket for poll in polls], [], [], 1)[0]), 0)
     bench.node.write(topic, 1, batch(1))
@@ -161,12 +161,13 @@ PRODUCE_ROWS = against_kafka("produce", "Kafka `Produce`", produce)
 BACKWARDS = Way("search backwards", partial(search, "?filter=absent"))
 SHARE_CONSUMER = Way("librdkafka's share consumer", partial(drain_queue, kafka_worker))
 LARGE_EVENTS = Way("one partition, `limit=10000`", partial(stream, 1, "&limit=10000"))
+FEW_PARTITIONS = Way("8 of the partitions", partial(wait_idly, "&partitions=0-7"))
 ROWS = [
     *against_kafka("read", "Kafka `Fetch`", read),
     *PRODUCE_ROWS,
     Row("http-conditional", 30, "requests of one record", "broker", Way("conditional append", append_conditionally), PRODUCE_ROWS[0].way),
     Row("http-stream", 500, "records in each zstd batch", "broker", Way("stream of 16 partitions", partial(stream, PARTITIONS, "")), LARGE_EVENTS),
-    Row("http-idle", 20, "partitions", "broker", Way("20 long polls, 1 s", wait_idly), Way("8 partitions", lambda bench, _: wait_idly(bench, 8))),
+    Row("http-idle", 20, "partitions", "broker", Way("20 long polls, 1 s", partial(wait_idly, "")), FEW_PARTITIONS),
     Row("search-forwards", 32_000, "records", "broker", Way("search forwards", partial(search, "?from=beginning&filter=absent")), BACKWARDS),
     Row("search-condition", 32_000, "records", "broker", Way("search with a condition", partial(search, "?condition=.amount%3C0")), BACKWARDS),
     Row("queue-grpc", 20_000, "records", "broker", Way("`consume --queue`", partial(drain_queue, grpc_worker)), SHARE_CONSUMER),

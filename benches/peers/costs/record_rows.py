@@ -10,6 +10,7 @@ from costs.bench import SPARE_PORT, Bench, Command, Cost, Row, Way, expect
 from costs.wire import LATEST, STARTED_MS, batch
 
 RECORDS = 30_000
+KEYED_RECORDS = 100_000
 FIELDS = {"id": "long", "customer": "string", "amount": "long", "note": "string", "paid": "boolean"}
 SCHEMAS = {
     "avro": json.dumps({"type": "record", "name": "Order", "fields": [{"name": name, "type": kind} for name, kind in FIELDS.items()]}),
@@ -19,8 +20,8 @@ SCHEMAS = {
 CODECS = ("snappy", "lz4", "zstd", "gzip")
 # With a linger this long, the batches are full however fast the machine is.
 KCAT_PRODUCER = ("-P", "-Xlinger.ms=100", "-Xbatch.num.messages=1000", "-Xacks=all")
-# By default librdkafka pauses for a second whenever its queue is full.
-KCAT_CONSUMER = ("-C", "-q", "-obeginning", "-Xfetch.queue.backoff.ms=10")
+# librdkafka pauses for a second whenever its queue is full, so the queue holds the whole input.
+KCAT_CONSUMER = ("-C", "-q", "-obeginning", "-Xqueued.min.messages=1000000")
 
 
 def kcat(bench: Bench, topic: str, *flags: str) -> Command:
@@ -48,7 +49,8 @@ def kcat_produce(bench: Bench, size: int, flags: Sequence[str] = (), settings: S
 
 def produce_validated(bench: Bench, size: int) -> Cost:
     topic = bench.topic(1, ["confluent.value.schema.validation=true"])
-    lines = bench.shared.lines(size, register(bench, topic, "json").to_bytes(5) + b"%s")
+    schema_id = register(bench, topic, "json")
+    lines = bench.shared.lines(size, lambda value: schema_id.to_bytes(5) + value)
     return measure_producer(bench, [*kcat(bench, topic, *KCAT_PRODUCER), "-l", lines], topic, size)
 
 
@@ -63,19 +65,23 @@ def produce_with_tls(bench: Bench, size: int) -> Cost:
     return kcat_produce(bench, size, ["-b", address, "-Xsecurity.protocol=ssl", f"-Xssl.ca.location={certificate}"])
 
 
-def cairn_produce(bench: Bench, size: int, flags: Sequence[str] = (), template: bytes = b"%s", schema: str = "") -> Cost:
+def json_line(value: bytes) -> bytes:
+    return json.dumps({"encoding": "text", "value": value.decode()}).encode()
+
+
+def cairn_produce(bench: Bench, size: int, flags: Sequence[str] = (), encode: Callable[[bytes], bytes] = bytes, schema: str = "") -> Cost:
     topic = bench.topic()
     if schema:
         register(bench, topic, schema)
-    return measure_producer(bench, [*bench.node.cairn, "produce", topic, bench.shared.lines(size, template), *flags], topic, size)
+    return measure_producer(bench, [*bench.node.cairn, "produce", topic, bench.shared.lines(size, encode), *flags], topic, size)
 
 
 def produce_keyed(with_kcat: bool, bench: Bench, size: int) -> Cost:
     """Each line splits into a key and a value at its first comma. The row's size is the number of partitions."""
     topic = bench.topic(size)
-    lines = bench.shared.lines(10 * RECORDS)
+    lines = bench.shared.lines(KEYED_RECORDS)
     command = [*kcat(bench, topic, *KCAT_PRODUCER), "-K,", "-l"] if with_kcat else [*bench.node.cairn, "produce", topic, "-K,"]
-    return measure_producer(bench, [*command, lines], topic, 10 * RECORDS, size)
+    return measure_producer(bench, [*command, lines], topic, KEYED_RECORDS, size)
 
 
 def kcat_consume(bench: Bench, size: int, flags: Sequence[str] = ()) -> Cost:
@@ -149,23 +155,18 @@ KCAT_PRODUCE = Way("`kcat -P`", kcat_produce)
 KCAT_CONSUME = Way("`kcat -C`", kcat_consume)
 KCAT_JSON = Way("`kcat -C -J`", partial(kcat_consume, flags=["-J"]))
 CONSUME = Way("`consume`", cairn_consume)
-FORMAT = r"%p %o %s\n"
+KCAT_FORMAT = Way("`kcat -C -f`", partial(kcat_consume, flags=["-f", r"%p %o %s\n"]))
 ROWS = [
     client_row("produce-text", "`produce`", cairn_produce, KCAT_PRODUCE),
-    client_row(
-        "produce-json",
-        "`produce --input json`",
-        partial(cairn_produce, flags=["--input=json", "--encoding=utf8"], template=b'{"value":%s}'),
-        KCAT_PRODUCE,
-    ),
+    client_row("produce-json", "`produce --input json`", partial(cairn_produce, flags=["--input=json"], encode=json_line), KCAT_PRODUCE),
     *(
         client_row(f"produce-schema-{kind}", "`produce --schema`", partial(cairn_produce, flags=["--schema=latest"], schema=kind), KCAT_PRODUCE)
         for kind in SCHEMAS
     ),
     Row("produce-partitions", 100, "partitions", "client", Way("`produce -K`", partial(produce_keyed, False)), Way("`kcat -P -K`", partial(produce_keyed, True))),
     Row("consume-text", RECORDS, "records", "client", CONSUME, KCAT_CONSUME),
-    client_row("consume-json", "`consume --output json`", partial(cairn_consume, flags=["--output=json", "--encoding=utf8"]), KCAT_JSON),
-    client_row("consume-format", "`consume -f`", partial(cairn_consume, flags=["-f", FORMAT]), Way("`kcat -C -f`", partial(kcat_consume, flags=["-f", FORMAT]))),
+    client_row("consume-json", "`consume --output json`", partial(cairn_consume, flags=["--output=json", "--encoding=text"]), KCAT_JSON),
+    client_row("consume-format", "`consume -f`", partial(cairn_consume, flags=["-f", r"%p %o %v\n"]), KCAT_FORMAT),
     client_row("consume-group", "`consume --group`", partial(cairn_consume, in_group=True), KCAT_CONSUME),
     *(client_row(f"consume-schema-{kind}", "`consume --decode`", partial(consume_decoded, kind), KCAT_JSON) for kind in SCHEMAS),
     Row("consume-topics", 100, "topics", "both", Way("`consume --regex`", partial(consume_spread, True)), Way("one topic", partial(consume_spread, False))),

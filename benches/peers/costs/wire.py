@@ -108,9 +108,16 @@ class KafkaConnection(Connection):
         return sum(not result[1] for result in self.call_partitions(OFFSET_COMMIT, 2, head, topic, entries, ">ih"))
 
     def committed(self, group: str, topic: str, partitions: int) -> int:
-        """The sum of the group's offsets, which must have no metadata."""
-        entries = (struct.pack(">i", partition) for partition in range(partitions))
-        return sum(result[1] for result in self.call_partitions(OFFSET_FETCH, 1, text(group), topic, entries, ">iqhh"))
+        """The sum of the group's offsets."""
+        entries = array(struct.pack(">i", partition) for partition in range(partitions))
+        response = self.call(OFFSET_FETCH, 1, text(group) + array([text(topic) + entries]))
+        position = 10 + len(topic)
+        total = 0
+        for _ in range(partitions):
+            offset, metadata_bytes = struct.unpack_from(">qh", response, position + 4)
+            position += 16 + max(metadata_bytes, 0)
+            total += offset
+        return total
 
     def has_coordinator(self, group: str) -> bool:
         return self.call(FIND_COORDINATOR, 0, text(group)).startswith(b"\0\0")
