@@ -4,12 +4,14 @@ import functools
 import itertools
 import json
 import os
+import random
 import resource
+import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -26,10 +28,9 @@ BATCH_RECORDS = 1000
 # The brokers are idle once they use less than this share of a core for this long.
 IDLE_SHARE, IDLE_SECONDS = 0.03, 0.02
 IDLE_WAIT_SECONDS = 3
-# Selects the ports of the first broker.
-PORT_INDEX = 20
-# For a further listener of the first broker.
-SPARE_PORT = CAIRN_PORT + 30 * PORT_INDEX + 4
+# These select ports after those of the other benchmarks, and before the ephemeral ones.
+PORT_INDEXES = range(20, 400)
+LISTENERS = 4
 
 Command = Sequence[str | Path]
 Side = Literal["broker", "client", "both"]
@@ -62,11 +63,22 @@ def expect(found: object, expected: object, what: str) -> None:
         raise RuntimeError(f"{what}: expected {expected}, found {found}")
 
 
+def free_ports() -> tuple[int, int]:
+    """Returns a broker's index and its first port. The choice is random, so that simultaneous runs do not reach each other's brokers."""
+    for index in random.sample(PORT_INDEXES, len(PORT_INDEXES)):
+        first = CAIRN_PORT + 30 * index
+        with suppress(OSError):
+            for port in range(first, first + LISTENERS):
+                socket.create_server(("127.0.0.1", port)).close()
+            return index, first
+    raise RuntimeError("there are no free ports")
+
+
 class Node(Broker):
     """A running cluster of one broker, with a connection to its HTTP listener and one to its Kafka listener."""
 
-    def __init__(self, programs: Path, directory: Path, index: int, flags: Sequence[str]) -> None:
-        super().__init__(1, directory, [str(programs / "cairn-broker"), *flags], index)
+    def __init__(self, programs: Path, directory: Path, flags: Sequence[str]) -> None:
+        super().__init__(1, directory, [str(programs / "cairn-broker"), *flags], free_ports()[0])
         self.cairn = [str(programs / "cairn"), "--profile=", f"--broker={self.grpc_address}"]
         self.connections = ExitStack()
 
@@ -141,7 +153,7 @@ class Bench:
     def start(self, *flags: str, index: int = 0) -> Node:
         """Returns the broker with this index. Only the first call starts it, with its flags."""
         if index not in self.nodes:
-            node = Node(self.programs, self.scratch / f"broker-{index}", PORT_INDEX + index, flags)
+            node = Node(self.programs, self.scratch / f"broker-{index}", flags)
             self.nodes[index] = self.stack.enter_context(closing(node))
             node.open()
         return self.nodes[index]

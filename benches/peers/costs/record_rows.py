@@ -3,10 +3,11 @@
 import json
 from collections.abc import Callable, Sequence
 from functools import partial
+from urllib.parse import urlsplit
 
 from clusters import run
 
-from costs.bench import SPARE_PORT, Bench, Command, Cost, Row, Way, expect
+from costs.bench import Bench, Command, Cost, Row, Way, expect, free_ports
 from costs.wire import LATEST, STARTED_MS, batch
 
 RECORDS = 30_000
@@ -60,8 +61,9 @@ def produce_with_tls(bench: Bench, size: int) -> Cost:
     if not key.exists():
         names = ["-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1"]
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", key, "-out", certificate, *names)
-    address = f"127.0.0.1:{SPARE_PORT}"
-    bench.start(f"--tls-cert={certificate}", f"--tls-key={key}", f"--listeners=kafka://{address}?name=tls&tls=on")
+        bench.start(f"--tls-cert={certificate}", f"--tls-key={key}", f"--listeners=kafka://127.0.0.1:{free_ports()[1]}?name=tls&tls=on")
+    # The broker's last flag has the address.
+    address = urlsplit(bench.node.broker[-1].removeprefix("--listeners=")).netloc
     return kcat_produce(bench, size, ["-b", address, "-Xsecurity.protocol=ssl", f"-Xssl.ca.location={certificate}"])
 
 
