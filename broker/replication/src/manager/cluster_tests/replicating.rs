@@ -144,8 +144,9 @@ fn pushes_from_disk_and_memory_stay_in_order() {
         cluster.advance_time(Duration::from_millis(50));
     }
     // Each record has its own segment. This read opens the first segment's file, which closes the second's.
+    // With room for the rest of the segment, it would only copy from the file.
     let log = cluster.member(leader).replicas.log(partition).expect("a replica");
-    log.read(Offset(0), Offset(1), 1 << 20, Residency::MayBlock).expect("readable");
+    log.read(Offset(0), Offset(1), 1, Residency::MayBlock).expect("readable");
     let sender = &cluster.member(leader).senders[&follower];
     let receiver = &cluster.member(follower).receivers[&leader];
     let from_memory = sender.next(1 << 20);
