@@ -99,9 +99,9 @@ fn parse<'a>(
         }
     };
     let offset = convert::offset("offset", receipt.offset)?;
-    let count = u16::try_from(receipt.delivery_count);
-    let count =
-        count.or(Err(invalid("delivery_count", receipt.delivery_count, "that of a delivered record")))?;
+    let Ok(count) = u16::try_from(receipt.delivery_count) else {
+        return Err(invalid("delivery_count", receipt.delivery_count, "that of a delivered record").into());
+    };
     Ok(Item {
         index,
         partition: TopicPartition { topic, partition: PartitionIndex(receipt.partition) },
