@@ -17,6 +17,7 @@
 
 mod avro;
 mod compatibility;
+pub mod connect;
 mod datum;
 mod document;
 mod error;
@@ -24,6 +25,7 @@ mod format;
 #[doc(hidden)]
 pub mod fuzz;
 mod json;
+mod key;
 pub mod limits;
 mod lookup;
 mod numbers;
@@ -38,6 +40,7 @@ pub use compatibility::{Conflict, Direction, Incompatibility, Level};
 pub use document::pretty;
 pub use error::{RecordError, SchemaError, UnknownName};
 pub use format::{Dependency, Form, Format};
+pub use key::KeyText;
 pub use lookup::{Digest, Lookup, Match};
 pub use numbers::Numbers;
 pub use schema::Schema;

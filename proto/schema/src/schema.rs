@@ -145,7 +145,16 @@ impl Schema {
 
     /// Like [`decode`](Self::decode), but returns `None` instead of an error if the JSON is too large.
     pub fn decode_within(&self, body: &[u8], max_bytes: usize) -> Result<Option<String>, RecordError> {
-        let mut out = Output::new(max_bytes.min(MAX_JSON_BYTES));
+        self.decode_bounded(body, max_bytes, Numbers::Quoted)
+    }
+
+    pub(crate) fn decode_bounded(
+        &self,
+        body: &[u8],
+        max_bytes: usize,
+        numbers: Numbers,
+    ) -> Result<Option<String>, RecordError> {
+        let mut out = Output::with_numbers(max_bytes.min(MAX_JSON_BYTES), numbers);
         let decoded = dispatch!(self.parsed, decode(body, &mut out));
         if out.is_full() {
             return Ok(None);
