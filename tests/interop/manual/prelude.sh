@@ -32,10 +32,7 @@ wait_until() {
   until "$@" >/dev/null 2>&1; do sleep 0.1; done
 }
 
-# PostgreSQL does not run as root, so it gets a user namespace in which it has another id.
 start_postgres() {
-  local as_user=(unshare --map-user=1000 --map-group=1000)
-  "${as_user[@]}" initdb --no-sync --username postgres --auth trust postgres-data >postgres.log
-  "${as_user[@]}" postgres -D postgres-data -k '' -c wal_level=logical >>postgres.log 2>&1 &
+  run-postgres postgres-data >postgres.log 2>&1 &
   wait_until pg_isready --host localhost
 }

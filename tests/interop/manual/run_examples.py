@@ -14,7 +14,9 @@ from pathlib import Path
 from pages import ROOT, build_pages, read_blocks, script
 
 KAFKA_PAGE = "docs/build/connect-a-kafka-client.md"
-PAGES_WITH_CLIENTS = (KAFKA_PAGE, "docs/build/transactions.md", "docs/build/grpc.md")
+DEBEZIUM_PAGE = "docs/build/change-data-capture.md"
+DEBEZIUM_SECTION = "Capture the changes"
+PAGES_WITH_CLIENTS = (KAFKA_PAGE, DEBEZIUM_PAGE, "docs/build/transactions.md", "docs/build/grpc.md")
 # Only the first block of these sections runs. Other blocks need further hosts or a fault, or run `cairn doctor`, which fails
 # after the dead letter of an earlier example.
 OTHER_SECTIONS = (
@@ -42,7 +44,7 @@ def plain_script(has_clients: bool) -> str:
 
 def secure_script() -> str:
     """The secure section comes first, and its files replace those of the same name in the other sections."""
-    blocks = read_blocks(KAFKA_PAGE)
+    blocks = read_blocks(KAFKA_PAGE) + [block for block in read_blocks(DEBEZIUM_PAGE) if block.section == DEBEZIUM_SECTION]
     start, *secure = (block for block in blocks if block.section == SECURE_SECTION)
     replaced = {block.file_name for block in secure if block.file_name}
     others = [block for block in blocks if block.section != SECURE_SECTION and block.file_name not in replaced]

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The jars of Debezium's connector for PostgreSQL, for .ci/extended.d/manual. -->
+<!-- The jars of Debezium's connector for PostgreSQL, for .ci/lib/debezium.sh. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>cairn.interop</groupId>
