@@ -6,6 +6,7 @@
 
 pub mod access;
 mod arrival;
+pub mod clients;
 pub mod dead_letter;
 mod error_code;
 pub mod failure_cause;

@@ -316,6 +316,7 @@ impl Backend for Caller {
             request,
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             transactional_id,
+            ..Default::default()
         };
         let address = self.internal_address(remote)?;
         let cluster = local.broker.cluster_id();

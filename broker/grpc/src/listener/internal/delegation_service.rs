@@ -26,6 +26,7 @@ impl InternalServices {
             request,
             timeout_ms,
             transactional_id,
+            ..
         } = request.into_inner();
         let address = client_address.parse().or(Err(Status::invalid_argument("invalid client address")))?;
         let context = Context {
