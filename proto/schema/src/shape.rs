@@ -44,6 +44,20 @@ pub enum Kind {
         /// The number of digits after the point.
         scale: u8,
     },
+    /// Kafka Connect's decimal: a number, or its unscaled value in base64.
+    Base64Decimal {
+        /// The number of digits.
+        precision: u32,
+        /// The number of digits after the point. A negative one appends zeros.
+        scale: i32,
+    },
+    /// Debezium's decimal without a fixed scale: an object with the `scale` and the unscaled `value`.
+    VariableDecimal {
+        /// The index of those members in [`Shape::records`].
+        record: usize,
+        /// Whether `value` is in base64, instead of one character for each byte.
+        is_base64: bool,
+    },
     /// Text, or an enum's symbol. An unknown value of a Protobuf enum is a number.
     String,
     /// Bytes, as a string with one character for each byte.
@@ -66,7 +80,7 @@ pub enum Kind {
     Json,
 }
 
-/// One of Avro's logical types for dates and times.
+/// A logical type for dates and times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Temporal {
     /// Days since 1970-01-01.

@@ -51,7 +51,7 @@ impl From<Option<Decimal>> for Content {
 }
 
 /// Returns the text of a `big-decimal`. A negative scale appends zeros.
-pub(super) fn big_to_text(unscaled: &[u8], scale: i64) -> Result<String, RecordError> {
+pub(crate) fn big_to_text(unscaled: &[u8], scale: i64) -> Result<String, RecordError> {
     let places = check_big_scale(scale.unsigned_abs())?;
     if scale >= 0 {
         return Decimal::widest(places).to_text(unscaled);

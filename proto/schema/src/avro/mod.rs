@@ -25,7 +25,9 @@ mod tests;
 use serde::de::DeserializeOwned;
 
 pub use self::branches::Branches;
+pub(crate) use self::decimal::big_to_text;
 use self::model::Model;
+pub(crate) use self::temporal::debezium_temporal;
 use crate::compatibility::Check;
 use crate::datum::Datum;
 use crate::format::Language;

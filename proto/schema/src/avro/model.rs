@@ -58,6 +58,8 @@ pub(super) struct Field {
     pub(super) aliases: Vec<Box<str>>,
     /// May not match the type. Other registries accept such schemas, and their records must stay readable.
     pub(super) default: Option<Node>,
+    /// Whether Debezium marks the field's strings as instants.
+    pub(super) is_zoned_timestamp: bool,
 }
 
 /// Entries with unique names, in the order of their declaration.

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use super::decimal::{Content, Decimal};
 use super::key::{outline_definition, used_types};
 use super::model::{Body, Definition, Field, Model, Outline, Table, Type, is_complex, split_name};
-use super::temporal::Annotation;
+use super::temporal::{Annotation, is_zoned_timestamp};
 use crate::document::{self, Node, Value};
 use crate::error::excerpt;
 use crate::limits::MAX_TOTAL_BYTES;
@@ -176,8 +176,13 @@ impl<'a> Parser<'a> {
             {
                 return Err(self.expected(order, "\"ascending\", \"descending\" or \"ignore\""));
             }
-            let ty = self.ty(self.required(node, "type")?, namespace)?;
-            let field = Field { ty, aliases: self.aliases(node)?, default: self.store_default(node)? };
+            let type_node = self.required(node, "type")?;
+            let field = Field {
+                ty: self.ty(type_node, namespace)?,
+                aliases: self.aliases(node)?,
+                default: self.store_default(node)?,
+                is_zoned_timestamp: is_zoned_timestamp(type_node),
+            };
             if !fields.insert(name, field) {
                 return Err(self.error(name_node, format!("the record has two fields named `{name}`")));
             }

@@ -1,6 +1,7 @@
 //! The names of Avro's and Debezium's types for dates and times.
 
-use crate::document::Node;
+use crate::connect::ZONED_TIMESTAMP;
+use crate::document::{Node, Value};
 use crate::shape::{Temporal, Unit};
 
 /// Each logical type, after the primitive type that it annotates.
@@ -47,8 +48,33 @@ impl Annotation {
         find("logicalType", &LOGICAL_TYPES).or_else(|| find("connect.name", &DEBEZIUM_TYPES))
     }
 
-    /// Returns the type if it is Avro's own. Avro's readers see Debezium's types as numbers.
-    pub(super) fn logical_type(self) -> Option<Temporal> {
-        self.is_logical_type.then_some(self.temporal)
+    /// Returns the type for a typed column.
+    pub(super) fn meaning(self) -> Temporal {
+        if self.is_logical_type { self.temporal } else { without_zone(self.temporal) }
+    }
+}
+
+/// Returns Debezium's type with this name, if it annotates `primitive`, which is `int` or `long`.
+pub(crate) fn debezium_temporal(primitive: &str, name: &str) -> Option<Temporal> {
+    let found = DEBEZIUM_TYPES.iter().find(|&&(base, known, _)| base == primitive && known == name);
+    found.map(|&(_, _, temporal)| without_zone(temporal))
+}
+
+/// Debezium's numeric timestamps come from columns without a time zone.
+fn without_zone(temporal: Temporal) -> Temporal {
+    match temporal {
+        Temporal::Timestamp(unit) => Temporal::LocalTimestamp(unit),
+        other => other,
+    }
+}
+
+/// Returns whether a type is Debezium's `ZonedTimestamp`, also inside unions, arrays and maps.
+pub(super) fn is_zoned_timestamp(ty: &Node) -> bool {
+    if let Value::Array(branches) = &ty.value {
+        return branches.iter().any(is_zoned_timestamp);
+    }
+    match ty.get("items").or_else(|| ty.get("values")) {
+        Some(inner) => is_zoned_timestamp(inner),
+        None => ty.get("connect.name").and_then(Node::as_str) == Some(ZONED_TIMESTAMP),
     }
 }
