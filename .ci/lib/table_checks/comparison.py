@@ -53,7 +53,11 @@ def _row(message: Message, columns_of: Callable[[bytes], Row]) -> Row:
         "_headers": headers,
     }
     value = message.value()
-    return {name: each for name, each in fixed.items() if each is not None} | ({} if value is None else columns_of(value))
+    columns = {} if value is None else columns_of(value)
+    # Only a tombstone has a key and nothing else.
+    if value is not None and message.key() is not None and not columns:
+        columns = {"_value": value}
+    return {name: each for name, each in fixed.items() if each is not None} | columns
 
 
 def check_readers(store: Store, table: Table, expected: Sequence[Row]) -> list[str]:

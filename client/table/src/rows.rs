@@ -9,13 +9,17 @@
 //! | `_timestamp` | `timestamptz` |
 //! | `_key` | `binary` |
 //! | `_headers` | `list<struct<key: string, value: binary>>` |
-//! | `_value` | `binary`. Set in the format `raw`, and whenever `_error` is. |
+//! | `_value` | `binary`. Set in the format `raw`, whenever `_error` is, and if a value with a key fills no column. |
 //! | `_error` | `string`: why the record, or one of its fields, does not fit. |
+//!
+//! The first key that can be decoded adds the column `_key_json`.
 
 mod buffer;
 mod columns;
 mod companion;
+mod connect;
 mod convert;
+mod current_view;
 mod error;
 mod files;
 mod fixed;
@@ -23,6 +27,7 @@ mod fixed;
 pub mod fuzz;
 mod json_row;
 mod json_text;
+mod key;
 mod metrics;
 mod misfit;
 mod names;
@@ -36,6 +41,7 @@ mod tests;
 mod typed_row;
 mod writer;
 
+pub use current_view::{Source, current_view};
 pub use error::WriteError;
-pub use options::{Column, Format, Options};
+pub use options::{Column, Encoding, Format, Options};
 pub use writer::{Appended, Finished, Writer, initial_schema};

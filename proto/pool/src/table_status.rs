@@ -40,6 +40,9 @@ pub struct TableProgress {
     /// How the worker partitions new rows, such as `day(_timestamp)`. `None` if it writes unpartitioned files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioning: Option<String>,
+    /// The SQL that creates a view of the latest row for each key. `None` if the table has no rows or no keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_view: Option<String>,
     /// The totals of all commits.
     pub counters: TableCounters,
     /// The latest losses, oldest first.

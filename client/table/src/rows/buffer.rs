@@ -91,6 +91,11 @@ impl RowBuffer {
         self.columns.get(leaf).is_some_and(|column| column.rows > self.rows)
     }
 
+    /// Returns whether the current row has no entry yet.
+    pub(super) fn is_row_empty(&self) -> bool {
+        self.marks.is_empty()
+    }
+
     /// Appends an entry to the current row.
     pub(super) fn push(&mut self, leaf: usize, levels: Levels, value: Option<Value<'_>>) {
         if leaf >= self.columns.len() {

@@ -1,12 +1,12 @@
 //! The table's schema while a writer extends it, with an index of its top-level columns.
 
 use super::{
-    companion,
+    companion, connect,
     error::WriteError,
     fixed,
     misfit::Misfit,
     names::{Names, Resolved},
-    options::Column,
+    options::{Column, Encoding},
 };
 use crate::schema::{Field, Lineage, Primitive, Schema, Type};
 use std::collections::HashMap;
@@ -42,8 +42,8 @@ pub(super) struct Declared {
 
 pub(super) struct Columns {
     declared: HashMap<String, Declared>,
-    /// The field ids of the columns whose declared unit is milliseconds.
-    millis: Vec<i32>,
+    /// The declared encodings, by the field ids of their columns.
+    encodings: HashMap<i32, Encoding>,
     schema: Schema,
     last_id: i32,
     names: Names,
@@ -80,7 +80,7 @@ impl Columns {
             }
         }
         let mut columns = Self::index(schema, last_id, HashMap::new());
-        for Column { name, ty, is_millis } in declared {
+        for Column { name, ty, encoding } in declared {
             if declared
                 .iter()
                 .any(|other| other.name == *name && !other.ty.includes(*ty) && !ty.includes(other.ty))
@@ -94,8 +94,10 @@ impl Columns {
             } else {
                 columns.declare(&companion::name(name, *ty), *ty, first.is_some())?
             };
-            for position in first.into_iter().chain(companion).filter(|_| *is_millis) {
-                columns.millis.extend(columns.schema.fields.get(position).map(|field| field.id));
+            for position in first.into_iter().chain(companion) {
+                columns
+                    .encodings
+                    .extend(columns.schema.fields.get(position).map(|field| field.id).zip(*encoding));
             }
             columns.declared.insert(name.clone(), Declared { companion });
         }
@@ -133,7 +135,7 @@ impl Columns {
             found.map_or(fixed::DROPPED, |(_, slot)| slot.leaf)
         });
         let names = Names::of_table(&schema.fields, &schema.lineage);
-        Self { declared, millis: Vec::new(), names, schema, last_id, slots, leaves, fixed_leaves }
+        Self { declared, encodings: HashMap::new(), names, schema, last_id, slots, leaves, fixed_leaves }
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -166,8 +168,39 @@ impl Columns {
         self.declared.get(field).or_else(|| self.declared.get(&column()?.name)).copied()
     }
 
-    pub(super) fn is_millis(&self, column: &Field) -> bool {
-        self.millis.contains(&column.id)
+    pub(super) fn encoding(&self, column: &Field) -> Option<Encoding> {
+        self.encodings.get(&column.id).copied()
+    }
+
+    /// Returns whether the payloads of Connect's envelopes fill the columns. A table that stores them as text goes on doing so.
+    pub(super) fn unwraps_envelopes(&self) -> bool {
+        self.schema.lineage.unwraps_envelopes
+            || matches!(self.names.resolve(connect::PAYLOAD), Ok(Resolved::New(_)))
+    }
+
+    /// Keeps [`unwraps_envelopes`](Self::unwraps_envelopes) true, whichever fields the payloads have.
+    pub(super) fn keep_unwrapping_envelopes(&mut self) {
+        self.schema.lineage.unwraps_envelopes = true;
+    }
+
+    /// Returns the Parquet column of the decoded keys, and adds it if necessary. Returns `None` if another engine has dropped
+    /// it or `_key`.
+    pub(super) fn decoded_key_leaf(&mut self) -> Option<usize> {
+        self.schema.field(fixed::KEY)?;
+        if self.schema.lineage.decoded_key.is_none() {
+            let mut name = fixed::DECODED_KEY.to_owned();
+            let name = loop {
+                match self.names.resolve(&name).ok()? {
+                    Resolved::New(name) => break name,
+                    Resolved::Existing(_) | Resolved::Dropped => name.push('_'),
+                }
+            };
+            self.push(name, Primitive::String, false);
+            self.schema.lineage.decoded_key = Some(self.last_id);
+            self.names = Names::of_table(&self.schema.fields, &self.schema.lineage);
+        }
+        let id = self.schema.lineage.decoded_key?;
+        Some(self.slot(self.schema.fields.iter().position(|field| field.id == id)?)?.leaf)
     }
 
     /// Appends a column, and returns its position. The other Parquet columns keep theirs.
@@ -216,8 +249,8 @@ impl Columns {
 
     /// Replaces the schema by an extension of it. This can move any Parquet column.
     pub(super) fn replace(&mut self, schema: Schema, last_id: i32) {
-        let millis = std::mem::take(&mut self.millis);
-        *self = Self { millis, ..Self::index(schema, last_id, std::mem::take(&mut self.declared)) };
+        let encodings = std::mem::take(&mut self.encodings);
+        *self = Self { encodings, ..Self::index(schema, last_id, std::mem::take(&mut self.declared)) };
     }
 }
 

@@ -52,7 +52,7 @@ pub(super) fn suits(column: &Field, kind: &Kind, lineage: &Lineage) -> bool {
     match (&column.ty, kind) {
         (Type::Primitive(Primitive::String), Kind::Union(_)) => !lineage.plain_strings.contains(&column.id),
         // The members of a struct get their own companions.
-        (Type::Struct(_), Kind::Record(_))
+        (Type::Struct(_), Kind::Record(_) | Kind::VariableDecimal { .. })
         | (Type::Primitive(Primitive::Binary), Kind::String)
         | (Type::Primitive(Primitive::Time), Kind::Temporal(Temporal::Time(_))) => true,
         (Type::Primitive(present), _) => {

@@ -3,7 +3,7 @@
 //! An integer or a decimal is never rounded. A number with a fraction becomes the nearest float, which [`is_rounded`]
 //! detects, and a time loses what is finer than a microsecond.
 
-use super::{buffer::Value, json_text, misfit::Misfit};
+use super::{buffer::Value, connect, json_text, misfit::Misfit, options::Encoding};
 use crate::schema::Primitive;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cairn_schema::shape::{Kind, Temporal, Unit};
@@ -23,7 +23,7 @@ const EXACT_INTEGER_MAX: u64 = 1 << 53;
 /// A smaller number without a unit is more likely seconds, up to the year 2286, than milliseconds within 116 days of 1970-01-01.
 const EPOCH_MILLIS_MIN: u128 = 10_000_000_000;
 
-/// Returns the column type for a field of a registered schema, or `None` if the field is a list, map or record.
+/// Returns the column type for a field of a record's schema, or `None` if the field is a list, map or record.
 pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
     Some(match kind {
         Kind::Boolean => Primitive::Boolean,
@@ -35,6 +35,12 @@ pub(super) fn column_type(kind: &Kind) -> Option<Primitive> {
         Kind::Decimal { precision, scale } => {
             Primitive::decimal(*precision, u32::from(*scale)).unwrap_or(Primitive::String)
         }
+        Kind::Base64Decimal { precision, scale } => {
+            let scale = u32::try_from(*scale).ok();
+            scale.and_then(|scale| Primitive::decimal(*precision, scale)).unwrap_or(Primitive::String)
+        }
+        // No decimal column holds every scale.
+        Kind::VariableDecimal { .. } => Primitive::String,
         // Spark cannot read a table that has a `time` column.
         Kind::String | Kind::Json | Kind::Union(_) | Kind::Temporal(Temporal::Time(_)) => Primitive::String,
         Kind::Latin1Bytes | Kind::Base64Bytes => Primitive::Binary,
@@ -115,21 +121,32 @@ pub(super) fn valid_timestamp(micros: i128) -> Option<i128> {
     (DAYS.start * DAY_MICROS..DAYS.end * DAY_MICROS).contains(&micros).then_some(micros)
 }
 
-/// Converts valid JSON other than `null`. `kind` is the field's type in the record's schema, if it has one. `is_millis` is whether the
-/// column's declaration states that unit.
+/// Converts valid JSON other than `null`. `kind` is the field's type in the record's schema, if it has one. `encoding` is the column's
+/// declared one, which that type overrides.
 pub(super) fn convert<'a>(
     text: &'a str,
     kind: Option<&Kind>,
     ty: Primitive,
-    is_millis: bool,
+    encoding: Option<Encoding>,
 ) -> Result<Value<'a>, Misfit> {
+    if let Some(kind) = kind.filter(|kind| connect::is_encoded_decimal(kind)) {
+        return convert_decimal(text, kind, ty);
+    }
+    if let (None, Some(Encoding::Base64), Primitive::Decimal { precision, scale }) = (kind, encoding, ty) {
+        let fixed = Kind::Base64Decimal { precision: precision.into(), scale: scale.into() };
+        let variable = Kind::VariableDecimal { record: 0, is_base64: true };
+        return convert_decimal(text, if text.starts_with('{') { &variable } else { &fixed }, ty);
+    }
+    let unit = if let Some(Encoding::Count(unit)) = encoding { Some(unit) } else { None };
     let mut string = None;
     if text.starts_with('"') && !matches!((kind, ty), (Some(Kind::Json), Primitive::String)) {
         let content = json_text::string(text);
         string = Some(content.ok_or_else(|| Misfit::new("the string is not valid Unicode"))?);
     }
-    let input = Input { text, string, kind };
-    if matches!(ty, Primitive::Timestamp | Primitive::Timestamptz) && !is_millis && input.looks_like_seconds()
+    let input = Input { text, string, kind, unit };
+    if matches!(ty, Primitive::Timestamp | Primitive::Timestamptz)
+        && unit.is_none()
+        && input.looks_like_seconds()
     {
         return Err(Misfit::new(format_args!(
             "the number looks like seconds since 1970: declare the column as long, or as {ty}(ms) if it is milliseconds"
@@ -148,11 +165,30 @@ pub(super) fn convert<'a>(
     })
 }
 
+fn convert_decimal(text: &str, kind: &Kind, ty: Primitive) -> Result<Value<'static>, Misfit> {
+    let number =
+        connect::decimal(text, kind).ok_or_else(|| Misfit::new("the value is not a valid decimal"))?;
+    Ok(match convert(&number, None, ty, None)? {
+        Value::Integer(integer) => Value::Integer(integer),
+        Value::Float(float) => Value::Float(float),
+        Value::Bytes(_) | Value::Shared(_) => Value::Bytes(number.clone().into_bytes().into()),
+    })
+}
+
+/// Decodes the content of a string that is in base64, or has one character for each byte.
+pub(super) fn bytes_of(string: &str, is_base64: bool) -> Option<Vec<u8>> {
+    if is_base64 {
+        return BASE64_STANDARD.decode(string).ok();
+    }
+    string.chars().map(|c| u8::try_from(c).ok()).collect()
+}
+
 struct Input<'a, 'k> {
     text: &'a str,
     /// The content, if the value is a string.
     string: Option<Cow<'a, str>>,
     kind: Option<&'k Kind>,
+    unit: Option<Unit>,
 }
 
 impl<'a> Input<'a, '_> {
@@ -239,7 +275,7 @@ impl<'a> Input<'a, '_> {
     fn time(&self) -> Option<i128> {
         if self.number().is_some() {
             return match self.temporal() {
-                None => micros(self.integer()?, Unit::Millis),
+                None => micros(self.integer()?, self.unit.unwrap_or(Unit::Millis)),
                 Some(Temporal::Time(unit)) => micros(self.integer()?, unit),
                 Some(_) => None,
             };
@@ -253,7 +289,7 @@ impl<'a> Input<'a, '_> {
     fn timestamp(&self, ty: Primitive) -> Option<i128> {
         if self.number().is_some() {
             return match self.temporal() {
-                None => micros(self.integer()?, Unit::Millis),
+                None => micros(self.integer()?, self.unit.unwrap_or(Unit::Millis)),
                 Some(Temporal::Timestamp(unit) | Temporal::LocalTimestamp(unit)) => {
                     micros(self.integer()?, unit)
                 }
@@ -274,11 +310,8 @@ impl<'a> Input<'a, '_> {
     fn binary(self) -> Option<Cow<'a, [u8]>> {
         let string = self.string?;
         match self.kind {
-            Some(Kind::Latin1Bytes) => {
-                let bytes: Option<Vec<u8>> = string.chars().map(|c| u8::try_from(c).ok()).collect();
-                bytes.map(Cow::Owned)
-            }
-            None | Some(Kind::Base64Bytes) => BASE64_STANDARD.decode(string.as_bytes()).ok().map(Cow::Owned),
+            Some(Kind::Latin1Bytes) => bytes_of(&string, false).map(Cow::Owned),
+            None | Some(Kind::Base64Bytes) => bytes_of(&string, true).map(Cow::Owned),
             Some(Kind::String) => Some(into_bytes(string)),
             Some(_) => None,
         }
@@ -343,7 +376,7 @@ mod tests {
     use super::*;
 
     fn untyped<'a>(text: &'a str, ty: &str) -> Option<Value<'a>> {
-        convert(text, None, ty.parse().unwrap(), false).ok()
+        convert(text, None, ty.parse().unwrap(), None).ok()
     }
 
     #[test]
@@ -443,8 +476,7 @@ mod tests {
 
     #[test]
     fn schema_type_determines_units_and_encodings() {
-        let typed =
-            |text: &'static str, kind: Kind, ty: Primitive| convert(text, Some(&kind), ty, false).ok();
+        let typed = |text: &'static str, kind: Kind, ty: Primitive| convert(text, Some(&kind), ty, None).ok();
         let nanos = Kind::Temporal(Temporal::Timestamp(Unit::Nanos));
         assert_eq!(typed("-1", nanos.clone(), Primitive::Timestamptz), Some(Value::Integer(-1)));
         assert_eq!(typed("1", nanos, Primitive::Date), None);

@@ -13,7 +13,9 @@ use std::borrow::Cow;
 
 /// The name of the column of offsets.
 pub(super) const OFFSET: &str = "_offset";
-const KEY: &str = "_key";
+pub(super) const KEY: &str = "_key";
+/// The name of the column of decoded keys, unless a field has taken it.
+pub(super) const DECODED_KEY: &str = "_key_json";
 const HEADERS: &str = "_headers";
 /// The fixed columns that another engine may drop. The others identify a row, or keep what does not fit.
 pub(super) const DROPPABLE: [&str; 2] = [KEY, HEADERS];
@@ -59,6 +61,11 @@ pub(super) struct FixedRow<'a> {
 }
 
 impl FixedRow<'_> {
+    /// Writes the decoded key to its Parquet column.
+    pub(super) fn write_decoded_key(&mut self, leaf: usize, key: &str) {
+        self.buffer.push(leaf, PRESENT, Some(Value::Bytes(Cow::Borrowed(key.as_bytes()))));
+    }
+
     /// `misfit` is the problem of the record's value. Returns the row's `_error`.
     pub(super) fn write(mut self, record: &ConsumedRecord, misfit: Option<Misfit>) -> Option<String> {
         let [partition, offset, timestamp, key, headers, value, error] = self.leaves;

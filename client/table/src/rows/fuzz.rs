@@ -65,10 +65,10 @@ pub(super) fn append(
     loop {
         appended = match appended.expect("no record stops the writer") {
             Appended::NeedsMemory(_) => writer.append_large(record),
-            Appended::NeedsSchema(id) => {
+            Appended::NeedsSchema(part, id) => {
                 let found = (0..).zip(schemas).find(|(number, _)| id == SchemaId::Number(*number));
                 let schema = found.map(|(_, schema)| Arc::clone(schema));
-                writer.insert_schema(id, schema.ok_or_else(|| "not found".to_owned()));
+                writer.insert_schema(part, id, schema.ok_or_else(|| "not found".to_owned()));
                 writer.append(record)
             }
             row => return row,

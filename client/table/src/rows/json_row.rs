@@ -114,7 +114,7 @@ impl JsonRow<'_> {
         let slot = self.columns.slot(first).filter(|slot| !self.buffer.has_entry(slot.leaf))?;
         let ty = infer_type(text);
         // A companion that stayed empty would only use up a column.
-        exact(text, convert(text, None, ty, false).ok()?, ty).ok()?;
+        exact(text, convert(text, None, ty, None).ok()?, ty).ok()?;
         let companion = self.companion(name, Some(first), ty, text)?;
         self.fill(companion, text, false).ok()?;
         let is_numeric = matches!(slot.primitive, Some(Int | Long | Float | Double | Decimal { .. }));
@@ -145,13 +145,13 @@ impl JsonRow<'_> {
 
     fn fill(&mut self, position: usize, text: &str, may_round: bool) -> Result<(), Misfit> {
         let nested =
-            || Misfit::new("the column is a struct, list or map, which only Avro and Protobuf can fill");
+            || Misfit::new("the column is a struct, list or map, which only a record with a schema can fill");
         let slot = self.columns.slot(position).ok_or_else(nested)?;
         let ty = slot.primitive.ok_or_else(nested)?;
         self.check_unused(slot.leaf)?;
         let value = if !slot.is_tentative {
             let column = self.columns.schema().fields.get(position);
-            let value = convert(text, None, ty, column.is_some_and(|column| self.columns.is_millis(column)))?;
+            let value = convert(text, None, ty, column.and_then(|column| self.columns.encoding(column)))?;
             if may_round { value } else { exact(text, value, ty)? }
         } else if let Ok(integer) = text.parse::<i64>() {
             if infer_type(text) == Primitive::Long {
@@ -159,7 +159,7 @@ impl JsonRow<'_> {
             }
             Value::Integer(integer.into())
         } else {
-            exact(text, convert(text, None, ty, false)?, ty)
+            exact(text, convert(text, None, ty, None)?, ty)
                 .inspect(|_| self.final_types.push((position, ty)))?
         };
         self.buffer.push(slot.leaf, Levels { definition: 1, repetition: 0 }, Some(value));

@@ -35,6 +35,23 @@ pub(super) fn string(text: &str) -> Option<Cow<'_, str>> {
     serde_json::from_str::<Text<'_>>(text).ok().map(|text| text.0)
 }
 
+/// Returns whether a valid array or object has no items.
+pub(super) fn is_empty(text: &str) -> bool {
+    text.strip_prefix(['[', '{']).is_some_and(|rest| rest.trim_start().starts_with([']', '}']))
+}
+
+/// Removes the spaces between the tokens of valid JSON.
+pub(super) fn compact(text: &str) -> String {
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let is_kept = |character: &char| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = *character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
+    };
+    text.chars().filter(is_kept).collect()
+}
+
 /// Returns the deepest nesting of brackets in valid JSON.
 pub(super) fn depth(text: &str) -> usize {
     let mut bytes = text.bytes();

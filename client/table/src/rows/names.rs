@@ -78,6 +78,15 @@ impl Names {
             names.former.remove(name);
             names.taken.insert(name.to_owned());
         }
+        if let Some(id) = lineage.decoded_key {
+            let reserved = fields.iter().position(|field| field.id == id);
+            names.positions.retain(|_, position| Some(*position) != reserved);
+            for (name, _) in
+                lineage.names.get(&Lineage::ROOT).into_iter().flatten().filter(|(_, of)| **of == id)
+            {
+                names.former.remove(name);
+            }
+        }
         names.taken.extend(PARTITION_FIELDS.map(str::to_owned));
         names
     }

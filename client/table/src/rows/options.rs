@@ -1,9 +1,15 @@
 //! The parts of a table's definition that determine its columns.
 
 use crate::schema::Primitive;
+use cairn_schema::shape::Unit;
 use std::{fmt, str::FromStr};
 
-const MILLIS: &str = "(ms)";
+const ENCODINGS: [(&str, Encoding); 4] = [
+    ("(ms)", Encoding::Count(Unit::Millis)),
+    ("(us)", Encoding::Count(Unit::Micros)),
+    ("(ns)", Encoding::Count(Unit::Nanos)),
+    ("(base64)", Encoding::Base64),
+];
 
 /// How the values of records become columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,14 +39,33 @@ pub struct Column {
     pub name: String,
     /// The column's type.
     pub ty: Primitive,
-    /// Whether a timestamp's numbers are milliseconds even if they look like seconds. Its type then ends in `(ms)`.
-    pub is_millis: bool,
+    /// Ends the type's text, as in `timestamp(us)`.
+    pub encoding: Option<Encoding>,
+}
+
+/// How to read a value whose record has no schema that states it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// A time or timestamp is a number of this unit.
+    Count(Unit),
+    /// A decimal is in one of the forms of Connect and Debezium.
+    Base64,
+}
+
+impl Encoding {
+    fn suits(self, ty: Primitive) -> bool {
+        match self {
+            Self::Count(_) => matches!(ty, Primitive::Time | Primitive::Timestamp | Primitive::Timestamptz),
+            Self::Base64 => matches!(ty, Primitive::Decimal { .. }),
+        }
+    }
 }
 
 impl Column {
     /// Returns the type in its standard spelling.
     pub fn type_text(&self) -> String {
-        format!("{}{}", self.ty, if self.is_millis { MILLIS } else { "" })
+        let encoding = ENCODINGS.iter().find(|(_, encoding)| Some(*encoding) == self.encoding);
+        format!("{}{}", self.ty, encoding.map_or("", |(suffix, _)| suffix))
     }
 }
 
@@ -49,17 +74,20 @@ impl FromStr for Column {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, ty) = text.rsplit_once(':').ok_or("expected NAME:TYPE, such as amount:double")?;
-        if let Some(Ok(ty @ (Primitive::Timestamp | Primitive::Timestamptz))) =
-            ty.strip_suffix(MILLIS).map(str::parse::<Primitive>)
-        {
-            return Ok(Self { name: name.to_owned(), ty, is_millis: true });
+        for (suffix, encoding) in ENCODINGS {
+            if let Some(Ok(ty)) = ty.strip_suffix(suffix).map(str::parse::<Primitive>)
+                && encoding.suits(ty)
+            {
+                return Ok(Self { name: name.to_owned(), ty, encoding: Some(encoding) });
+            }
         }
         match ty.parse::<Primitive>() {
             Ok(Primitive::Uuid | Primitive::Fixed(_)) | Err(_) => Err(format!(
                 "`{ty}` is not a column type: use boolean, int, long, float, double, decimal(P,S), date, time, timestamp, \
-                 timestamptz, timestamp(ms), timestamptz(ms), string or binary"
+                 timestamptz, string or binary; a time or timestamp may end in (ms), (us) or (ns), and a \
+                 decimal in (base64)"
             )),
-            Ok(ty) => Ok(Self { name: name.to_owned(), ty, is_millis: false }),
+            Ok(ty) => Ok(Self { name: name.to_owned(), ty, encoding: None }),
         }
     }
 }

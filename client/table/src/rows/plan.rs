@@ -1,4 +1,4 @@
-//! Matches the fields of a registered schema to a table's columns, and extends the columns as the schema needs.
+//! Matches the fields of a record's schema to a table's columns, and extends the columns as the schema needs.
 //!
 //! Existing columns decide how a field is stored, so a field keeps its form when the schema or the limits would now
 //! choose another one.
@@ -9,6 +9,7 @@ use super::{
     convert::column_type,
     misfit::Misfit,
     names::{NAME_BYTES_MAX, Names, Resolved},
+    options::Encoding,
 };
 use crate::schema::{Field, Lineage, Primitive, Schema, Type};
 use cairn_schema::shape::{self, Kind, Shape};
@@ -53,8 +54,8 @@ pub(super) struct Target {
 pub(super) struct Node {
     /// The number of Parquet columns.
     pub(super) leaves: usize,
-    /// Whether the column's declared unit is milliseconds.
-    pub(super) is_millis: bool,
+    /// The column's declared encoding.
+    pub(super) encoding: Option<Encoding>,
     pub(super) step: Step,
 }
 
@@ -354,7 +355,7 @@ impl<'a> Planner<'a> {
                 Some(_) => Step::Primitive(kind.clone(), *primitive),
                 None => Step::Primitive(Kind::Json, *primitive),
             },
-            (Kind::Record(index), Type::Struct(fields)) => {
+            (Kind::Record(index) | Kind::VariableDecimal { record: index, .. }, Type::Struct(fields)) => {
                 let record = self.record(*index);
                 self.enclosing.push(*index);
                 let (members, unfilled) = self.members(record, column.id, fields, depth + 1)?;
@@ -375,6 +376,6 @@ impl<'a> Planner<'a> {
             _ => Step::Mismatch,
         };
         self.memory_bytes += 4 * size_of::<Target>();
-        Ok(Node { leaves: column.ty.leaves(), is_millis: self.columns.is_millis(column), step })
+        Ok(Node { leaves: column.ty.leaves(), encoding: self.columns.encoding(column), step })
     }
 }

@@ -1,4 +1,6 @@
 //! Writes a decoded record by its schema's plan, with Parquet's definition and repetition levels.
+//!
+//! The text is valid JSON. If it is the payload of Connect's envelope, it can differ from its schema in any way.
 
 use super::{
     buffer::{Levels, RowBuffer, Value},
@@ -7,7 +9,7 @@ use super::{
     misfit::{Misfit, Misfits},
     plan::{Member, Node, Plan, Step},
 };
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::HashMap};
 
 /// The most entries in one row. A null in a list of structs has an entry in each of the struct's columns, so a small record
 /// can expand to any number.
@@ -73,15 +75,21 @@ impl TypedRow<'_> {
         }
         let inside = at.inside();
         match &node.step {
-            Step::Primitive(kind, ty) => match convert(text, Some(kind), *ty, node.is_millis) {
+            Step::Primitive(kind, ty) => match convert(text, Some(kind), *ty, node.encoding) {
                 Ok(value) => self.push(inside, Some(value)),
                 Err(misfit) => self.reject(node, at, misfit),
             },
+            Step::Struct(..) | Step::Map(_) if !text.starts_with('{') => {
+                self.reject(node, at, Misfit::new("the value is not a JSON object"))
+            }
+            Step::List(_) if !text.starts_with('[') => {
+                self.reject(node, at, Misfit::new("the value is not a JSON array"))
+            }
             Step::Struct(members, unfilled) => {
                 self.members(members, text, inside)?;
                 unfilled.iter().try_for_each(|leaves| self.nulls(inside.shifted(leaves.start), leaves.len()))
             }
-            Step::List(_) if text == "[]" => self.nulls(inside, node.leaves),
+            Step::List(_) | Step::Map(_) if json_text::is_empty(text) => self.nulls(inside, node.leaves),
             Step::List(element) => {
                 let mut next = inside.first_item();
                 json_text::items(text, &mut |_, item| {
@@ -90,7 +98,6 @@ impl TypedRow<'_> {
                     Ok(())
                 })
             }
-            Step::Map(_) if text == "{}" => self.nulls(inside, node.leaves),
             // Some readers fail a whole query for one repeated key.
             Step::Map(_) if repeats_key(text)? => {
                 self.reject(node, at, Misfit::new("the map has a key twice"))
@@ -116,17 +123,27 @@ impl TypedRow<'_> {
     }
 
     fn members(&mut self, members: &[Member], text: &str, at: Position) -> Result<(), Misfit> {
-        let mut remaining = members.iter();
+        let mut remaining = members.iter().peekable();
+        // The members that do not follow the schema's order.
+        let mut others = HashMap::new();
         json_text::members(text, &mut |name, value| {
-            for member in remaining.by_ref() {
-                if member.name == name {
-                    return self.member(member, value, at);
-                }
-                self.member(member, "null", at)?;
+            if others.is_empty()
+                && let Some(member) = remaining.next_if(|member| member.name == name)
+            {
+                return self.member(member, value, at);
             }
-            Err(Misfit::new("the schema has no such field").in_field(&name))
+            if others.insert(name, value).is_some() {
+                self.misfits.add(Misfit::new("the object has a field twice"));
+            }
+            if others.len() > ENTRIES_MAX { Err(too_many_values()) } else { Ok(()) }
         })?;
-        remaining.try_for_each(|member| self.member(member, "null", at))
+        for member in remaining {
+            self.member(member, others.remove(member.name.as_str()).unwrap_or("null"), at)?;
+        }
+        if let Some(name) = others.keys().min() {
+            self.misfits.add(Misfit::new("the schema has no such field").in_field(name));
+        }
+        Ok(())
     }
 
     /// Writes a field to each of its columns. It fits if one of them holds all of it.
@@ -180,10 +197,14 @@ impl TypedRow<'_> {
     fn count_entry(&mut self) -> Result<(), Misfit> {
         self.entries += 1;
         if self.entries > ENTRIES_MAX {
-            return Err(Misfit::new(format_args!("the row would have more than {ENTRIES_MAX} values")));
+            return Err(too_many_values());
         }
         Ok(())
     }
+}
+
+fn too_many_values() -> Misfit {
+    Misfit::new(format_args!("the row would have more than {ENTRIES_MAX} values"))
 }
 
 fn repeats_key(map: &str) -> Result<bool, Misfit> {

@@ -3,13 +3,15 @@
 use super::{
     buffer::RowBuffer,
     columns::Columns,
+    connect::Envelope,
     error::WriteError,
     files::Files,
     fixed::{FixedRow, HEADERS_MAX},
     json_row,
+    key::{self, KEY_BYTES_MAX},
     misfit::Misfit,
     options::{Format, Options},
-    plan::{self, Plan, Planned},
+    plan::{self, Plan},
     schema_cache::SchemaCache,
     typed_row,
 };
@@ -17,7 +19,7 @@ use crate::{data_file::DataFile, partitioning::Partitioning, schema::Schema};
 use bytes::Bytes;
 use cairn_client::ConsumedRecord;
 use cairn_record::schema_id::{Framed, Part, SchemaId};
-use cairn_schema::limits::MAX_JSON_BYTES;
+use cairn_schema::{limits::MAX_JSON_BYTES, shape::Shape};
 use std::sync::Arc;
 
 /// The writer compresses its rows when their buffers reach this size.
@@ -49,8 +51,8 @@ pub enum Appended {
     Row,
     /// The record is a row with its bytes in `_value`, and this reason in `_error`.
     Misfit(String),
-    /// The record is **not** a row yet. Call [`Writer::insert_schema`] with this id, and then append the record again.
-    NeedsSchema(SchemaId),
+    /// The record is **not** a row yet. Call [`Writer::insert_schema`] with this part and id, and then append the record again.
+    NeedsSchema(Part, SchemaId),
     /// The record is **not** a row yet. Reserve this many bytes of memory for a call of [`Writer::append_large`].
     NeedsMemory(usize),
 }
@@ -136,19 +138,30 @@ impl Writer {
     }
 
     fn write(&mut self, record: &ConsumedRecord, is_reserved: bool) -> Result<Appended, WriteError> {
+        let key = match self.decode_key(record) {
+            Ok(key) => key,
+            Err(id) => return Ok(Appended::NeedsSchema(Part::Key, id)),
+        };
+        let mut is_tombstone = record.value.is_none();
         let written = match (self.format, &record.value) {
             (Format::Raw, _) | (_, None) => Ok(()),
             // A decoder copies a field before it finds that the JSON is too large.
             (_, Some(value)) if value.len() > MAX_JSON_BYTES => {
                 Err(Misfit::new(format_args!("the value is larger than {MAX_JSON_BYTES} bytes")))
             }
-            (Format::Json, Some(value)) => json_row::write(value, None, &mut self.columns, &mut self.buffer),
+            (Format::Json, Some(value)) => match self.write_envelope(value)? {
+                Some((envelope, written)) => {
+                    is_tombstone = envelope.payload == "null";
+                    written
+                }
+                None => json_row::write(value, None, &mut self.columns, &mut self.buffer),
+            },
             (Format::Registry, Some(value)) => {
-                let header = record.headers.last(Part::Value.header()).and_then(|header| header.value);
+                let header = schema_header(record, Part::Value);
                 match Framed::parse(header.as_deref(), value) {
                     None => Err(Misfit::new("the value has no schema id")),
-                    Some(framed) => match self.cache.schema(framed.id) {
-                        None => return Ok(Appended::NeedsSchema(framed.id)),
+                    Some(framed) => match self.cache.schema(Part::Value, framed.id) {
+                        None => return Ok(Appended::NeedsSchema(Part::Value, framed.id)),
                         Some(Err(misfit)) => Err(misfit),
                         Some(Ok(schema)) => match self.write_registered(framed, &schema, is_reserved)? {
                             Some(written) => written,
@@ -158,12 +171,19 @@ impl Writer {
                 }
             }
         };
-        let row = FixedRow {
+        // Only a deletion may have a key and nothing else.
+        let resembles_tombstone = !is_tombstone && record.key.is_some() && self.buffer.is_row_empty();
+        let mut row = FixedRow {
             buffer: &mut self.buffer,
             leaves: self.columns.fixed_leaves(),
             shared_from: ROW_GROUP_BYTES,
-            keeps_value: matches!(self.format, Format::Raw),
+            keeps_value: self.format == Format::Raw || resembles_tombstone,
         };
+        if let Some(key) = key
+            && let Some(leaf) = self.columns.decoded_key_leaf()
+        {
+            row.write_decoded_key(leaf, &key);
+        }
         let reason = row.write(record, written.err());
         self.buffer.end_row();
         self.rows += 1;
@@ -177,11 +197,19 @@ impl Writer {
 
     /// Supplies the schema that [`Appended::NeedsSchema`] named. The writer keeps a limited number, and may request one again.
     ///
-    /// An `Err` becomes the `_error` of each record with this id. Pass one only if the registry has no such schema, or if the
-    /// schema is unusable. If the registry is unavailable or denies access, retry the request instead.
-    pub fn insert_schema(&mut self, id: SchemaId, schema: Result<Arc<cairn_schema::Schema>, String>) {
-        self.cache
-            .insert_schema(id, schema.map_err(|reason| Misfit::new(format_args!("schema {id}: {reason}"))));
+    /// An `Err` becomes the `_error` of each value with this id, and leaves each key with it undecoded. If the registry is
+    /// unavailable, retry the request instead.
+    pub fn insert_schema(
+        &mut self,
+        part: Part,
+        id: SchemaId,
+        schema: Result<Arc<cairn_schema::Schema>, String>,
+    ) {
+        self.cache.insert_schema(
+            part,
+            id,
+            schema.map_err(|reason| Misfit::new(format_args!("schema {id}: {reason}"))),
+        );
     }
 
     /// Returns the number of rows.
@@ -212,6 +240,44 @@ impl Writer {
             last_column_id: self.columns.last_id(),
             misfits: self.misfits,
         })
+    }
+
+    /// Returns the key as JSON, unless it is plain text or bytes. The error is the id of a schema that the writer needs.
+    fn decode_key(&self, record: &ConsumedRecord) -> Result<Option<String>, SchemaId> {
+        let key = record.key.as_ref().filter(|key| self.format != Format::Raw && key.len() <= KEY_BYTES_MAX);
+        let Some(key) = key else { return Ok(None) };
+        if self.format == Format::Registry {
+            let header = schema_header(record, Part::Key);
+            if let Some(framed) = Framed::parse(header.as_deref(), key) {
+                let schema = self.cache.schema(Part::Key, framed.id).ok_or(framed.id)?;
+                return Ok(schema.ok().and_then(|schema| key::from_registered(&framed.body(), &schema)));
+            }
+        }
+        Ok(key::from_json(key))
+    }
+
+    /// Writes the payload of Connect's envelope. Returns `None`, and writes nothing, for any other value.
+    fn write_envelope<'a>(&mut self, value: &'a [u8]) -> Result<Option<(Envelope<'a>, Written)>, WriteError> {
+        let Some(envelope) = Envelope::parse(value).filter(|_| self.columns.unwraps_envelopes()) else {
+            return Ok(None);
+        };
+        let written = match envelope.schema {
+            None if envelope.payload == "null" => Ok(()),
+            None => json_row::write(envelope.payload.as_bytes(), None, &mut self.columns, &mut self.buffer),
+            Some(schema) => {
+                let plan = if let Some(plan) = self.cache.connect_plan(schema) {
+                    plan
+                } else {
+                    let Some(shape) = cairn_schema::connect::shape(schema) else { return Ok(None) };
+                    let plan = self.plan(&shape)?;
+                    self.cache.insert_connect_plan(schema, plan.clone());
+                    plan
+                };
+                plan.and_then(|plan| typed_row::write(envelope.payload, &plan, &mut self.buffer))
+            }
+        };
+        self.columns.keep_unwrapping_envelopes();
+        Ok(Some((envelope, written)))
     }
 
     /// Returns `None` if the decoded record is large, and no memory is reserved for it.
@@ -245,10 +311,9 @@ impl Writer {
         let plan = match self.cache.plan(&key) {
             Some(plan) => plan,
             None => {
-                let shape = schema.shape(body).map_err(Misfit::new);
-                let plan = match shape.and_then(|shape| plan::plan(&shape, &self.columns)) {
-                    Ok(planned) => Ok(self.adopt(planned)?),
-                    Err(misfit) => Err(misfit),
+                let plan = match schema.shape(body) {
+                    Ok(shape) => self.plan(&shape)?,
+                    Err(error) => Err(Misfit::new(error)),
                 };
                 self.cache.insert_plan(key, plan.clone());
                 plan
@@ -257,8 +322,12 @@ impl Writer {
         Ok(Some(plan.and_then(|plan| typed_row::write(&text, &plan, &mut self.buffer))))
     }
 
-    /// Changes the columns to those that a plan needs.
-    fn adopt(&mut self, planned: Planned) -> Result<Arc<Plan>, WriteError> {
+    /// Plans how to write the records of a schema, and changes the columns to those that they need.
+    fn plan(&mut self, shape: &Shape) -> Result<Result<Arc<Plan>, Misfit>, WriteError> {
+        let planned = match plan::plan(shape, &self.columns) {
+            Ok(planned) => planned,
+            Err(misfit) => return Ok(Err(misfit)),
+        };
         if planned.schema.fields != self.columns.schema().fields {
             // A new member of a struct would need levels for the buffered rows, and moves the Parquet columns after it.
             self.write_row_group()?;
@@ -268,7 +337,7 @@ impl Writer {
             self.cache.clear_plans();
         }
         self.columns.finalize_types();
-        Ok(Arc::new(planned.plan))
+        Ok(Ok(Arc::new(planned.plan)))
     }
 
     fn write_row_group(&mut self) -> Result<(), WriteError> {
@@ -278,6 +347,10 @@ impl Writer {
         self.columns.finalize_types();
         self.files.write(std::mem::take(&mut self.buffer), &self.columns.schema().fields)
     }
+}
+
+fn schema_header(record: &ConsumedRecord, part: Part) -> Option<Bytes> {
+    record.headers.last(part.header())?.value
 }
 
 /// Returns the size of a record's key, value and headers.

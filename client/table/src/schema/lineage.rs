@@ -16,6 +16,12 @@ pub struct Lineage {
     pub(crate) names: BTreeMap<i32, BTreeMap<String, i32>>,
     /// The `string` columns that a schema has filled with plain text, as opposed to the JSON text of a union.
     pub(crate) plain_strings: BTreeSet<i32>,
+    /// The column of the decoded keys, which no field may fill.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded_key: Option<i32>,
+    /// Whether the payloads of Connect's envelopes have filled columns. One named `payload` then belongs to a payload's field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unwraps_envelopes: bool,
 }
 
 impl Lineage {

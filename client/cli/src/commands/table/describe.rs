@@ -25,6 +25,7 @@ struct Description<'a> {
     summary: &'a Summary<'a>,
     definition: Option<&'a TableDefinition>,
     partitioning: Option<&'a str>,
+    current_view: Option<&'a str>,
     partitions: &'a [PartitionLag],
     workers: Vec<Value>,
 }
@@ -46,6 +47,7 @@ pub(super) async fn run(Named { name, pool }: &Named, session: &Session) -> Resu
         summary: &summary,
         definition: view.definition.as_ref(),
         partitioning: view.progress.as_ref().and_then(|progress| progress.partitioning.as_deref()),
+        current_view: current_view(&view),
         partitions: &lags,
         workers: view.workers.iter().map(worker).collect(),
     };
@@ -54,6 +56,10 @@ pub(super) async fn run(Named { name, pool }: &Named, session: &Session) -> Resu
         session.output.print_note(&format!("note: {note}"));
     }
     Ok(())
+}
+
+fn current_view(view: &TableView) -> Option<&str> {
+    view.progress.as_ref()?.current_view.as_deref()
 }
 
 fn text(pool: &str, view: &TableView, summary: &Summary<'_>, lags: &[PartitionLag]) -> String {
@@ -106,6 +112,9 @@ fn text(pool: &str, view: &TableView, summary: &Summary<'_>, lags: &[PartitionLa
             table.row([worker.id.clone(), view.role_of(worker).to_owned()]);
         }
         text += &format!("\n{}", table.render());
+    }
+    if let Some(sql) = current_view(view) {
+        text += &format!("\n{sql}\n");
     }
     text
 }

@@ -19,7 +19,8 @@ use tokio::{
 const IMPORT_WAIT: Duration = Duration::from_secs(60);
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The inner error becomes the row's `_error`. An outage or a missing permission is the outer error, and the table retries.
+/// The inner error becomes the row's `_error`. An outage, or a missing permission for a value's schema, is the outer error,
+/// and the table retries.
 type Lookup = Result<Result<Arc<Schema>, String>, Failure>;
 
 /// Waits for the schemas of a link's copy, which can arrive after their records.
@@ -31,26 +32,28 @@ pub(super) struct Imports {
 }
 
 impl Imports {
-    /// Looks up the schema of the record at `offset`.
+    /// Looks up the schema of a part of the record at `offset`.
     pub(super) async fn look_up(
         &mut self,
         task: &Task<'_>,
         input: &Input,
         partition: u32,
         offset: i64,
+        part: Part,
         id: SchemaId,
     ) -> Lookup {
         let registry = task.shared.client.schemas();
-        let mut schema = Box::pin(look_up(&registry, task.input(), id)).await?;
+        let mut schema = Box::pin(look_up(&registry, task.input(), part, id)).await?;
         let has_waited = self.waited_ends.get(partition as usize).is_some_and(|end| offset < *end);
-        if schema.is_ok() || has_waited || !Box::pin(is_copy(task, input)).await? {
+        // A binary key can start like an id by chance, and a key that stays bytes is no error.
+        if schema.is_ok() || part == Part::Key || has_waited || !Box::pin(is_copy(task, input)).await? {
             return Ok(schema);
         }
         let ends = input.offsets(task, OffsetAt::Latest).await?;
         let deadline = Instant::now() + IMPORT_WAIT;
         while schema.is_err() && Instant::now() < deadline {
             sleep(IMPORT_POLL_INTERVAL).await;
-            schema = Box::pin(look_up(&registry, task.input(), id)).await?;
+            schema = Box::pin(look_up(&registry, task.input(), part, id)).await?;
         }
         if schema.is_err() {
             self.waited_ends = ends;
@@ -68,8 +71,8 @@ async fn is_copy(task: &Task<'_>, input: &Input) -> Result<bool, Failure> {
     }
 }
 
-async fn look_up(registry: &SchemaRegistry, topic: &str, id: SchemaId) -> Lookup {
-    let subject = Part::Value.subject(topic);
+async fn look_up(registry: &SchemaRegistry, topic: &str, part: Part, id: SchemaId) -> Lookup {
+    let subject = part.subject(topic);
     let error = match fetch(registry, id, &subject).await {
         Ok(resolved) => return Ok(block_in_place(|| parse(resolved)).map(Arc::new)),
         // These codes mean not found, and an invalid schema, version or subject.
@@ -78,7 +81,7 @@ async fn look_up(registry: &SchemaRegistry, topic: &str, id: SchemaId) -> Lookup
         }
         Err(error) => error,
     };
-    if error.code() == Some(code::DENIED) && is_foreign(registry, &subject, id).await {
+    if error.code() == Some(code::DENIED) && (part == Part::Key || is_foreign(registry, &subject, id).await) {
         return Ok(Err(error.to_string()));
     }
     Err(Failure::cannot("use the schema registry", &error))

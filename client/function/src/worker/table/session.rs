@@ -24,7 +24,7 @@ use crate::worker::{
 use cairn_pool::{LossCause, TableProgress, WorkerState};
 use cairn_table::{
     iceberg::{self, Append, Outcome, Table},
-    rows::{Options, WriteError, Writer, initial_schema},
+    rows::{Options, Source, WriteError, Writer, current_view, initial_schema},
 };
 use futures_util::{future::BoxFuture, stream::FuturesUnordered};
 use std::{
@@ -79,6 +79,17 @@ fn describe_partitioning(task: &Task<'_>, table: &Table) -> Option<String> {
     let by = table.partitioning(requested_partitioning(&task.definition.spec))?;
     let source = table.schema().fields.iter().find(|field| field.id == by.source_id)?;
     Some(format!("{}({})", by.transform.name(), source.name))
+}
+
+/// The view depends on the columns, so it needs rows.
+fn describe_view(task: &Task<'_>, table: &Table, positions: &Positions) -> Option<String> {
+    let spec = &task.definition.spec;
+    let source = if spec.catalog.is_some() {
+        Source::Catalog(&spec.destination)
+    } else {
+        Source::Folder(table.location())
+    };
+    current_view(task.name, source, table.schema()).filter(|_| positions.counters.rows > 0)
 }
 
 fn stored_positions(table: &Table, input: &Input) -> Result<Option<Positions>, String> {
@@ -363,6 +374,7 @@ fn publish(
             behind_since_ms: shown.as_ref().and_then(|shown| shown.behind_since_ms).max(reached_ms),
             commit_interval_ms: task.definition.spec.commit_interval_ms,
             partitioning: describe_partitioning(task, table),
+            current_view: describe_view(task, table, positions),
             counters: positions.counters,
             losses: positions.losses.clone(),
         };

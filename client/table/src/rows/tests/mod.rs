@@ -1,5 +1,6 @@
 //! Tests of the writer, which read its files with Parquet's own reader.
 
+mod connect;
 mod evolution;
 mod files;
 mod json;

@@ -4,7 +4,7 @@ use super::{Table, assert_misfit, beside_misfit, record, rows};
 use crate::rows::{Appended, Format};
 use bytes::Bytes;
 use cairn_client::Header;
-use cairn_record::schema_id::SchemaId;
+use cairn_record::schema_id::{Part, SchemaId};
 use cairn_schema::Format as Language;
 use serde_json::{Value, json};
 
@@ -135,7 +135,7 @@ fn unknown_schema_is_requested_before_the_record_becomes_a_row() {
         Header { key: Bytes::from_static(b"__value_schema_id"), value: Some(Bytes::from_static(&[0; 5])) };
     record.headers = [header].into_iter().collect();
     let mut writer = table.writer();
-    assert_eq!(writer.append(&record), Ok(Appended::NeedsSchema(SchemaId::Number(0))));
+    assert_eq!(writer.append(&record), Ok(Appended::NeedsSchema(Part::Value, SchemaId::Number(0))));
     assert_eq!(writer.rows(), 0);
     assert_eq!(rows(&table.commit_records(&[record]))[0]["value"], json!(7));
 }
@@ -147,7 +147,7 @@ fn small_record_with_large_json_needs_memory_but_an_invalid_one_does_not() {
     // Each of these bytes is six characters.
     let expanding = record(0, &table.encode(id, &json!({"b": "\0".repeat(50_000)})));
     let mut writer = table.writer();
-    writer.insert_schema(SchemaId::Number(id), Ok(table.registry[0].clone()));
+    writer.insert_schema(Part::Value, SchemaId::Number(id), Ok(table.registry[0].clone()));
     assert!(matches!(writer.append(&expanding), Ok(Appended::NeedsMemory(bytes)) if bytes >> 20 == 96));
     assert_eq!(writer.append_large(&expanding), Ok(Appended::Row));
     assert!(matches!(writer.append(&record(1, b"\0\0\0\0\0\x02")), Ok(Appended::Misfit(_))));

@@ -11,7 +11,7 @@ use crate::worker::{
 };
 use cairn_client::{ConsumeError, ConsumedRecord, Consumer, RecordRun, StartAt, epochs};
 use cairn_pool::{Fault, LossCause};
-use cairn_proto::record::schema_id::SchemaId;
+use cairn_proto::record::schema_id::{Part, SchemaId};
 use cairn_table::rows::{Appended, WriteError};
 use futures_util::StreamExt as _;
 use std::time::Duration;
@@ -33,7 +33,7 @@ enum Pause {
     MemoryFull,
     /// The next record needs the memory that the uncommitted rows hold.
     NeedsMemory,
-    NeedsSchema(SchemaId),
+    NeedsSchema(Part, SchemaId),
     /// The next record cannot be parsed, although its batch has a valid checksum.
     Malformed,
 }
@@ -125,18 +125,18 @@ impl Session<'_> {
                 Pause::EndOfRun => return Ok(()),
                 Pause::MemoryFull => self.commit_if_due().await?,
                 Pause::NeedsMemory => Box::pin(self.commit()).await?,
-                Pause::NeedsSchema(id) => {
+                Pause::NeedsSchema(part, id) => {
                     let offset = waiting.as_ref().map_or(0, |record| record.offset);
                     let schema = tokio::select! {
                         biased;
                         () = task.ended() => return Err(Interruption::Ended),
-                        schema = Box::pin(self.imports.look_up(task, &self.input, partition, offset, id)) => schema?,
+                        schema = Box::pin(self.imports.look_up(task, &self.input, partition, offset, part, id)) => schema?,
                     };
                     // Another cluster may have another schema under this id.
                     if !self.input.is_in_cluster(task) {
                         return Err(Interruption::InputChanged);
                     }
-                    self.writer.insert_schema(id, schema);
+                    self.writer.insert_schema(part, id, schema);
                 }
                 // The end of the batch is unknown, and the run's later batches may be intact.
                 Pause::Malformed => {
@@ -219,9 +219,9 @@ impl Session<'_> {
                     *waiting = Some(record);
                     break Pause::NeedsMemory;
                 }
-                Appended::NeedsSchema(id) => {
+                Appended::NeedsSchema(part, id) => {
                     *waiting = Some(record);
-                    break Pause::NeedsSchema(id);
+                    break Pause::NeedsSchema(part, id);
                 }
             }
             next_offset = Some(record.offset.saturating_add(1));
