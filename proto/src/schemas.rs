@@ -155,19 +155,25 @@ pub fn topic_of(subject: &str) -> &str {
 
 /// Returns the reference name and the text of each of a response's `dependencies`, in their order. A version that is referenced
 /// under several names occurs with each of them.
+///
+/// `parent` is the subject or context that the schema's own references are relative to.
 pub fn named_dependencies<'a>(
-    schema: &'a v1::Schema,
-    dependencies: &'a [v1::SchemaVersion],
+    parent: &'a str,
+    schema: &'a v2::Schema,
+    dependencies: &'a [v2::SchemaVersion],
 ) -> Vec<(&'a str, &'a str)> {
     let versions = || dependencies.iter().filter_map(|version| Some((version, version.schema.as_ref()?)));
-    let indirect = versions().flat_map(|(_, schema)| &schema.references);
-    let references: BTreeSet<_> =
-        indirect.chain(&schema.references).map(|to| (&to.subject, to.version, &to.name)).collect();
+    let holders =
+        versions().map(|(version, schema)| (version.subject.as_str(), schema)).chain([(parent, schema)]);
+    let references: BTreeSet<_> = holders
+        .flat_map(|(parent, schema)| schema.references.iter().map(move |to| (parent, to)))
+        .map(|(parent, to)| (cairn_record::subject::qualify(parent, &to.subject), to.version, &to.name))
+        .collect();
     let mut named = Vec::new();
     for (version, schema) in versions() {
         let matching = references
             .iter()
-            .filter(|(subject, number, _)| **subject == version.subject && *number == version.version);
+            .filter(|(subject, number, _)| *subject == version.subject && *number == version.version);
         named.extend(matching.map(|&(.., name)| (name.as_str(), schema.text.as_str())));
     }
     named

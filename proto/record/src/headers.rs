@@ -44,6 +44,12 @@ impl Headers {
         self.count
     }
 
+    /// Returns the size of the headers in a batch, without their count.
+    #[must_use]
+    pub fn encoded_len(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Whether there are no headers.
     #[must_use]
     pub fn is_empty(&self) -> bool {

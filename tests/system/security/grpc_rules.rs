@@ -128,6 +128,11 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             [(Write, topic)],
         ),
         rule("Records/Read", m!(ReadRecordsRequest { topic: TOPIC }), [(Read, topic)]),
+        rule(
+            "Records/Find",
+            m!(FindRecordsRequest { topic: TOPIC, key: v1::find_records_request::Key::KeyText("k".into()) }),
+            [(Read, topic)],
+        ),
         rule("Cluster/Watch", m!(WatchRequest { topics: [TOPIC.to_owned()] }), [(Describe, topic)]),
         rule("Admin/CreateTopic", m!(CreateTopicRequest { name: "created" }), [(Create, cluster)]),
         rule(

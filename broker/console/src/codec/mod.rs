@@ -15,9 +15,9 @@ use crate::{
     problem::{Problem, Result},
 };
 use cairn_proto::{
-    record::{schema_id::SchemaId, subject::qualify},
+    record::schema_id::SchemaId,
     schemas::{SchemaResponse as _, named_dependencies},
-    v1, v2,
+    v2,
 };
 use cairn_schema::{Dependency, Schema};
 use std::{sync::Arc, time::Duration};
@@ -55,29 +55,11 @@ impl Source {
                 self.id
             )));
         }
-        let root = qualified(&self.parent, &self.schema);
-        let version = |found: &v2::SchemaVersion| v1::SchemaVersion {
-            subject: found.subject.clone(),
-            version: found.version,
-            schema: found.schema.as_ref().map(|schema| qualified(&found.subject, schema)),
-            ..Default::default()
-        };
-        let versions: Vec<_> = self.dependencies.iter().map(version).collect();
-        let named = named_dependencies(&root, &versions);
+        let named = named_dependencies(&self.parent, &self.schema, &self.dependencies);
         let dependencies: Vec<_> = named.into_iter().map(|(name, text)| Dependency { name, text }).collect();
-        Schema::parse(root.format.parse().map_err(Problem::invalid)?, &root.text, &dependencies)
+        Schema::parse(self.schema.format.parse().map_err(Problem::invalid)?, &self.schema.text, &dependencies)
             .map_err(|error| Problem::invalid(format!("cannot parse schema {}: {error}", self.id)))
     }
-}
-
-/// Returns a schema whose references name their subjects as the versions of a response do.
-fn qualified(parent: &str, schema: &v2::Schema) -> v1::Schema {
-    let reference = |to: &v1::SchemaReference| v1::SchemaReference {
-        subject: qualify(parent, &to.subject),
-        ..to.clone()
-    };
-    let references = schema.references.iter().map(reference).collect();
-    v1::Schema { format: schema.format.clone(), text: schema.text.clone(), references }
 }
 
 /// Runs work on a schema or a jq expression off the async workers. The work keeps its slot even if the request is cancelled.

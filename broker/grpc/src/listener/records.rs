@@ -1,9 +1,11 @@
-//! The `Records` service: sends and reads plain records by topic name, through any broker. It converts between records
+//! The `Records` service: sends, reads and finds plain records by topic name, through any broker. It converts between records
 //! and batches, and the service layer passes the batches to the partition's leader.
 
 mod batches;
 mod conditional;
 pub(super) mod decode;
+mod find;
+mod key_filter;
 mod read;
 mod request_guard;
 mod send;
@@ -16,6 +18,7 @@ use super::{
     service_macro::grpc_service,
 };
 use cairn_access::Operation;
+use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_metadata::Topic;
 use cairn_proto::v1::{self, ErrorCode, records_server::Records};
 use cairn_service::{
@@ -97,6 +100,17 @@ fn partition_count(topic: &Topic) -> u32 {
     super::convert::saturating_u32(topic.partitions.len())
 }
 
+fn partition_of(topic: &Topic, partition: u32) -> Result<TopicPartition, Failure> {
+    if partition >= partition_count(topic) {
+        return Err(unknown_partition(partition, partition_count(topic)));
+    }
+    Ok(TopicPartition { topic: topic.id, partition: PartitionIndex(partition) })
+}
+
+fn no_offset() -> Failure {
+    Failure::new(ErrorCode::OffsetNotAvailable, "the leader reported no offset: retry")
+}
+
 fn unknown_partition(partition: u32, partitions: u32) -> Failure {
     let message = format!("the topic has no partition {partition}: it has {partitions}, numbered from 0");
     Failure::new(ErrorCode::UnknownTopicOrPartition, message)
@@ -106,6 +120,7 @@ grpc_service! {
     impl Records for Handler {
         fn send(v1::SendRecordsRequest) -> v1::SendRecordsResponse;
         fn read(v1::ReadRecordsRequest) -> v1::ReadRecordsResponse;
+        fn find(v1::FindRecordsRequest) -> v1::FindRecordsResponse;
     }
 }
 
@@ -133,6 +148,20 @@ impl Handler {
         let outcome = while_logged_in(broker, &context, async { Ok(read.await) }).await?;
         check_logged_in(broker, &context)?;
         let response = outcome.unwrap_or_else(|failure| read::rejection(&request, failure));
+        self.count_error("fetch", response.error());
+        Ok(Response::new(response))
+    }
+
+    async fn find(
+        &self,
+        request: Request<v1::FindRecordsRequest>,
+    ) -> Result<Response<v1::FindRecordsResponse>, Status> {
+        let context = self.services.call_context(&request);
+        let call = self.start_call(&context);
+        let request = request.into_inner();
+        let outcome = Box::pin(async { call?.find(&request).await }).await;
+        check_logged_in(&self.services.broker, &context)?;
+        let response = outcome.unwrap_or_else(|failure| find::rejection(&request, failure));
         self.count_error("fetch", response.error());
         Ok(Response::new(response))
     }

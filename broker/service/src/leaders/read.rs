@@ -27,6 +27,8 @@ pub enum Lookup {
     Earliest,
     /// The last stable offset.
     Latest,
+    /// The high watermark.
+    HighWatermark,
     /// The first record with this timestamp or a later one.
     Timestamp(i64),
 }
@@ -34,14 +36,15 @@ pub enum Lookup {
 impl LeaderCall<'_> {
     /// Looks up an offset. Returns `None` if no record matches.
     pub async fn look_up(&self, partition: TopicPartition, at: Lookup) -> Result<Option<i64>, Failure> {
+        let is_committed = !matches!(at, Lookup::HighWatermark);
+        let isolation = if is_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
         let (query, at) = match at {
             Lookup::Earliest => (OffsetQuery::Earliest, At::Earliest(true)),
-            Lookup::Latest => (OffsetQuery::Latest, At::Latest(true)),
+            Lookup::Latest | Lookup::HighWatermark => (OffsetQuery::Latest, At::Latest(true)),
             Lookup::Timestamp(ms) => (OffsetQuery::Timestamp(ms), At::TimestampMs(ms)),
         };
         let attempt = |route: Route| async move {
             let Route::Remote(leader) = route else {
-                let isolation = Isolation::ReadCommitted;
                 let request = OffsetRequest { partition, leader_epoch: None, query, isolation };
                 let mut results = self.leaders.partitions.list_offsets(self.context, vec![request]).await?;
                 let found = results.pop().unwrap_or(Err(FetchError::NotAvailable))?;
@@ -51,7 +54,7 @@ impl LeaderCall<'_> {
                 topic_id: topic_id(partition),
                 partition: partition.partition.get(),
                 leader_epoch: -1,
-                isolation: v1::Isolation::ReadCommitted.into(),
+                isolation: encode_isolation(isolation).into(),
                 at: Some(at),
             };
             let found = self.leaders.peers.list_offset(&leader, query).await;
@@ -72,16 +75,12 @@ impl LeaderCall<'_> {
         bytes_max: usize,
         wait: &(dyn Fn() -> Duration + Sync),
     ) -> Result<v1::FetchResponse, Failure> {
-        let wire_isolation = match isolation {
-            Isolation::ReadCommitted => v1::Isolation::ReadCommitted,
-            Isolation::ReadUncommitted => v1::Isolation::ReadUncommitted,
-        };
         let attempt = |route: Route| async move {
             let response = match route {
                 Route::Local => self.fetch_locally(isolation, partition, position, bytes_max, wait()).await?,
                 Route::Remote(leader) => {
                     let subscribe = v1::Subscribe {
-                        isolation: wire_isolation.into(),
+                        isolation: encode_isolation(isolation).into(),
                         topic_id: topic_id(partition),
                         partition: partition.partition.get(),
                         offset: position.offset,
@@ -152,6 +151,13 @@ impl LeaderCall<'_> {
             }
         }
         Ok(response)
+    }
+}
+
+fn encode_isolation(isolation: Isolation) -> v1::Isolation {
+    match isolation {
+        Isolation::ReadCommitted => v1::Isolation::ReadCommitted,
+        Isolation::ReadUncommitted => v1::Isolation::ReadUncommitted,
     }
 }
 

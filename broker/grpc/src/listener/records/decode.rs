@@ -1,6 +1,6 @@
 //! Decodes fetched batches into a bounded page of plain records. Does no I/O.
 //!
-//! Invariant: the page holds every record between the requested position and the page's next position. A page ends
+//! Invariant: the page holds every selected record between the requested position and the page's next position. A page ends
 //! before an unreadable record, so the next read reports it.
 
 use super::HEADERS_MAX;
@@ -11,7 +11,7 @@ use cairn_proto::{
 };
 use cairn_service::leaders::Position;
 use prost::Message as _;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 /// The leader limited each batch's decompressed size when it appended the batch, so this only has to be no lower.
 const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 30 };
@@ -80,8 +80,19 @@ pub(crate) fn records(
     start: Position,
     bounds: Bounds,
 ) -> Result<Page, Unreadable> {
+    selected(batches, aborted, start, bounds, |_| ControlFlow::Continue(true))
+}
+
+/// Like [`records`], but keeps only those for which `select` returns true. The page ends before a record for which it breaks.
+pub(super) fn selected(
+    batches: Bytes,
+    aborted: &[v1::AbortedTransaction],
+    start: Position,
+    bounds: Bounds,
+    select: impl FnMut(&Record) -> ControlFlow<(), bool>,
+) -> Result<Page, Unreadable> {
     let mut page = Page { records: Vec::new(), next: start, bytes: 0, headers: 0 };
-    match page.fill(batches, aborted, bounds) {
+    match page.fill(batches, aborted, bounds, select) {
         Err(unreadable) if page.records.is_empty() => Err(unreadable),
         _ => Ok(page),
     }
@@ -93,6 +104,7 @@ impl Page {
         mut batches: Bytes,
         aborted: &[v1::AbortedTransaction],
         bounds: Bounds,
+        mut select: impl FnMut(&Record) -> ControlFlow<(), bool>,
     ) -> Result<(), Unreadable> {
         let mut aborted = aborted.iter().peekable();
         let mut aborting = BTreeSet::new();
@@ -116,7 +128,19 @@ impl Page {
             } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
                 for record in batch.records(DECOMPRESS_LIMIT).map_err(|error| self.unreadable(end, &error))? {
                     let record = record.map_err(|error| self.unreadable(end, &error))?;
-                    if record.offset >= self.next.offset && !self.push(record, last_epoch, bounds)? {
+                    if record.offset < self.next.offset {
+                        continue;
+                    }
+                    let Some(is_selected) = select(&record).continue_value() else {
+                        // Pass the gap that compaction may have left before the record.
+                        if record.offset > self.next.offset {
+                            self.next = Position { offset: record.offset, last_epoch };
+                        }
+                        return Ok(());
+                    };
+                    if !is_selected {
+                        self.next = Position { offset: record.offset.saturating_add(1), last_epoch };
+                    } else if !self.push(record, last_epoch, bounds)? {
                         return Ok(());
                     }
                 }

@@ -3,11 +3,11 @@
 use super::{
     Call, Failure, INLINE_BYTES_MAX, RECORDS_MAX,
     decode::{self, Bounds},
-    partition_count, unknown_partition,
+    no_offset, partition_of,
 };
 use crate::listener::{connection::no_memory_for, convert};
 use cairn_access::{Operation, QuotaKey};
-use cairn_base::ids::{PartitionIndex, TopicPartition};
+use cairn_base::ids::TopicPartition;
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
 use cairn_replication::Isolation;
 use cairn_service::{
@@ -21,8 +21,15 @@ const ISOLATION: Isolation = Isolation::ReadCommitted;
 /// A read that waits for memory keeps batches from another broker up to this size. It fetches larger ones again.
 const KEPT_BYTES_MAX: usize = 16 << 10;
 /// A read of few records first fetches this many bytes for each, and at least the minimum.
-const GUESSED_RECORD_BYTES: usize = 512;
-const GUESS_BYTES_MIN: usize = 64 << 10;
+pub(super) const GUESSED_RECORD_BYTES: usize = 512;
+pub(super) const GUESS_BYTES_MIN: usize = 64 << 10;
+
+/// The limit of a fetch, and the memory that converting its batches needs.
+#[derive(Clone, Copy)]
+pub(super) struct FetchSize {
+    pub(super) bytes_max: usize,
+    pub(super) reserved_bytes: usize,
+}
 
 impl Call<'_> {
     pub(super) async fn read(
@@ -33,14 +40,12 @@ impl Call<'_> {
         let mut permissions = self.broker().security().permissions(&self.context.principal);
         let topic = self.topic(Operation::Read, &request.topic).await?;
         self.leaders.await_quota(QuotaKey::ConsumerByteRate).await?;
-        if request.partition >= partition_count(&topic) {
-            return Err(unknown_partition(request.partition, partition_count(&topic)));
-        }
-        let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(request.partition) };
+        let partition = partition_of(&topic, request.partition)?;
         let position = self.start_position(partition, request).await?;
-        let bounds = self.bounds(request);
+        let bounds = self.bounds(request.max_records, request.max_bytes);
         let fetched = self.fetch_page(partition, position, bounds, &wait_left).await?;
-        let (fetched, _memory) = self.reserve_response(fetched, partition, position, bounds).await?;
+        let size = FetchSize { bytes_max: bounds.bytes_max, reserved_bytes: bounds.bytes_max };
+        let (fetched, _memory) = self.reserve_response(fetched, ISOLATION, partition, position, size).await?;
         if permissions.refresh() {
             permissions.check(Access::topic(Operation::Read, &topic.name)).map_err(AdmissionError::Denied)?;
         }
@@ -101,19 +106,20 @@ impl Call<'_> {
     }
 
     /// Waits for the memory to convert `fetched`. This follows the fetch, so that a read holds none while it waits for records.
-    async fn reserve_response(
+    pub(super) async fn reserve_response(
         &self,
         fetched: v1::FetchResponse,
+        isolation: Isolation,
         partition: TopicPartition,
         position: Position,
-        bounds: Bounds,
+        size: FetchSize,
     ) -> Result<(v1::FetchResponse, Option<ResponsePermit>), Failure> {
         if fetched.batches.is_empty() {
             return Ok((fetched, None));
         }
         let admission = self.broker().admission();
         let memory = admission.response_memory();
-        let bytes = bounds.bytes_max.max(fetched.batches.len());
+        let bytes = size.reserved_bytes.max(fetched.batches.len());
         if let Some(permit) = memory.try_reserve(bytes) {
             return Ok((fetched, Some(permit)));
         }
@@ -129,9 +135,7 @@ impl Call<'_> {
         let fetched = match kept {
             Some(fetched) => fetched,
             None => {
-                self.leaders
-                    .fetch(ISOLATION, partition, position, bounds.bytes_max, &|| Duration::ZERO)
-                    .await?
+                self.leaders.fetch(isolation, partition, position, size.bytes_max, &|| Duration::ZERO).await?
             }
         };
         Ok((fetched, Some(permit)))
@@ -162,21 +166,22 @@ impl Call<'_> {
                 return Err(convert::invalid("earliest or latest", false, "true").into());
             }
         };
-        let unavailable =
-            || Failure::new(ErrorCode::OffsetNotAvailable, "the leader reported no offset: retry");
-        Ok(Position { offset: offset.ok_or_else(unavailable)?, last_epoch: None })
+        Ok(Position { offset: offset.ok_or_else(no_offset)?, last_epoch: None })
     }
 
-    fn bounds(&self, request: &v1::ReadRecordsRequest) -> Bounds {
-        let limits = self.broker().limits();
+    pub(super) fn bounds(&self, max_records: u32, max_bytes: u32) -> Bounds {
         let requested = |value: u32| usize::try_from(value).ok().filter(|value| *value > 0);
-        let bytes_max = requested(request.max_bytes).unwrap_or(limits.fetch_response_bytes);
+        let bytes_max = requested(max_bytes).unwrap_or(self.broker().limits().fetch_response_bytes);
         Bounds {
-            records_max: requested(request.max_records).unwrap_or(RECORDS_MAX).min(RECORDS_MAX),
-            bytes_max: bytes_max
-                .min(limits.fetch_response_bytes_max)
-                .min(self.broker().security().fetch_bytes_max(self.context)),
+            records_max: requested(max_records).unwrap_or(RECORDS_MAX).min(RECORDS_MAX),
+            bytes_max: bytes_max.min(self.fetch_bytes_max()),
         }
+    }
+
+    /// The most that one fetch may return under the broker's limit and the caller's quota.
+    pub(super) fn fetch_bytes_max(&self) -> usize {
+        let limit = self.broker().limits().fetch_response_bytes_max;
+        limit.min(self.broker().security().fetch_bytes_max(self.context))
     }
 }
 

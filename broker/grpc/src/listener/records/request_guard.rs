@@ -82,7 +82,7 @@ async fn read_until(
     Ok(())
 }
 
-/// The `Records` service with admission control for `Send`, and memory accounting for the responses of `Read`.
+/// The `Records` service with admission control for `Send`, and memory accounting for the responses of `Read` and `Find`.
 #[derive(Clone, Debug)]
 pub(in crate::listener) struct RecordsService {
     handler: Arc<Handler>,
