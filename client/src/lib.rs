@@ -105,6 +105,7 @@ pub use admin::{
     ThrottleRates, Validation,
 };
 pub use admin::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
+pub use admin::{KeySearch, SearchKey, UndecodedKeys};
 pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use admin::{RecordDeletion, SettingsChange};
 pub use admin::{

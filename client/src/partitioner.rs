@@ -19,6 +19,7 @@ enum Kind {
     #[default]
     Murmur2,
     Crc32,
+    Fnv1a,
     Custom(Arc<Choose>),
 }
 
@@ -27,6 +28,7 @@ impl fmt::Debug for Partitioner {
         f.write_str(match self.0 {
             Kind::Murmur2 => "Murmur2",
             Kind::Crc32 => "Crc32",
+            Kind::Fnv1a => "Fnv1a",
             Kind::Custom(_) => "Custom",
         })
     }
@@ -44,6 +46,12 @@ impl Partitioner {
     #[must_use]
     pub fn crc32() -> Self {
         Self(Kind::Crc32)
+    }
+
+    /// Hashes keys as Sarama does by default, and librdkafka with `fnv1a_random`.
+    #[must_use]
+    pub fn fnv1a() -> Self {
+        Self(Kind::Fnv1a)
     }
 
     /// Calls `choose` with a record's topic, its key and the topic's number of partitions. `None` spreads the record as if it
@@ -77,6 +85,7 @@ impl Partitioner {
         match self.0 {
             Kind::Murmur2 => Some(partition_for_key(key, partitions)),
             Kind::Crc32 if !key.is_empty() => Some(crc32fast::hash(key) % partitions.max(1)),
+            Kind::Fnv1a => Some(fnv1a(key).cast_signed().unsigned_abs() % partitions.max(1)),
             Kind::Crc32 | Kind::Custom(_) => None,
         }
     }
@@ -92,6 +101,11 @@ impl Partitioner {
             chosen => Ok(chosen),
         }
     }
+}
+
+/// FNV-1a, 32 bit.
+fn fnv1a(key: &[u8]) -> u32 {
+    key.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
 /// The sticky partitioner for records without a key. It keeps one partition for a batch's worth of bytes, so that

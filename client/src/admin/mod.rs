@@ -10,6 +10,7 @@ pub(crate) mod convert;
 mod dead_jobs;
 mod descriptions;
 mod feature_level;
+mod find;
 mod group_settings;
 mod groups;
 mod lag;
@@ -39,6 +40,7 @@ pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, Reba
 pub use configuration::{Change, ThrottleRates, Validation};
 pub use dead_jobs::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
+pub use find::{KeySearch, SearchKey, UndecodedKeys};
 pub use group_settings::GroupSettingsList;
 pub(crate) use groups::group_offset;
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
@@ -305,12 +307,7 @@ impl Admin {
     ) -> Result<Vec<PartitionOffset>, AdminError> {
         let queries: Vec<_> = partitions.iter().map(|partition| (*partition, lookup)).collect();
         leader_offsets(&self.handle.core, name, &queries).await.map_err(|error| match error {
-            OffsetsError::Route(RouteError::Closed) => AdminError::Closed,
-            OffsetsError::Route(RouteError::Unreachable(reason)) => AdminError::Unreachable(reason),
-            OffsetsError::Route(RouteError::Denied(reason)) => denied(reason),
-            OffsetsError::Route(RouteError::Missing) => {
-                AdminError::UnknownTopic { topic: name.to_owned(), reason: "create it first".to_owned() }
-            }
+            OffsetsError::Route(error) => route_error(name, error),
             OffsetsError::UnknownPartition { partition, partitions } => {
                 AdminError::UnknownPartition { topic: name.to_owned(), partition, partitions }
             }
@@ -363,6 +360,17 @@ fn denied(reason: String) -> AdminError {
 /// version. Requests for single items then get each item's own result.
 fn is_batch_rejection(error: &AdminError) -> bool {
     matches!(error, AdminError::Rejected { code, retryable: false, .. } if *code != ErrorCode::Unauthenticated)
+}
+
+fn route_error(topic: &str, error: RouteError) -> AdminError {
+    match error {
+        RouteError::Closed => AdminError::Closed,
+        RouteError::Unreachable(reason) => AdminError::Unreachable(reason),
+        RouteError::Denied(reason) => denied(reason),
+        RouteError::Missing => {
+            AdminError::UnknownTopic { topic: topic.to_owned(), reason: "create it first".to_owned() }
+        }
+    }
 }
 
 fn call_error(error: &CallError) -> AdminError {

@@ -5,8 +5,8 @@ use super::{aborted::retain_visible, unfinished::Token};
 use crate::{ConsumeError, Headers, config::DECOMPRESSED_BATCH_BYTES_MAX};
 use bytes::Bytes;
 use cairn_proto::{
-    record::{Batch, BatchError, DecompressLimit, Record, RecordIter},
-    v1::AbortedTransaction,
+    record::{Batch, BatchError, DecompressLimit, Header, Record, RecordIter},
+    v1::{self, AbortedTransaction},
 };
 use std::{sync::Arc, vec};
 
@@ -38,6 +38,21 @@ pub struct ConsumedRecord {
 }
 
 impl ConsumedRecord {
+    /// Converts a record that a broker has decoded.
+    pub(crate) fn from_stored(topic: Arc<str>, partition: u32, record: v1::StoredRecord) -> Self {
+        let v1::StoredRecord { offset, timestamp_ms, key, value, headers } = record;
+        let header = |header: v1::RecordHeader| Header {
+            key: if header.raw_key.is_empty() { header.key.into() } else { header.raw_key },
+            value: header.value,
+        };
+        let mut record = Self::new(topic, partition, offset);
+        record.timestamp_ms = timestamp_ms;
+        record.key = key;
+        record.value = value;
+        record.headers = headers.into_iter().map(header).collect();
+        record
+    }
+
     /// Creates a record without a timestamp, key, value or headers, for example to test a handler. Set the other fields
     /// directly.
     #[must_use]

@@ -2,20 +2,21 @@
 
 use super::*;
 
-/// The partitions are the results of `consistent_random` and `murmur2` in librdkafka 2.17.0, for 7 and 1,000 partitions.
+/// The partitions are the results of `consistent_random`, `murmur2` and `fnv1a` in librdkafka 2.17.0, for 7 and 1,000 partitions.
 #[test]
 fn keys_hash_to_the_same_partitions_as_in_librdkafka() {
-    let vectors: [(&[u8], [u32; 2], [u32; 2]); 7] = [
-        (b"a", [4, 907], [5, 524]),
-        (b"7", [4, 346], [1, 99]),
-        (b"alice", [5, 735], [1, 749]),
-        (b"customer-42", [5, 405], [1, 153]),
-        (b"123456789", [5, 262], [1, 566]),
-        (b"\x00", [2, 757], [0, 588]),
-        (b"\xff\xfe\xfd", [4, 61], [5, 92]),
+    let vectors: [(&[u8], [[u32; 2]; 3]); 7] = [
+        (b"a", [[4, 907], [5, 524], [6, 76]]),
+        (b"7", [[4, 346], [1, 99], [6, 206]]),
+        (b"alice", [[5, 735], [1, 749], [5, 817]]),
+        (b"customer-42", [[5, 405], [1, 153], [4, 210]]),
+        (b"123456789", [[5, 262], [1, 566], [3, 740]]),
+        (b"\x00", [[2, 757], [0, 588], [5, 351]]),
+        (b"\xff\xfe\xfd", [[4, 61], [5, 92], [1, 41]]),
     ];
-    for (key, crc32, murmur2) in vectors {
-        for (partitioner, expected) in [(Partitioner::crc32(), crc32), (Partitioner::murmur2(), murmur2)] {
+    let partitioners = [Partitioner::crc32(), Partitioner::murmur2(), Partitioner::fnv1a()];
+    for (key, expected) in vectors {
+        for (partitioner, expected) in partitioners.iter().zip(expected) {
             let found = [7, 1000].map(|partitions| partitioner.hash(key, partitions));
             assert_eq!(found, expected.map(Some), "{partitioner:?} of {key:?}");
         }
@@ -23,9 +24,10 @@ fn keys_hash_to_the_same_partitions_as_in_librdkafka() {
 }
 
 #[test]
-fn empty_key_is_hashed_only_by_murmur2() {
+fn only_crc32_treats_an_empty_key_as_none() {
     assert_eq!(Partitioner::crc32().hash(b"", 7), None);
     assert!(Partitioner::murmur2().hash(b"", 7).is_some());
+    assert_eq!(Partitioner::fnv1a().hash(b"", 7), Some(2));
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod link;
 mod tests;
 
 use crate::{
-    ConsumeError, ConsumedRecord, Header,
+    ConsumeError, ConsumedRecord,
     retry::{CONNECT_BACKOFF, code_of, is_retryable},
 };
 use cairn_pacing::Backoff;
@@ -217,7 +217,7 @@ impl State {
             let record = record.unwrap_or_default();
             let known = self.assigned.get_key_value(receipt.topic.as_str());
             let topic = known.map_or_else(|| receipt.topic.as_str().into(), |(topic, _)| Arc::clone(topic));
-            let record = consumed(topic, receipt.partition, record);
+            let record = ConsumedRecord::from_stored(topic, receipt.partition, record);
             link.on_record(receipt, record, Duration::from_millis(lock_ms.into()), now);
         }
         if self.phase != Phase::Running {
@@ -303,20 +303,6 @@ impl State {
             waker.wake();
         }
     }
-}
-
-fn consumed(topic: Arc<str>, partition: u32, record: v1::StoredRecord) -> ConsumedRecord {
-    let v1::StoredRecord { offset, timestamp_ms, key, value, headers } = record;
-    let header = |header: v1::RecordHeader| Header {
-        key: if header.raw_key.is_empty() { header.key.into() } else { header.raw_key },
-        value: header.value,
-    };
-    let mut record = ConsumedRecord::new(topic, partition, offset);
-    record.timestamp_ms = timestamp_ms;
-    record.key = key;
-    record.value = value;
-    record.headers = headers.into_iter().map(header).collect();
-    record
 }
 
 /// Returns the error for the application, unless a retry is likely to succeed.

@@ -6,6 +6,7 @@ mod buffer;
 mod decode;
 mod group_end;
 mod grouped;
+mod keyed;
 mod limit;
 mod queued;
 mod render;
@@ -27,6 +28,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Prints records until a stop condition is met, an error occurs or the user interrupts.
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
     let selection = session.unless_interrupted(select(args, session)).await?;
+    if let Some(key) = args.key.search_key()? {
+        return session.unless_interrupted(Box::pin(keyed::run(args, key, &selection, session))).await;
+    }
     if let Some(group) = &args.group {
         return Box::pin(grouped::run(args, group, &selection, session)).await;
     }

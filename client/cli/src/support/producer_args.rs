@@ -4,7 +4,7 @@ use crate::support::{
     failure::Failure,
     values::{self, DurationArg},
 };
-use cairn_client::{Acks, Client, Compression, Producer};
+use cairn_client::{Acks, Client, Compression, Partitioner, Producer};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
 
@@ -39,6 +39,21 @@ pub(crate) enum CompressionOption {
     Zstd,
 }
 
+/// How a key selects its partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum PartitionerOption {
+    /// As Kafka's Java client, franz-go and Cairn's own APIs
+    #[default]
+    #[value(alias = "murmur2_random")]
+    Murmur2,
+    /// As librdkafka, and the clients that wrap it
+    #[value(alias = "consistent_random")]
+    Crc32,
+    /// As Sarama
+    #[value(alias = "fnv1a_random")]
+    Fnv1a,
+}
+
 /// Options of a producer.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct SendingArgs {
@@ -60,6 +75,16 @@ pub(crate) struct SendingArgs {
 /// Additional producer options that only `produce` accepts.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct BatchingArgs {
+    /// Hash that selects a key's partition; use the same one as the topic's other producers
+    #[arg(
+        long,
+        value_enum,
+        ignore_case = true,
+        default_value_t,
+        value_name = "HASH",
+        conflicts_with_all = ["partition", "keep_partitions", "expect_offset"]
+    )]
+    pub(crate) partitioner: PartitionerOption,
     /// Milliseconds that a record waits for its batch to fill [default: 0 while no request is in flight, otherwise 5]
     #[arg(long, value_name = "N", value_parser = linger)]
     pub(crate) linger_ms: Option<Duration>,
@@ -94,8 +119,18 @@ impl SendingArgs {
             CompressionOption::Lz4 => Compression::Lz4,
             CompressionOption::Zstd => Compression::Zstd,
         };
+        let partitioner = match batching.partitioner {
+            PartitionerOption::Murmur2 => Partitioner::murmur2(),
+            PartitionerOption::Crc32 => Partitioner::crc32(),
+            PartitionerOption::Fnv1a => Partitioner::fnv1a(),
+        };
         let idempotent = self.acks == AcksOption::All;
-        let mut builder = client.producer().acks(acks).idempotent(idempotent).compression(compression);
+        let mut builder = client
+            .producer()
+            .acks(acks)
+            .idempotent(idempotent)
+            .compression(compression)
+            .partitioner(partitioner);
         if let Some(linger) = batching.linger_ms {
             builder = builder.linger(linger);
         }

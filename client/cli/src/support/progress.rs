@@ -77,6 +77,11 @@ impl Progress {
         self.0.set_position(position);
     }
 
+    /// Hides the bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.0.suspend(print)
+    }
+
     /// Sets the status text.
     pub(crate) fn message(&self, text: impl Into<Cow<'static, str>>) {
         self.0.set_message(printable(&text.into()));

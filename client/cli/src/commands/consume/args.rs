@@ -7,6 +7,7 @@ use super::{
 use crate::support::{
     failure::Failure,
     format::{self, Template},
+    key_search::KeyArgs,
     output::Output,
     position,
     session::Session,
@@ -45,13 +46,18 @@ pub(crate) struct ConsumeArgs {
     /// Read only this partition [default: all]
     #[arg(short, long, value_name = "P")]
     pub(super) partition: Option<u32>,
+    #[command(flatten)]
+    pub(super) key: KeyArgs,
+    /// With --key: print only the key's last record. Between partitions, the timestamp decides
+    #[arg(long, requires = "key")]
+    pub(super) latest: bool,
     /// Join this consumer group: share the partitions with its members, resume from its committed offsets, and commit
     /// printed records
-    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "until"])]
+    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "until", "key"])]
     pub(super) group: Option<String>,
     /// Join this queue: share single records with its members, in no particular order, and accept each printed record. With
     /// --exit-at-end, exit once the queue is empty
-    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "until", "isolation"])]
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "until", "isolation", "key"])]
     pub(super) queue: Option<String>,
     /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
     #[arg(long, value_name = "ID", requires = "group")]
@@ -79,7 +85,7 @@ pub(crate) struct ConsumeArgs {
     /// Exit after N records
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N")]
     pub(super) count: Option<u64>,
-    /// Exit after reading the records that existed when the command started, instead of waiting for more
+    /// Exit after reading the records that existed when the command started, instead of waiting for more; --key implies this
     #[arg(short, long)]
     pub(super) exit_at_end: bool,
     /// Which records of transactions to print
@@ -105,6 +111,7 @@ pub(crate) struct ConsumeArgs {
 impl ConsumeArgs {
     /// Rejects incompatible options, and prints a hint about a likely mistake. Called before the command connects.
     pub(crate) fn check(&self, output: Output) -> Result<(), Failure> {
+        self.key.search_key()?;
         if self.format.is_some() && output.is_json() {
             return Err(Failure::usage("--format cannot be used with --output json")
                 .advise("remove one of the two options"));

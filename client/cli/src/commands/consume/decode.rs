@@ -20,6 +20,8 @@ pub(super) enum DecodeOption {
     Schema,
     /// Only values; for binary keys, which can resemble a schema id
     ValueSchema,
+    /// Only keys that name a schema; for plain values
+    KeySchema,
 }
 
 /// The fields that decoding adds to a record's JSON form.
@@ -52,6 +54,15 @@ pub(super) enum Decoded {
     },
 }
 
+impl Decoded {
+    pub(super) fn json(&self) -> Option<&[u8]> {
+        match self {
+            Self::Json { json, .. } => Some(json.get().as_bytes()),
+            Self::Failed { .. } => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Decoder {
     registry: SchemaRegistry,
@@ -66,10 +77,13 @@ impl Decoder {
 
     pub(super) async fn decode(&self, record: &ConsumedRecord) -> Result<DecodedRecord, Failure> {
         let key = match self.option {
-            DecodeOption::Schema => self.part(record, Part::Key, record.key.as_deref()).await?,
+            DecodeOption::Schema | DecodeOption::KeySchema => {
+                self.part(record, Part::Key, record.key.as_deref()).await?
+            }
             DecodeOption::ValueSchema => None,
         };
-        Ok(DecodedRecord { key, value: self.part(record, Part::Value, record.value.as_deref()).await? })
+        let value = record.value.as_deref().filter(|_| self.option != DecodeOption::KeySchema);
+        Ok(DecodedRecord { key, value: self.part(record, Part::Value, value).await? })
     }
 
     async fn part(

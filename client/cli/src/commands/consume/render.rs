@@ -11,6 +11,10 @@ use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_client::ConsumedRecord;
 use serde::{Serialize, Serializer};
+use std::cmp::Ordering;
+
+/// The most keys, and the most values, whose failed decoding gets a warning.
+const WARNINGS_MAX: u8 = 5;
 
 /// The value of `--encoding`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -29,6 +33,8 @@ pub(super) struct Renderer {
     layout: Layout,
     output: Output,
     decoder: Option<Decoder>,
+    /// Counts the keys and the values that could not be decoded.
+    warnings: [u8; 2],
     /// Whether control characters in records are replaced. A pipe or a file gets the exact bytes.
     is_terminal: bool,
     /// The delivery count of the next record, if it comes from a queue.
@@ -56,7 +62,7 @@ impl Renderer {
         } else {
             Layout::Template(template.unwrap_or_else(Template::value_line))
         };
-        Self { layout, output, decoder: None, is_terminal, delivery_count: None }
+        Self { layout, output, decoder: None, warnings: [0; 2], is_terminal, delivery_count: None }
     }
 
     /// Decodes keys and values by their schemas.
@@ -75,24 +81,26 @@ impl Renderer {
             Some(decoder) => decoder.decode(record).await?,
             None => DecodedRecord::default(),
         };
+        self.warn_of_failures(record, &decoded);
         self.append(record, decoded, into)
     }
 
-    /// Returns the JSON of a decoded key or value. Prints a warning if decoding failed.
-    fn json_of<'a>(
-        &self,
-        record: &ConsumedRecord,
-        part: &str,
-        decoded: Option<&'a Decoded>,
-    ) -> Option<&'a [u8]> {
-        match decoded? {
-            Decoded::Json { json, .. } => Some(json.get().as_bytes()),
-            Decoded::Failed { error, .. } => {
-                let ConsumedRecord { topic, partition, offset, .. } = record;
-                self.output.print_note(&format!(
+    /// Warns of the first keys and values that could not be decoded. JSON output has the reason in each record instead.
+    fn warn_of_failures(&mut self, record: &ConsumedRecord, decoded: &DecodedRecord) {
+        let ConsumedRecord { topic, partition, offset, .. } = record;
+        let parts = [("key", &decoded.key, "value"), ("value", &decoded.value, "key")];
+        for ((part, decoded, other), warnings) in parts.into_iter().zip(&mut self.warnings) {
+            let Some(Decoded::Failed { error, .. }) = decoded else { continue };
+            *warnings = warnings.saturating_add(1);
+            match (*warnings).cmp(&(WARNINGS_MAX + 1)) {
+                Ordering::Less => self.output.print_note(&format!(
                     "warning: cannot decode the {part} at offset {offset} of {topic}/{partition}: {error}"
-                ));
-                None
+                )),
+                Ordering::Equal => self.output.print_note(&format!(
+                    "warning: more {part}s cannot be decoded, and are printed as they are without a warning. --output json gives \
+                     each reason, and --decode {other}-schema decodes only {other}s"
+                )),
+                Ordering::Greater => {}
             }
         }
     }
@@ -111,8 +119,8 @@ impl Renderer {
                     partition: record.partition,
                     offset: record.offset,
                     timestamp_ms: record.timestamp_ms,
-                    key: self.json_of(record, "key", decoded.key.as_ref()).or(record.key.as_deref()),
-                    value: self.json_of(record, "value", decoded.value.as_ref()).or(record.value.as_deref()),
+                    key: decoded.key.as_ref().and_then(Decoded::json).or(record.key.as_deref()),
+                    value: decoded.value.as_ref().and_then(Decoded::json).or(record.value.as_deref()),
                     headers,
                 };
                 match self.is_terminal {
