@@ -39,11 +39,13 @@ function showProgress(list, isRunning) {
   const [rows, passed, remaining] = [list.childElementCount, Number(list.dataset.passed), Number(list.dataset.remaining)];
   const extent = remaining > 0 ? `${digits(passed)} of ${digits(passed + remaining)}` : `all ${digits(passed)}`;
   const searched = "search" in list.dataset ? ` Searched ${extent} offsets.` : "";
-  report(`${digits(rows)} ${rows === 1 ? "record" : "records"}, ${list.dataset.order}.${searched}`);
+  const { order, undecoded } = list.dataset;
+  const gaps = undecoded ? ` The list may be incomplete, because some keys cannot be decoded: ${undecoded}.` : "";
+  report(`${digits(rows)} ${rows === 1 ? "record" : "records"}, ${order}.${searched}${gaps}`, Boolean(undecoded));
   element("searched").setAttribute("value", String(passed / Math.max(passed + remaining, 1)));
   for (const id of ["searched", "stop"]) element(id).hidden = !isRunning;
   element("more").hidden = isRunning || remaining === 0;
-  element("no-records").hidden = remaining > 0;
+  element("no-records").hidden = remaining > 0 || Boolean(undecoded);
 }
 
 /**
@@ -58,7 +60,8 @@ async function fill(list, rows) {
       showProgress(list, true);
       const fresh = (await fetchPage(list.dataset.next ?? "", signal)).getElementById("records");
       if (!fresh || signal.aborted) return;
-      const { next, remaining, passed } = fresh.dataset;
+      const { next, remaining, passed, undecoded } = fresh.dataset;
+      if (undecoded) list.dataset.undecoded ??= undecoded;
       list.append(...fresh.children);
       Object.assign(list.dataset, { next, remaining, passed: Number(list.dataset.passed) + Number(passed) });
       if (passed === "0") break;

@@ -28,6 +28,7 @@ macro_rules! methods {
 
 methods!({
     READ "v1.Records/Read" v1::ReadRecordsRequest => v1::ReadRecordsResponse;
+    FIND "v1.Records/Find" v1::FindRecordsRequest => v1::FindRecordsResponse;
     DECRYPT_TEXTS "v1.PrivateTexts/DecryptTexts" v1::TextsRequest => v1::DecryptTextsResponse;
     STATUS "v1.Cluster/Status" v1::StatusRequest => v1::StatusResponse;
     CREATE_TOPIC "v1.Admin/CreateTopic" v1::CreateTopicRequest => v1::CreateTopicResponse;

@@ -61,7 +61,7 @@ pub(super) struct ReadQuery {
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum Decode {
+pub(super) enum Decode {
     Schema,
 }
 

@@ -22,6 +22,7 @@ pub(crate) mod produce;
 pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
+mod search;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod tables;
@@ -38,6 +39,7 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(produce::produce, consume::consume))
         .routes(routes!(consume::stream))
         .routes(routes!(consume::download))
+        .routes(routes!(search::find_key))
         .routes(routes!(topics::list_topics, topics::create_topic))
         .routes(routes!(topics::describe_topic, topics::alter_topic, topics::delete_topic))
         .routes(routes!(topics::delete_records))

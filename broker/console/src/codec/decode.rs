@@ -26,12 +26,14 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_millis(100);
 type Named = (Part, SchemaId);
 
 /// The outcome for a key or value that names a schema.
+#[derive(Clone)]
 pub(crate) struct Decoded {
     pub(crate) id: SchemaId,
     /// The error is the reason to show.
     pub(crate) result: Result<Document, String>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Document {
     pub(crate) format: Format,
     /// The Protobuf message type.

@@ -91,7 +91,9 @@ pub(super) fn row(
                 span.muted { @if record.timestamp_ms < 0 { (NONE) } @else { (date_time(record.timestamp_ms)) } }
                 span { span.unseen { "partition " } (partition) }
                 span { span.unseen { "offset " } (record.offset) }
-                @for field in [&key, &value] { @if let Some(field) = field { (field.code(&field.preview)) } @else { (null) } }
+                @if let Some(key) = &key { (key.code(&key.preview)) } @else { (null) }
+                @if let Some(value) = &value { (value.code(&value.preview)) }
+                @else if key.is_some() { span.muted { "null (tombstone)" } } @else { (null) }
             }
             div {
                 @for (label, name, field) in [("Key", "key", &key), ("Value", "value", &value)] {

@@ -13,10 +13,10 @@ use crate::{
     caller::{Caller, off_thread},
     codec::{DecodedRecord, Decoder},
     problem::{Problem, Result},
-    reader::{BackwardReader, Cursor, Found, PARTITIONS_MAX, Reader, Select},
+    reader::{BackwardReader, Cursor, Found, KeyFilter, PARTITIONS_MAX, Reader, SEARCH_RECORDS, Select},
 };
 use axum::extract::{Path, Query};
-use cairn_proto::v1::ErrorCode;
+use cairn_proto::v1::{ErrorCode, find_records_request::Key};
 use maud::{Html, html};
 use serde::Deserialize;
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -29,8 +29,6 @@ const SCAN_RECORDS: usize = 500;
 /// their records it reads.
 const SCAN_GROWTH: usize = 8;
 const SCAN_RECORDS_MAX: usize = 32_000;
-/// The first backward step of a search reads this many records.
-const SEARCH_RECORDS: usize = 8192;
 /// A request takes steps for this long, and the script continues an incomplete page. A search responds sooner, to show progress.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 const SCAN_TIME: Duration = Duration::from_millis(200);
@@ -42,6 +40,8 @@ pub(super) struct RecordsQuery {
     /// Reads forwards from here. Without it, the page reads backwards from the end.
     from: String,
     partitions: String,
+    /// Only the records of this key.
+    key: String,
     filter: String,
     /// A [`Condition`] on the value.
     condition: String,
@@ -69,7 +69,7 @@ impl RecordsQuery {
     }
 
     fn is_search(&self) -> bool {
-        !self.filter.is_empty() || !self.condition.trim().is_empty()
+        !self.key.is_empty() || !self.filter.is_empty() || !self.condition.trim().is_empty()
     }
 
     /// Unless the user chose partitions, selects those that one reader can read now. Returns the offline ones.
@@ -108,7 +108,9 @@ pub(super) async fn page(
             ));
         }
     };
-    if query.partitions.is_empty() && caller.routing(&topic).await?.partitions.len() > PARTITIONS_MAX {
+    let is_partial =
+        query.partitions.is_empty() && caller.routing(&topic).await?.partitions.len() > PARTITIONS_MAX;
+    if is_partial {
         query.partitions = format!("0-{}", PARTITIONS_MAX - 1);
     }
     let (partitions, offline) = query.select_partitions(&caller, &topic).await?;
@@ -120,9 +122,12 @@ pub(super) async fn page(
                 |problem| unavailable(problem, &format!("The leaders of {topic} cannot confirm its offsets")),
             )?,
         };
+    let key = (!query.key.is_empty()).then(|| KeyFilter::new(Key::KeyText(query.key.clone())));
+    let reader = reader.only(key.clone());
     let selection = format!(
-        "?partitions={}&filter={}&condition={}",
+        "?partitions={}&key={}&filter={}&condition={}",
         escape(&query.partitions),
+        escape(&query.key),
         escape(&query.filter),
         escape(&query.condition)
     );
@@ -151,6 +156,9 @@ pub(super) async fn page(
         div #offline { @if !offline.is_empty() {
             p.notice.critical { "These partitions are offline, so their records are not shown: " (list(&offline)) "." }
         } }
+        @if is_partial && query.is_search() {
+            p.notice.warning { "This search covers only the first " (PARTITIONS_MAX) " partitions. Set Partitions to search the others." }
+        }
         div.card {
             div.record-bar {
                 p #progress role="status" {}
@@ -161,6 +169,7 @@ pub(super) async fn page(
             div.record-columns aria-hidden="true" { @for name in ["Time (UTC)", "Partition", "Offset", "Key", "Value"] { span { (name) } } }
             div #records data-next={ (selection) "&" (scan.next) } data-newest=(selection) data-tail=[tail]
                 data-passed=(scan.passed) data-remaining=(scan.remaining) data-search[query.is_search()]
+                data-undecoded=[key.as_ref().and_then(|key| key.undecoded())]
                 data-order=(if query.is_backward() { "newest first" } else { "oldest first" }) {
                 @for row in &scan.rows { (row) }
             }
@@ -174,6 +183,7 @@ pub(super) async fn page(
 fn toolbar(query: &RecordsQuery) -> Html {
     html! {
         form.toolbar.selection role="search" {
+            label { span { "Key" } input name="key" value=(query.key) placeholder="Exact text or JSON" spellcheck="false"; }
             label.grow { span { "Search" } input name="filter" value=(query.filter) placeholder="Text in key, value or headers"; }
             label.grow { span { "Condition" } input name="condition" value=(query.condition) placeholder=(EXAMPLE) spellcheck="false"; }
             label { span { "From" } input name="from" value=(query.from) placeholder="newest first" aria-describedby="positions"; }

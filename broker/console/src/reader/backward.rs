@@ -1,4 +1,4 @@
-//! Reads a topic from its newest records to its oldest, for the record browser.
+//! Reads a topic from its newest records to its oldest, for the record browser and the search by key.
 //!
 //! A log can only be read forwards, so each partition is read in windows that move towards its start. The partitions are merged
 //! by timestamp, and each keeps its offset order. The cursor holds the offset after each partition's next record.
@@ -7,11 +7,11 @@ use super::{
     POLL_BYTES_MAX, Reader, SHRINK_FACTOR,
     cursor::{Cursor, Position, READS_MAX},
     decode,
+    key::read_page,
 };
 use crate::{
     caller::{FAILOVER_TIMEOUT, off_thread},
     codec::{DecodedRecord, Decoder},
-    methods::READ,
     problem::{Problem, Result},
 };
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
@@ -19,9 +19,13 @@ use futures_util::future::try_join_all;
 use prost::Message as _;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+/// The first step of a search reads this many records.
+pub(crate) const SEARCH_RECORDS: usize = 8192;
 const WINDOW_RECORDS_MAX: u32 = 4096;
 /// A window grows by this factor while its records stay within the limits, so a gap that compaction left takes few reads.
 const GROWTH: u8 = 4;
+/// A search by key returns few records and is limited by time, so its window grows only after a read that took less than this.
+const GROWTH_TIME_MAX: Duration = Duration::from_millis(40);
 /// The most selected records that one partition holds.
 const QUEUED_MAX: usize = 50;
 
@@ -191,7 +195,11 @@ async fn read_window<T: Send + 'static>(
             max_bytes: u32::try_from(bytes_max).unwrap_or(u32::MAX),
             ..Default::default()
         };
-        let mut page = reader.caller.call_with(None, FAILOVER_TIMEOUT, READ, request).await?;
+        let filter = reader.filter.as_deref();
+        let started = reader.caller.backend.elapsed();
+        let mut page =
+            read_page(&reader.caller, filter, request, Some(scan.unread_end), FAILOVER_TIMEOUT).await?;
+        let has_time = filter.is_none() || reader.caller.backend.elapsed() < started + GROWTH_TIME_MAX;
         if page.next_offset >= scan.unread_end {
             page.records.retain(|record| record.offset < scan.unread_end);
             let Some(decoded) = decode(decoder, page.records.iter().collect(), bytes_max).await? else {
@@ -199,7 +207,10 @@ async fn read_window<T: Send + 'static>(
                 continue;
             };
             let fits = |used: usize, limit: usize| used * usize::from(GROWTH) <= limit;
-            if fits(page.records.len(), WINDOW_RECORDS_MAX as usize) && fits(page.encoded_len(), bytes_max) {
+            if has_time
+                && fits(page.records.len(), WINDOW_RECORDS_MAX as usize)
+                && fits(page.encoded_len(), bytes_max)
+            {
                 scan.window_offsets = offsets.saturating_mul(GROWTH.into());
             }
             return off_thread(move || {

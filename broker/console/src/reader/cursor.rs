@@ -21,6 +21,9 @@ pub(crate) struct Cursor {
     /// Whether the reader also follows partitions that are added later.
     #[prost(bool, tag = "3")]
     pub(super) has_all_partitions: bool,
+    /// Whether a search by key has passed a key that it could not decode.
+    #[prost(bool, tag = "4")]
+    pub(crate) has_undecoded_keys: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -125,7 +128,12 @@ mod tests {
     fn cursor(partitions: u32) -> Cursor {
         let positions =
             (0..partitions).map(|partition| Position { partition, offset: 10, last_epoch: Some(3) });
-        Cursor { topic_id: vec![7; 16].into(), positions: positions.collect(), has_all_partitions: true }
+        Cursor {
+            topic_id: vec![7; 16].into(),
+            positions: positions.collect(),
+            has_all_partitions: true,
+            has_undecoded_keys: false,
+        }
     }
 
     fn shares(cursor: &Cursor, ends: &[Option<i64>], limit: u32) -> Vec<(u32, u32)> {

@@ -4,18 +4,19 @@
 
 mod backward;
 mod cursor;
+mod key;
 mod offsets;
 mod start;
 
-pub(crate) use backward::{BackwardReader, Select};
+pub(crate) use backward::{BackwardReader, SEARCH_RECORDS, Select};
 pub(crate) use cursor::{Cursor, PARTITIONS_MAX};
+pub(crate) use key::KeyFilter;
 pub(crate) use offsets::leader;
 pub(crate) use start::invalid_position;
 
 use crate::{
     caller::{Caller, FAILOVER_TIMEOUT},
     codec::{DecodedRecord, Decoder},
-    methods::READ,
     problem::{Problem, Result},
 };
 use axum::http::StatusCode;
@@ -51,12 +52,13 @@ pub(crate) struct Reader {
     is_in_turn: bool,
     /// Limits a poll after a page was too large to decode. It doubles with each page that fits.
     decodable_max: u32,
+    filter: Option<Arc<KeyFilter>>,
     _wait: Option<OwnedSemaphorePermit>,
 }
 
 impl Reader {
     fn new(caller: Caller, topic: String, cursor: Cursor) -> Self {
-        Self { caller, topic, cursor, is_in_turn: false, decodable_max: u32::MAX, _wait: None }
+        Self { caller, topic, cursor, is_in_turn: false, decodable_max: u32::MAX, filter: None, _wait: None }
     }
 
     /// Continues at a cursor.
@@ -98,7 +100,8 @@ impl Reader {
         };
         let located = caller.locate(&topic, &partitions, at).await?;
         let positions = partitions.into_iter().zip(located).map(position).collect();
-        let cursor = Cursor { topic_id: routing.topic_id, positions, has_all_partitions };
+        let cursor =
+            Cursor { topic_id: routing.topic_id, positions, has_all_partitions, has_undecoded_keys: false };
         Ok(Self::new(caller, topic, cursor))
     }
 
@@ -106,6 +109,11 @@ impl Reader {
     pub(crate) fn waiting(self) -> Result<Self> {
         let permit = Arc::clone(&self.caller.shared.waits).try_acquire_owned();
         Ok(Self { _wait: Some(permit.or(Err(Problem::busy("long polls and streams")))?), ..self })
+    }
+
+    /// Returns only the records of the filter's key, if there is a filter.
+    pub(crate) fn only(self, filter: Option<Arc<KeyFilter>>) -> Self {
+        Self { filter, ..self }
     }
 
     /// Makes the partitions take turns at filling a poll, instead of sharing each poll. A read decompresses whole batches however
@@ -129,7 +137,7 @@ impl Reader {
                 return Ok(records);
             }
             if self.cursor.offset_sum() != before {
-                // The cursor is passing aborted records, of which there may be a long run.
+                // The cursor is passing aborted records or other keys, of which there may be a long run.
                 if now > deadline + BACKLOG_GRACE {
                     return Ok(records);
                 }
@@ -236,6 +244,7 @@ impl Reader {
     async fn read(&mut self, shares: Vec<(Position, u32)>, limit: u32, wait: Duration) -> Result<Vec<Found>> {
         let max_bytes = u32::try_from(POLL_BYTES_MAX / shares.len().max(1)).unwrap_or(u32::MAX);
         let caller = &self.caller;
+        let filter = self.filter.as_deref();
         let mut reads = FuturesUnordered::new();
         for (position, max_records) in shares {
             // A partition uses up its turn even if the read fails.
@@ -250,7 +259,7 @@ impl Reader {
                 wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             };
             reads.push(async move {
-                (position, caller.call_with(None, wait + FAILOVER_TIMEOUT, READ, request).await)
+                (position, key::read_page(caller, filter, request, None, wait + FAILOVER_TIMEOUT).await)
             });
         }
         let mut pages: Vec<_> = reads.next().await.into_iter().collect();
