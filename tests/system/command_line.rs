@@ -7,6 +7,7 @@ mod daily_use;
 mod demo;
 mod help;
 mod input_forms;
+mod keys;
 mod link_check;
 mod offset_beyond_end;
 mod records;

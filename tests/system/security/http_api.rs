@@ -26,6 +26,7 @@ fn topic(operation: Operation) -> (Operation, Pattern) {
 fn arguments(operation: &str) -> (&'static str, &'static str) {
     match operation {
         "produce" => ("", r#"{"records": [{}]}"#),
+        "find_key" => ("?key=k", ""),
         "create_topic" => ("", r#"{"name": "new"}"#),
         "alter_topic" | "alter_topic_defaults" => ("", r#"{"set": {"retention.ms": "9000000"}}"#),
         "delete_records" => ("?before=0", ""),
