@@ -31,6 +31,7 @@ pub use model::acls::{Acls, Subject};
 pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};
 pub use model::broker_set::BrokerSet;
 pub use model::command::{Command, CommandDecodeError, Rules};
+pub use model::erasure::{Erasure, ErasureChange, ErasureReport, ErasureStep, ErasureWait, PartitionErasure};
 pub use model::leaderless::{Leaderless, LogEnd, LogHistory, ReplicaHealth, ReportedLogEnd};
 pub use model::link::TopicLink;
 pub use model::log_report::{LogReport, LogState, LossConsent};

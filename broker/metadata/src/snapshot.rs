@@ -15,14 +15,14 @@
 //! default. Renaming a field changes the stored format.
 
 use crate::{
-    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SchemaIds, SecurityState,
-    TieringState, Topic, group_config,
+    BalancerState, BrokerRecord, ClusterState, DeletedTopic, Erasure, PartitionRecord, SchemaIds,
+    SecurityState, TieringState, Topic, group_config,
     model::{command::format_at, generation::EPOCH_MAX, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values, check_defaults},
 };
 use cairn_base::{
-    ids::{BrokerId, ClusterId, DirectoryId, LogId, MetadataIndex, ProducerId},
+    ids::{BrokerId, ClusterId, DirectoryId, LogId, MetadataIndex, ProducerId, TopicId},
     levels::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -65,6 +65,8 @@ struct SnapshotRef<'a, P> {
     decommissioned: BTreeMap<BrokerId, &'a Vec<DirectoryId>>,
     #[serde(skip_serializing_if = "TieringState::is_unused")]
     tiering: &'a TieringState,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    erasures: BTreeMap<TopicId, &'a Erasure>,
     #[serde(skip_serializing_if = "SchemaIds::is_unused")]
     schema_ids: SchemaIds,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,6 +100,8 @@ struct SnapshotBody<P> {
     decommissioned: BTreeMap<BrokerId, Vec<DirectoryId>>,
     #[serde(default)]
     tiering: TieringState,
+    #[serde(default)]
+    erasures: BTreeMap<TopicId, Erasure>,
     #[serde(default)]
     schema_ids: SchemaIds,
     log: Option<P>,
@@ -136,6 +140,7 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         balancer: state.balancer,
         decommissioned: state.decommissioned.iter().map(|(id, directories)| (*id, directories)).collect(),
         tiering: &state.tiering,
+        erasures: state.erasures.iter().map(|(id, erasure)| (*id, erasure)).collect(),
         schema_ids: state.schema_ids,
         log,
     };
@@ -236,6 +241,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         balancer,
         decommissioned,
         tiering,
+        erasures,
         schema_ids,
         log: _,
     } = body;
@@ -266,6 +272,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         balancer,
         decommissioned: decommissioned.into_iter().collect(),
         tiering: Arc::new(tiering),
+        erasures: erasures.into_iter().collect(),
         schema_ids,
         ..ClusterState::new()
     };

@@ -67,7 +67,7 @@ pub use manager::remote_copy::{RemoteBatches, RemoteCopies, RemoteCopy, RemoteCo
 pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::schemas::SchemaLookup;
 pub use manager::stats::{FetchMeter, Unread, UnreadQuery};
-pub use manager::{Replicas, feature_level::record_level};
+pub use manager::{Replicas, erasure::Eraser, feature_level::record_level};
 pub use partition::proof::{OnCutOff, QuorumProof};
 pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};

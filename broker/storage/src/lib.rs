@@ -52,14 +52,14 @@ pub use options::{
     setup::{CommitDriver, StoreSetup},
 };
 pub use state::arrival::arrival_of_stored;
-pub use state::cleaning::Cleaning;
+pub use state::cleaning::{Cleaning, ForcedCompaction};
 pub use state::producers::ProducerInfo;
 pub use state::transactions::{AbortedTransaction, OpenTransaction};
 pub use status::{
     CompactionStatus, DamagedRange, DirectoryStatus, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage,
     VerifyProgress, VerifyReport,
 };
-pub use store::Store;
+pub use store::{Store, purge::Purge};
 pub use store_set::{ExtraStore, StoreSet};
 pub use verify::verify;
 

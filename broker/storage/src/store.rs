@@ -1,5 +1,7 @@
 //! The public handle of a store, which holds all logs of one directory.
 
+pub(crate) mod purge;
+
 use crate::{
     AppendError, CommitDriver, DeletionCause, DiskLoad, Log, LogOptions, OpenError, RecoveryReport,
     StoreFailure, StoreSetup, StoreStatus, SyncStats, TruncateError,

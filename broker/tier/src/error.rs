@@ -25,6 +25,9 @@ pub enum TierError {
     /// The store acknowledged an upload, and does not return it.
     #[error("the store accepted {0} but does not return the same bytes: check the store")]
     NotStored(String),
+    /// The store lists an object after its deletion.
+    #[error("the store still lists {0} after its deletion: check the store")]
+    NotDeleted(String),
     /// The metadata names no marker yet.
     #[error(
         "the cluster has no store yet, because no broker can write to it: \

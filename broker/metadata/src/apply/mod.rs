@@ -4,6 +4,7 @@ pub(crate) mod broker;
 mod context;
 pub(crate) mod deletions;
 mod election;
+mod erasure;
 mod function_letters;
 mod group_config;
 pub(crate) mod leaderless;

@@ -5,8 +5,8 @@ pub(crate) mod feature_level;
 
 use super::reported_defaults::ReportedDefaults;
 use crate::{
-    BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SchemaIds,
-    SecurityState, TieringState, Topic,
+    BalancerState, BrokerRecord, Command, DeletedTopic, Erasure, Outcome, PartitionRecord, Rejection,
+    SchemaIds, SecurityState, TieringState, Topic,
     model::{command::Rules, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values},
@@ -62,6 +62,8 @@ pub struct ClusterState {
     pub decommissioned: OrdMap<BrokerId, Vec<DirectoryId>>,
     /// What the remote store holds.
     pub tiering: Arc<TieringState>,
+    /// The latest erasure of each topic that has had one.
+    pub erasures: OrdMap<TopicId, Erasure>,
     /// The number of partitions in all topics.
     pub partition_count: usize,
     /// Topics by their name as it appears in metrics, which must be unique.
@@ -101,6 +103,7 @@ impl ClusterState {
             balancer: BalancerState::default(),
             decommissioned: OrdMap::new(),
             tiering: Arc::default(),
+            erasures: OrdMap::new(),
             partition_count: 0,
             collisions: OrdMap::new(),
             rules: Rules::default(),
@@ -207,6 +210,7 @@ impl ClusterState {
             Command::CommitTiers { broker, commits } => Ok(self.commit_tiers(*broker, commits)),
             Command::RaiseTierStarts { broker, starts } => Ok(self.raise_tier_starts(*broker, starts)),
             Command::AlterTiering(change) => self.alter_tiering(change),
+            Command::AlterErasure(change) => self.alter_erasure(change),
             Command::Restore(step) => self.restore(step),
             Command::AllocateSchemaId { above } => self.schema_ids.allocate(*above, self.next_producer),
             Command::ReserveSchemaId { id } => Ok(self.schema_ids.reserve(*id)),
@@ -284,6 +288,7 @@ impl ClusterState {
     pub(crate) fn take_topic(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.topics.remove(&id)?;
         self.names.remove(&topic.name);
+        self.erasures.remove(&id);
         self.collisions.remove(&topic_name::collision_key(&topic.name));
         self.partition_count = self.partition_count.saturating_sub(topic.partitions.len());
         Some(topic)

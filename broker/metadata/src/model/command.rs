@@ -418,6 +418,8 @@ pub enum Command {
         /// The name of the topic's link.
         link: String,
     },
+    /// Starts or advances an erasure.
+    AlterErasure(crate::ErasureChange),
     /// Raises the cluster's feature level.
     RaiseLevel {
         /// The new level.

@@ -5,6 +5,7 @@ pub(crate) mod balancer;
 pub(crate) mod broker_set;
 pub(crate) mod command;
 pub(crate) mod eligibility;
+pub(crate) mod erasure;
 pub(crate) mod generation;
 pub mod group_config;
 pub(crate) mod leaderless;

@@ -4,6 +4,7 @@ pub(crate) mod append_workers;
 mod backlog;
 mod deletions;
 pub(crate) mod directories;
+pub(crate) mod erasure;
 pub(crate) mod feature_level;
 mod high_watermarks;
 mod imports;

@@ -1,7 +1,7 @@
 //! Keeps the [torn writes](crate::journal::torn) that recovery discards in quarantine, so that an operator can extract their records.
 //!
 //! A file has the journal's bytes, followed by the batches that its frames left in their segments. It mixes the records of many
-//! logs, which may be deleted later. It therefore stays for a day at most, and only until a topic is deleted.
+//! logs, which may be deleted later. It therefore stays for a day at most, and only until a topic is deleted or a key is erased.
 
 use super::reserve::Reserve;
 use crate::{
@@ -105,14 +105,14 @@ enum Expiry {
     Unknown,
     /// The oldest file expires then.
     At(Monotonic),
-    /// A topic was deleted.
+    /// A topic was deleted, or a key was erased.
     All,
     /// There are no files.
     Never,
 }
 
 impl TornWrites {
-    /// Makes the next maintenance round remove all files, because they may hold records of a deleted topic.
+    /// Makes the next maintenance round remove all files, because they may hold deleted records.
     pub(crate) fn expire_all(&self) {
         let mut expiry = self.0.lock();
         if *expiry != Expiry::Never {

@@ -15,6 +15,7 @@ use std::{
 #[derive(Default)]
 pub(crate) struct PendingWork {
     compaction_candidates: Mutex<BTreeSet<LogId>>,
+    is_compaction_urgent: AtomicBool,
     waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
     logs_to_checkpoint: Mutex<BTreeSet<LogId>>,
     is_checkpoint_requested: AtomicBool,
@@ -42,6 +43,17 @@ impl PendingWork {
         if is_new {
             self.wake();
         }
+    }
+
+    /// Like [`Self::schedule_compaction`], but the compactor does not wait for its interval.
+    pub(crate) fn request_compaction_now(&self, log: LogId) {
+        self.compaction_candidates.lock().insert(log);
+        self.is_compaction_urgent.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    pub(crate) fn take_urgent_compaction(&self) -> bool {
+        self.is_compaction_urgent.swap(false, Ordering::AcqRel)
     }
 
     /// Locks the set of logs that may be due for compaction. The compactor removes a log that cannot become due without

@@ -72,6 +72,17 @@ impl Journal {
         self.0.shared.erase_below.fetch_max(below, Ordering::AcqRel) < below
     }
 
+    /// Like [`Self::request_erasure`], without the [`DELAY`].
+    pub(crate) fn request_urgent_erasure(&self, below: u64) {
+        self.0.shared.urgent_below.fetch_max(below, Ordering::AcqRel);
+        self.request_erasure(below);
+    }
+
+    /// Whether passes have erased all frames below this sequence.
+    pub(crate) fn has_erased(&self, below: u64) -> bool {
+        self.0.shared.erased_below.load(Ordering::Acquire) >= below
+    }
+
     /// Whether a pass is waiting for a checkpoint.
     pub(crate) fn erasure_needs_checkpoint(&self) -> bool {
         let shared = &self.0.shared;
@@ -92,12 +103,16 @@ impl Journal {
         let mut ring = shared.ring.lock();
         ring.record_written();
         if !ring.leftovers.has_marked() {
+            shared.erased_below.store(ring.leftovers.marked_below(), Ordering::Release);
             let is_requested = shared.erase_below.load(Ordering::Acquire) > ring.leftovers.marked_below();
             ring.erase_at = is_requested.then(|| Monotonic(now.0.saturating_add(DELAY)));
             if is_requested {
                 let end = ring.end();
                 ring.leftovers.mark(end);
             }
+        }
+        if !self.has_erased(shared.urgent_below.load(Ordering::Acquire)) {
+            ring.erase_at = ring.erase_at.map(|at| at.min(now));
         }
         let Some(wait) = ring.erase_at.map(|at| at.since(now)) else { return Ok(Erasure::Complete) };
         let step = next_step(&ring).filter(|_| wait.is_zero());

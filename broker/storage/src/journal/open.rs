@@ -117,6 +117,8 @@ impl Journal {
             }),
             erasing: Mutex::new(Ok(())),
             erase_below: AtomicU64::new(0),
+            urgent_below: AtomicU64::new(0),
+            erased_below: AtomicU64::new(0),
             listener: Mutex::new(None),
             failure: OnceLock::new(),
             timer: IoTimer::default(),

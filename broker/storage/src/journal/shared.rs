@@ -45,6 +45,10 @@ pub(super) struct Shared {
     pub(super) erasing: Mutex<DiskResult<()>>,
     /// Frames below this sequence may hold deleted records.
     pub(super) erase_below: AtomicU64,
+    /// Passes do not wait until the frames below this sequence are erased.
+    pub(super) urgent_below: AtomicU64,
+    /// The frames below this sequence are erased.
+    pub(super) erased_below: AtomicU64,
     pub(super) listener: Mutex<Option<Arc<dyn CommitListener>>>,
     pub(super) failure: OnceLock<StoreFailure>,
     pub(super) timer: IoTimer,

@@ -1,7 +1,7 @@
 //! A log's interface to the cleaning floor: what it reports, and what its caller sets.
 
 use super::Log;
-use crate::{Cleaning, engine::LogCore};
+use crate::{Cleaning, ForcedCompaction, engine::LogCore};
 use cairn_base::ids::Offset;
 use std::sync::{Arc, Weak, atomic::Ordering};
 
@@ -24,6 +24,23 @@ impl Log {
     pub fn pause_compaction(&self) -> CompactionPause {
         self.core.compaction_pauses.fetch_add(1, Ordering::AcqRel);
         CompactionPause(Arc::downgrade(&self.core))
+    }
+
+    /// Compacts the log up to the end of the segment that has the offset before `below`, whatever its dirty ratio and minimum lag.
+    /// Also erases its deleted records. Call it until the result is [`ForcedCompaction::Complete`]. May wait for the log's lock.
+    pub fn force_compaction(&self, below: Offset) -> ForcedCompaction {
+        let write_guard = self.core.write_lock.lock();
+        let mut state = self.core.state.lock();
+        state.cleaning.forced_below = below;
+        // The high watermark may never reach the end of a segment that keeps growing.
+        state.roll_due |= state.forced_round_end().is_some()
+            && state.segments.last().is_some_and(|active| active.base < below && active.bytes > 0);
+        let progress = state.forced_compaction();
+        drop((state, write_guard));
+        if progress == ForcedCompaction::Running {
+            self.engine.work.request_compaction_now(self.core.id);
+        }
+        progress
     }
 
     /// Returns the end of the compacted part, checkpointed or not; 0 if there is none. May wait for the log's lock.

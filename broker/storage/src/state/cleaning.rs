@@ -23,6 +23,23 @@ pub struct Cleaning {
     pub dropped_below: Offset,
 }
 
+/// The progress of [`Log::force_compaction`](crate::Log::force_compaction).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForcedCompaction {
+    /// The high watermark is below the requested offset.
+    Uncommitted,
+    /// A segment that must be compacted ends in an open transaction.
+    OpenTransaction,
+    /// Compaction cannot read a segment.
+    Corrupt,
+    /// The log's options do not allow compaction.
+    NotCompacted,
+    /// The compactor has the work.
+    Running,
+    /// The log's segments have no superseded, aborted or deleted records below the offset. The replaced files may still exist.
+    Complete,
+}
+
 /// The part that is kept under the log's lock. None of it is persisted.
 #[derive(Default)]
 pub(crate) struct CleaningState {
@@ -40,6 +57,8 @@ pub(crate) struct CleaningState {
     pub(crate) erased_below: Offset,
     /// The base offset of the partly deleted segment, and since when it has waited for its erasure.
     pub(crate) unerased_since: Option<(Offset, Monotonic)>,
+    /// The log is compacted and erased up to this offset at once, whatever its options say.
+    pub(crate) forced_below: Offset,
 }
 
 impl LogState {
@@ -57,6 +76,45 @@ impl LogState {
     pub(crate) fn partly_deleted(&self) -> Option<&Segment> {
         let has_start = |first: &&Segment| first.base < self.start && self.start < first.end;
         self.segments.first().filter(has_start).filter(|_| self.cleaning.erased_below < self.start)
+    }
+
+    /// Returns the end of the segment up to which a forced compaction still needs a round.
+    pub(crate) fn forced_round_end(&self) -> Option<Offset> {
+        let below = self.cleaning.forced_below;
+        if below <= self.compacted_to.max(self.round_to).max(self.start) {
+            return None;
+        }
+        self.segments.iter().map(|segment| segment.end).find(|end| *end >= below)
+    }
+
+    /// Returns whether a forced compaction still needs the deleted records of the first segment erased.
+    pub(crate) fn is_erasure_forced(&self) -> bool {
+        self.partly_deleted().is_some_and(|first| {
+            self.cleaning.erased_below.max(first.base) < self.cleaning.forced_below.min(self.start)
+        })
+    }
+
+    /// Returns the progress of the forced compaction.
+    pub(crate) fn forced_compaction(&self) -> ForcedCompaction {
+        let below = self.cleaning.forced_below;
+        let round_end = self.forced_round_end();
+        let decided_below = self.producers.transactions.decided_below(self.high_watermark);
+        if self.options.compaction.is_none() {
+            ForcedCompaction::NotCompacted
+        } else if self.first_damaged() < below {
+            ForcedCompaction::Corrupt
+        } else if self.high_watermark.max(self.start).min(self.end) < below {
+            ForcedCompaction::Uncommitted
+        } else if round_end.is_some_and(|end| decided_below < end.min(self.high_watermark)) {
+            ForcedCompaction::OpenTransaction
+        } else if round_end.is_some() || self.is_erasure_forced() {
+            ForcedCompaction::Running
+        } else if self.compacted_to.max(self.start) < below {
+            // A round has passed the offset, and skipped a segment.
+            ForcedCompaction::Corrupt
+        } else {
+            ForcedCompaction::Complete
+        }
     }
 
     /// Records that a checkpoint with the present `compacted_to` is being written.

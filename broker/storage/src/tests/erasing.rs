@@ -1,5 +1,7 @@
 //! Deleted records leave the journal's files and partly deleted segments too, and an idle store then writes nothing.
 
+mod forced;
+
 use super::*;
 use crate::{engine::checkpointer::APPEND_AGE_MAX, journal::erase::DELAY};
 use cairn_base::{

@@ -1,6 +1,7 @@
-//! Finds the objects that failed uploads, deposed leaders and restarts leave in a partition's prefix.
+//! Finds the objects that failed uploads, deposed leaders and restarts leave in a partition's prefix, and deletes a backup that an
+//! erasure has replaced.
 
-use super::deletions::{Deletions, list, owned_clusters};
+use super::deletions::{Deletions, PARALLEL, delete, list, owned_clusters};
 use crate::{
     context::Context,
     error::TierError,
@@ -26,6 +27,30 @@ pub(super) async fn run(context: &Context, deletions: &Deletions) {
             }
         }
     }
+}
+
+/// Deletes a partition's objects from before `first`, without the usual delay, and succeeds only once a listing shows none. The
+/// committed manifest must use none of them.
+pub(crate) async fn delete_older(
+    context: &Context,
+    partition: TopicPartition,
+    first: ObjectId,
+) -> Result<(), TierError> {
+    let is_older = |id: ObjectId| id.cluster != first.cluster || id < first;
+    for cluster in owned_clusters(&context.host.image()) {
+        let prefix = partition_prefix(cluster, partition);
+        let mut garbage = list(context, &prefix).await?;
+        garbage.retain(|name| name.partition == partition && is_older(name.id));
+        for names in garbage.chunks(PARALLEL) {
+            delete(context, names).await?;
+        }
+        let remaining = list(context, &prefix).await?;
+        if let Some(name) = remaining.iter().find(|name| name.partition == partition && is_older(name.id)) {
+            return Err(TierError::NotDeleted(name.to_string()));
+        }
+    }
+    // An unmounted folder looks empty too.
+    context.check_marker().await
 }
 
 async fn sweep(context: &Context, deletions: &Deletions, partition: TopicPartition) -> Result<(), TierError> {

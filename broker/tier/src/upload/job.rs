@@ -8,7 +8,7 @@ use super::{
     repair::Checked,
 };
 use crate::{
-    cleanup::Deletions,
+    cleanup::{Deletions, delete_older},
     context::{Context, Receipt},
     error::TierError,
     format::{Entry, Kind, ObjectId, ObjectName},
@@ -52,6 +52,8 @@ pub(super) enum Done {
     },
     Checked(Checked),
     Deferred(Deferred),
+    /// The store no longer has the older objects.
+    Deleted,
     /// Compaction has left no batch at the waiting offsets.
     Nothing,
 }
@@ -92,6 +94,10 @@ impl Job {
         self.context().check_marker().await?;
         match step {
             Step::Rewrite => return self.rewrite().await,
+            Step::DeleteBelow(sequence) => {
+                let first = ObjectId { cluster: self.cluster, epoch: self.epoch, sequence };
+                return delete_older(self.context(), self.partition, first).await.map(|()| Done::Deleted);
+            }
             Step::Check => return self.check(self.loss.as_ref()).await,
             _ => {}
         }

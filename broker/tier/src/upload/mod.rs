@@ -19,6 +19,7 @@
 
 mod chain;
 mod checks;
+mod erasure;
 mod head;
 mod job;
 mod lag;
@@ -39,9 +40,11 @@ use cairn_base::{
     ids::{TopicId, TopicPartition},
 };
 use cairn_metadata::{
-    ClusterState, Command, DiskCondition, PartitionRecord, SCHEMAS_TOPIC, TierKind, TierStart,
+    ClusterState, Command, DiskCondition, ErasureChange, ErasureStep, PartitionRecord, SCHEMAS_TOPIC,
+    TierKind, TierStart,
 };
 use checks::Checks;
+use erasure::BackupErasure;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use job::{Done, Shared};
 use limits::Limits;
@@ -82,7 +85,7 @@ struct Uploader {
     last_rewrite: Option<TopicPartition>,
     is_proposing: bool,
     commit_at: Monotonic,
-    /// Whether a replica needs a commit to free disk space, so that `commit_at` does not apply.
+    /// Whether an erasure needs a commit, or a replica needs one to free disk space, so that `commit_at` does not apply.
     is_commit_urgent: bool,
     commit_error: Option<String>,
 }
@@ -208,7 +211,16 @@ impl Uploader {
         let backlog = replicas.backlog(id, partition.uploaded_end()).ok();
         let mut backlog = backlog.filter(|backlog| backlog.leader_epoch == partition.epoch)?;
         backlog.is_disk_low |= partition.kind == TierKind::Tier && has_full_replica(image, record);
-        self.is_commit_urgent |= backlog.is_disk_low;
+        let pending = image.pending_erasure(id).filter(|(_, pending)| {
+            partition.kind == TierKind::Backup && pending.backup_replaced_in != Some(partition.epoch)
+        });
+        partition.erasure.take_if(|erasure| pending.is_none_or(|(pending, _)| pending != erasure.id));
+        if let Some((erasure, pending)) = pending
+            && pending.step(*broker, record.partition_epoch) == Some(ErasureStep::Done)
+        {
+            partition.erasure.get_or_insert_with(|| BackupErasure::new(erasure));
+        }
+        self.is_commit_urgent |= backlog.is_disk_low || partition.erasure.is_some();
         partition.plan(&View {
             record,
             settings,
@@ -281,7 +293,11 @@ impl Uploader {
         let has_marker = context.status.lock().marker == MarkerState::Matches;
         let mut commits = BTreeMap::new();
         let mut starts = Vec::new();
+        let mut replaced = Vec::new();
         for (&partition, state) in &self.partitions {
+            if let Some(erasure) = state.erasure.as_ref().filter(|erasure| erasure.is_complete()) {
+                replaced.push((partition, state.epoch, erasure.id));
+            }
             let commit = state.chain.commit(partition, state.epoch).filter(|_| has_marker);
             commits.extend(state.chain.oldest_staged().map(|oldest| oldest.sequence).zip(commit));
             starts.extend(state.expired_below.map(|start| TierStart {
@@ -298,6 +314,11 @@ impl Uploader {
             starts
                 .chunks(count_max)
                 .map(|starts| Command::RaiseTierStarts { broker, starts: starts.to_vec() }),
+        );
+        commands.extend(
+            replaced
+                .chunks(count_max)
+                .map(|replaced| Command::AlterErasure(ErasureChange::BackupsReplaced(replaced.to_vec()))),
         );
         if commands.is_empty() {
             self.commit_error = None;

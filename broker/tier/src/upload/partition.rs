@@ -3,6 +3,7 @@
 use super::{
     chain::Chain,
     checks::Checks,
+    erasure::BackupErasure,
     head::Head,
     job::{Done, Job, Shared},
     lag::Lag,
@@ -22,7 +23,10 @@ use futures_util::{
     FutureExt,
     future::{AbortHandle, Abortable, BoxFuture, abortable},
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// After this many failures to load a backup's corrupt manifest, the leader writes a new backup.
 const CORRUPT_LOADS_MAX: u32 = 3;
@@ -99,6 +103,7 @@ pub(super) struct Partition {
     pub(super) kind: TierKind,
     pub(super) chain: Chain,
     pub(super) checks: Checks,
+    pub(super) erasure: Option<BackupErasure>,
     /// The lost objects at the last plan.
     loss: Option<TierLoss>,
     /// Whether the last check found damage in a backup, which a rewrite repairs.
@@ -147,6 +152,7 @@ impl Partition {
             kind,
             chain: Chain::new(pointer),
             checks,
+            erasure: None,
             loss: None,
             is_backup_damaged: false,
             rewritten_at: None,
@@ -186,8 +192,12 @@ impl Partition {
         let upload = self.plan_upload(view, start);
         let is_load_due = self.plan_retention(view, start) || self.check_at.is_some_and(|at| now >= at);
         let is_held = self.holds_backup(view, uploaded.as_ref());
+        let erasure = self.erasure.as_ref();
+        let erase =
+            erasure.and_then(|erasure| erasure.plan(&self.chain, backlog, view.settings.policy.uploads, now));
         let step = match uploaded.filter(|uploaded| uploaded.manifest.is_some()) {
             _ if is_held => None,
+            _ if erase.is_some() => erase,
             Some(backup) if self.needs_rewrite(view, &backup) => {
                 view.settings.policy.uploads.then_some(Step::Rewrite)
             }
@@ -307,6 +317,9 @@ impl Partition {
         if work.step == Step::Check {
             self.checks.on_started(self.loss.as_ref());
         }
+        if let Some(erasure) = &mut self.erasure {
+            erasure.on_started(shared.sequence.load(Ordering::Relaxed));
+        }
         let skips_damage = self.failures.as_ref().is_some_and(|failures| {
             failures.count >= CORRUPT_READS_MAX
                 && matches!(failures.last, TierError::Log(FetchError::Damaged { .. }))
@@ -337,6 +350,13 @@ impl Partition {
     pub(super) fn finish(&mut self, result: Result<Done, TierError>, options: &TierOptions, now: Monotonic) {
         let Some(work) = self.running.take().map(|running| running.work) else { return };
         let earlier = self.failures.take_if(|_| work.step != Step::Check);
+        if let Some(erasure) = &mut self.erasure {
+            match &result {
+                Ok(Done::Written { head, .. }) => erasure.on_finished(work.step, Some(head.manifest.id)),
+                Ok(_) => erasure.on_finished(work.step, None),
+                Err(_) => erasure.on_failed(Monotonic(now.0 + options.retry_max)),
+            }
+        }
         match result {
             Ok(Done::Checked(Checked { is_damaged, repaired })) => {
                 self.checks.is_first = false;
@@ -372,6 +392,7 @@ impl Partition {
                 self.deferred = Some(deferred);
                 self.retry_at = Monotonic(now.0 + options.retry_min);
             }
+            Ok(Done::Deleted) => {}
             Ok(Done::Nothing) => self.gap_end = work.backlog_end,
             Err(last) => {
                 tracing::debug!(partition = %self.id, "upload failed: {last}");

@@ -17,6 +17,8 @@ pub(super) enum Step {
     Upload { objects: usize, bytes_max: usize, lag: Option<CopyLag> },
     /// Uploads a compacted log again, and writes a manifest with only the new objects.
     Rewrite,
+    /// Deletes the partition's objects from before this sequence number of the current leader epoch.
+    DeleteBelow(u64),
     /// Checks that the store has the objects, and repairs a tier.
     Check,
 }

@@ -74,6 +74,7 @@ impl ClusterState {
             {
                 self.require(Feature::BoundedClaims, "a claim with an anchor")
             }
+            Command::AlterErasure(_) => self.require(Feature::MetadataFormat7, "an erasure"),
             Command::SetDemotion { .. } => self.require(Feature::MetadataFormat7, "demoting a broker"),
             Command::RaiseProducerIds { .. } => {
                 self.require(Feature::MetadataFormat7, "a floor for producer ids")

@@ -81,6 +81,9 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>, 
         })
         .collect();
     let bound = state.producers.transactions.decided_below(state.high_watermark);
+    if let Some(end) = state.forced_round_end().filter(|end| *end <= bound) {
+        return Decision::Due(Candidate::overdue(end, Task::Round));
+    }
     let by_records = decide_by_ratio_and_lag(&infos, compacted_to, bound, options, now_ms, wall_ms);
     if matches!(by_records, Decision::Due(_)) {
         return by_records;

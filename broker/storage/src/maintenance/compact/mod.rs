@@ -16,8 +16,8 @@
 //! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor ([`crate::state::cleaning`]).
 //! * Aborted records are dropped, and committed ones lose their transactional attribute. A marker is dropped only below
 //!   the cleaning floor, because a replica that still has the records needs it.
-//! * Records at or above the last stable offset are not compacted. Neither is the active segment, unless the cleaning target lies in
-//!   it or it has exceeded the maximum lag: then the round closes it.
+//! * Records at or above the last stable offset are not compacted. Neither is the active segment, unless the cleaning target or the
+//!   end of a forced compaction lies in it, or it has exceeded the maximum lag: then the round closes it.
 //! * Some batches are kept even if they become empty: the last five of each known producer; the first of every leader
 //!   epoch, from which a replica learns where the epoch began; and the last of every segment, so that every offset lies
 //!   in or before a batch of its segment.
@@ -149,7 +149,7 @@ impl Compactor {
             return Ok(None);
         }
         let now = engine.clock.now();
-        if now >= state.next_check_at {
+        if engine.work.take_urgent_compaction() || now >= state.next_check_at {
             self.fill_queues(engine, &mut state);
             state.next_check_at = Monotonic(now.0.saturating_add(engine.options.compaction.interval));
         }
@@ -269,7 +269,8 @@ impl Compactor {
         let wall_ms = engine.clock.wall_ms();
         let now = engine.clock.now();
         let mut state = core.state.lock();
-        let delay = engine.options.erase_segment_after;
+        let delay =
+            state.is_erasure_forced().then_some(Duration::ZERO).or(engine.options.erase_segment_after);
         let erasure = delay.map_or(Decision::Idle, |delay| decide_erasure(&mut state, now, delay));
         // A pause protects live records, which an erasure keeps.
         if matches!(erasure, Decision::Due(_)) || core.is_compaction_paused() {
