@@ -52,6 +52,8 @@ pub(super) struct Connection {
     produce_timer: LazyTimer,
     /// The principal and the latest client id.
     context: Arc<Context>,
+    /// The library that the client has announced. It does so before its login.
+    software: Box<str>,
     draining: CancellationToken,
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
@@ -104,6 +106,7 @@ impl Connection {
             commits: PendingCommits::default(),
             produce_timer,
             context: context(Principal::Anonymous),
+            software: Box::default(),
             draining,
             consumer: None,
             refresh: RefreshTracker::default(),
@@ -250,7 +253,8 @@ impl Connection {
         let kind = request.refresh_kind();
         let now = self.shared.broker.clock().now();
         self.refresh.record(kind, now);
-        Ok(match request.start(&self.shared, &mut self.context, self.number)? {
+        self.identify(&request);
+        Ok(match request.start(&self.shared, &self.context, self.number)? {
             Reply::Pending(produce, throttle) => {
                 self.pending.push_back(produce);
                 throttle.is_some().then(|| self.apply_throttle(throttle).map(Ok).boxed())
@@ -270,6 +274,19 @@ impl Connection {
                 Some(Box::pin(self.respond(call, body)))
             }
         })
+    }
+
+    /// Takes the client's id and library from a request. This does nothing for most requests.
+    fn identify(&mut self, request: &Request) {
+        let mut has_changed = request.update_context(&mut self.context);
+        if let Some(software) = request.software() {
+            self.software = software;
+            has_changed = true;
+        }
+        if has_changed || !self.context.tracker.is_active() {
+            let context = Arc::make_mut(&mut self.context);
+            self.shared.broker.security().track_client(context, &self.client, self.software.as_bytes());
+        }
     }
 
     /// Fails if the connection must close instead of serving this request.

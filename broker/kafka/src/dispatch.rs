@@ -41,6 +41,8 @@ const PRODUCE_PAUSES_SINCE: i16 = 6;
 const FETCH_PAUSES_SINCE: i16 = 8;
 /// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
+/// A connection keeps this much of its library's name and version.
+const SOFTWARE_CHARACTERS_MAX: usize = 128;
 
 /// A decoded request.
 pub(super) struct Request {
@@ -152,23 +154,33 @@ impl Request {
         }
     }
 
-    /// Gives `context` this request's client id. A client rarely changes it, so its requests share one context.
-    fn update_context(&self, context: &mut Arc<Context>) {
+    /// Returns the library that this request announces, as `NAME/VERSION` (KIP-511).
+    pub(super) fn software(&self) -> Option<Box<str>> {
+        let RequestBody::ApiVersions(request) = &self.body else { return None };
+        let name = &request.client_software_name;
+        let software = name.chars().chain(['/']).chain(request.client_software_version.chars());
+        (!name.is_empty()).then(|| software.take(SOFTWARE_CHARACTERS_MAX).collect())
+    }
+
+    /// Gives `context` this request's client id, and returns whether that has changed. A client rarely changes it, so its requests
+    /// share one context.
+    pub(super) fn update_context(&self, context: &mut Arc<Context>) -> bool {
         let client_id = self.client_id.as_deref().unwrap_or_default();
-        if *context.client_id != *client_id {
+        let has_changed = *context.client_id != *client_id;
+        if has_changed {
             let client_id: String = client_id.chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
             Arc::make_mut(context).client_id = client_id.into();
         }
+        has_changed
     }
 
     /// Starts the request. Produce batches are passed to their partitions before this returns.
     pub(super) fn start(
         self,
         shared: &Arc<Shared>,
-        context: &mut Arc<Context>,
+        context: &Arc<Context>,
         connection: u64,
     ) -> Result<Reply, DispatchError> {
-        self.update_context(context);
         let Self { header, body, api, bytes, memory, .. } = self;
         let security = shared.broker.security();
         let request = match body {
@@ -256,5 +268,5 @@ fn is_unknown_api_versions(body: &RequestBody, version: i16) -> bool {
 
 /// Returns the context for the requests of `principal` on one connection.
 pub(super) fn context(principal: Principal) -> Arc<Context> {
-    Arc::new(Context { principal, client_id: "".into(), listener: ListenerKind::Kafka, deadline: None })
+    Arc::new(Context::new(principal, "", ListenerKind::Kafka))
 }

@@ -8,7 +8,7 @@ use axum::{
     extract::{ConnectInfo, Request},
     http::{
         HeaderMap, StatusCode,
-        header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE},
+        header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT},
     },
     response::{IntoResponse as _, Response},
     routing::{MethodRouter, any},
@@ -148,8 +148,10 @@ impl Connection for ClientConnection {
             Some(session) => (session, ticket.map(str::to_owned)),
             None => (security.authenticate_request(&client, credentials).await.map_err(login_status)?, None),
         };
-        let context =
+        let mut context =
             Context { listener: ListenerKind::Http, ..grpc::context(headers, Principal::Session(session)) };
+        let user_agent = headers.get(USER_AGENT).map(|value| value.as_bytes());
+        security.track_client(&mut context, &client, user_agent.unwrap_or_default());
         Ok(Arc::new(Caller { services, client, context, ticket }))
     }
 
@@ -316,7 +318,8 @@ impl Backend for Caller {
             request,
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             transactional_id,
-            ..Default::default()
+            software: self.context.tracker.software(),
+            is_grpc: false,
         };
         let address = self.internal_address(remote)?;
         let cluster = local.broker.cluster_id();

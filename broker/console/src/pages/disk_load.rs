@@ -29,7 +29,7 @@ pub(super) fn section(activity: Option<&DiskActivity>) -> Html {
                 div.card { (topics(&activity.directories)) }
             }
             @if !activity.clients.is_empty() {
-                h2 { "Heaviest clients " span.muted { "estimated" } }
+                h2 { "Heaviest clients" }
                 div.card { (clients(&activity.clients)) }
             }
         } @else {

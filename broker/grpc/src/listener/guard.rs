@@ -3,18 +3,20 @@
 use super::connection::Origin;
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, header::AUTHORIZATION},
+    http::{
+        HeaderMap, HeaderValue,
+        header::{AUTHORIZATION, USER_AGENT},
+    },
     middleware::{self, Next},
     response::Response,
 };
 use cairn_access::QuotaKey;
+use cairn_proto::clients::CLIENT_ID_HEADER;
 use cairn_service::{Context, ListenerKind, Principal, Security, admin::audit::Caller, security::LoginError};
 use tonic::{Status, service::Routes};
 
 /// The only service that needs no authentication.
 const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
-/// The header that carries the client id.
-const CLIENT_ID_HEADER: &str = "cairn-client-id";
 /// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
@@ -31,13 +33,15 @@ async fn guard_call(State(security): State<Security>, mut request: Request, next
         return Status::internal("the call did not arrive on a client listener").into_http();
     };
     let credentials = request.headers_mut().remove(AUTHORIZATION);
-    let context = match security
+    let mut context = match security
         .authenticate_request(&client, credentials.as_ref().map(|value| value.as_bytes()))
         .await
     {
         Ok(session) => context(request.headers(), Principal::Session(session)),
         Err(error) => return login_status(error).into_http(),
     };
+    let user_agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
+    security.track_client(&mut context, &client, user_agent.unwrap_or_default());
     drop(client);
     if let Err(error) = security.check_method(&context.principal, request.uri().path()) {
         return login_status(error).into_http();
@@ -60,10 +64,10 @@ pub(super) async fn run_as<F: Future>(
 
 /// Builds the context of a call, without its deadline.
 pub fn context(headers: &HeaderMap, principal: Principal) -> Context {
-    let header = |name| headers.get(name)?.to_str().ok();
+    let header = |name| str::from_utf8(headers.get(name)?.as_bytes()).ok();
     let name = header(CLIENT_ID_HEADER).or_else(|| header("user-agent"));
     let client_id: String = name.unwrap_or_default().chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
-    Context { principal, client_id: client_id.into(), listener: ListenerKind::Grpc, deadline: None }
+    Context::new(principal, &client_id, ListenerKind::Grpc)
 }
 
 /// Converts a failed login to the status that the client receives.

@@ -107,7 +107,8 @@ impl Fetch<'_> {
 
     /// Reads the session's due partitions, and those that wake during the wait. Returns the results that the client needs.
     async fn read_changes(&mut self, session: &mut Session) -> Result<Vec<Outcome>, AdmissionError> {
-        let idle = session.idle.get_or_insert_with(|| IdleReads::new(self.call.shared.broker.partitions()));
+        let Call { shared, context, .. } = self.call;
+        let idle = session.idle.get_or_insert_with(|| IdleReads::new(shared.broker.partitions(), context));
         let partitions = &mut session.partitions;
         partitions.check_topics(self.view.index(), |name, id| self.find(name, id).ok().map(Arc::downgrade));
         let due = partitions.take_due(std::iter::from_fn(|| Some(idle.pop_woken()?.0)));

@@ -1,7 +1,7 @@
 //! Attributes the load on each data directory to topics and clients. A topic's share is the difference between its
 //! partitions' counters and an earlier copy of them. Does no I/O.
 
-use crate::security::{ClientLoad, ClientName};
+use crate::security::clients::{ClientLoad, LoadKey};
 use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
@@ -65,7 +65,7 @@ impl TopicLoad {
 }
 
 /// Rounds up, so that a light user does not appear idle.
-fn per_second(count: u64, window: Duration) -> u64 {
+pub(super) fn per_second(count: u64, window: Duration) -> u64 {
     u64::try_from((u128::from(count) * 1000).div_ceil(window.as_millis().max(1))).unwrap_or(u64::MAX)
 }
 
@@ -113,13 +113,14 @@ pub(super) fn topics(
 }
 
 /// Returns the heaviest clients, given their loads during `window`.
-pub(super) fn clients(loads: HashMap<ClientName, ClientLoad>, window: Duration) -> Vec<v1::ClientActivity> {
-    let loads: Vec<(ClientName, ClientLoad)> = loads.into_iter().collect();
+pub(super) fn clients(loads: HashMap<LoadKey, ClientLoad>, window: Duration) -> Vec<v1::ClientActivity> {
+    let loads: Vec<(LoadKey, ClientLoad)> = loads.into_iter().collect();
     let mut activities = Vec::new();
-    for (name, load) in heaviest(loads, |(_, load)| load.bytes(), |(_, load)| load.requests) {
+    for ((principal, client_id), load) in heaviest(loads, |(_, load)| load.bytes(), |(_, load)| load.requests)
+    {
         let client = v1::ClientActivity {
-            principal: name.principal.to_string(),
-            client_id: name.client_id.to_string(),
+            principal: principal.to_string(),
+            client_id: client_id.to_string(),
             produced_bytes_per_second: per_second(load.produced_bytes, window),
             read_bytes_per_second: per_second(load.read_bytes, window),
             requests_per_second: per_second(load.requests, window),

@@ -1,7 +1,7 @@
 //! Reports the load on the data directories, with the topics and clients that cause it.
 
 use super::{Monitor, disk_use};
-use crate::{Access, AdmissionError, Context};
+use crate::{Access, AdmissionError, Context, security::clients::rate_window};
 use cairn_access::Operation;
 use cairn_base::ids::TopicId;
 use cairn_proto::v1::{DiskActivity, StateMemory};
@@ -43,8 +43,9 @@ impl Monitor {
             let topics = disk_use::topics(by_directory.remove(&position).unwrap_or_default(), window, name);
             activity.directories.push(disk_use::directory(path, load, topics));
         }
-        let (clients, window) = status.base.security().client_loads();
-        activity.clients = disk_use::clients(clients, window);
+        let now = status.base.clock.now();
+        activity.clients =
+            disk_use::clients(status.base.security().clients().disk_loads(now), rate_window(now));
         activity.state_memory = status.base.admission.budgets().usage().map(state_memory).into();
         Ok(activity)
     }

@@ -2,6 +2,7 @@
 //! memory, and everything else is read when a report is requested. The rules are in `cairn-doctor`, and run on the
 //! reports of all brokers.
 
+mod clients;
 mod crashes;
 mod disk_use;
 mod disks;

@@ -35,7 +35,7 @@ impl LeaderCall<'_> {
                 let outcome = match route {
                     Route::Local => self.append_locally(partition, batch, sent).await,
                     Route::Remote(leader) => {
-                        let audit = self.leaders.partitions.audit_forwarded(self.context, partition, &batch);
+                        let audit = self.leaders.partitions.begin_forwarded(self.context, partition, &batch);
                         let outcome = self.append_remotely(&leader, partition, batch, sent).await;
                         WriteAudit::finish(audit, &outcome, Failure::is_rejection);
                         outcome

@@ -168,7 +168,8 @@ impl LeaderCall<'_> {
             request: request.encode_to_vec().into(),
             timeout_ms: u32::try_from(timeout.min(self.time_left()).as_millis()).unwrap_or(u32::MAX),
             transactional_id: None,
-            ..Default::default()
+            software: self.context.tracker.software(),
+            is_grpc: self.context.listener == crate::ListenerKind::Grpc,
         };
         let response = self.leaders.peers.delegate(&peer, call).await.map_err(|reason| unknown(&reason))?;
         R::decode(response).map_err(|error| unknown(&error.to_string()))

@@ -93,7 +93,7 @@ impl LeaderCall<'_> {
             unresolved.fetch_add(1, Ordering::Relaxed);
             let audit = match route {
                 Route::Local => None,
-                Route::Remote(_) => self.leaders.partitions.audit_forwarded(self.context, partition, batch),
+                Route::Remote(_) => self.leaders.partitions.begin_forwarded(self.context, partition, batch),
             };
             let result = self.send_conditionally(route, write, batch.clone()).await;
             // The error says whether the batch was certainly not appended.

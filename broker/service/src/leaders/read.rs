@@ -89,11 +89,15 @@ impl LeaderCall<'_> {
                         batch_bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX),
                         ..v1::Subscribe::default()
                     };
+                    // The leader does not know the client.
+                    let _reading = self.context.tracker.start_reading(partition.topic);
                     let response = self.leaders.peers.fetch(&leader, vec![subscribe], wait());
                     let response = self.leaders.base.admission.draining().run_until_cancelled(response).await;
-                    response
+                    let response = response
                         .ok_or(AdmissionError::ShuttingDown)?
-                        .map_err(|error| error.into_failure(&leader))?
+                        .map_err(|error| error.into_failure(&leader))?;
+                    self.context.tracker.count_consumed(partition.topic, response.batches.len());
+                    response
                 }
             };
             if !matches!(response.error(), ErrorCode::OffsetOutOfRange | ErrorCode::Damaged) {

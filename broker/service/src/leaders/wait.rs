@@ -25,7 +25,8 @@ impl Leaders {
         let topic = self.topic(context, Operation::Read, name).await?;
         let call = self.start_call(context)?;
         let wait = base.security().wait_within_session(context, wait);
-        let mut local = IdleReads::new(&self.partitions);
+        let mut local = IdleReads::new(&self.partitions, context);
+        let _reading = context.tracker.start_reading(topic.id);
         let mut remote = BTreeMap::new();
         for &(index, offset) in positions {
             let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(index) };

@@ -71,6 +71,7 @@ impl Partitions {
             self.base.authorize_topic(context, operation, partition.topic)?;
         }
         let source = &mut request.source;
+        context.tracker.count_produced(partition.topic, source.batches.len(), self.base.clock.now());
         let bytes = source.batches.len() + size_of_val(source.aborted.as_slice());
         let memory = self.base.admission.request_memory(bytes).await?;
         source.batches = memory.attach(std::mem::take(&mut source.batches));

@@ -226,7 +226,7 @@ impl Queues {
         resolution: &Resolution,
     ) -> Result<u64, QueueError> {
         // It keeps the queue in the table.
-        let subscription = Subscription::new(self.table.attach(&group.into(), partition));
+        let subscription = Subscription::new(self.table.attach(&group.into(), partition), None);
         let queue = &subscription.queue;
         let generation = queue.state.lock().generation;
         loop {

@@ -124,10 +124,5 @@ pub struct Delivered {
 
 /// The context of the driver's own calls. The sessions have checked the permissions.
 fn own_context() -> Context {
-    Context {
-        principal: Principal::Anonymous,
-        client_id: "".into(),
-        listener: ListenerKind::Grpc,
-        deadline: None,
-    }
+    Context::new(Principal::Anonymous, "", ListenerKind::Grpc)
 }

@@ -123,8 +123,9 @@ impl QueueSession {
             .try_resize(&context.client(), bytes)
             .map_err(|error| QueueError::Unavailable(error.to_string()))?;
         self.removed.remove(&partition);
-        self.subscriptions
-            .insert(partition, Subscription::new(self.queues.table.attach(&self.group, partition)));
+        let queue = self.queues.table.attach(&self.group, partition);
+        let reading = context.tracker.start_reading(partition.topic);
+        self.subscriptions.insert(partition, Subscription::new(queue, Some(reading)));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use super::{
     schedule::AT_ONCE,
 };
 use crate::Queues;
+use crate::security::clients::Reading;
 use cairn_base::ids::Offset;
 use cairn_coordinator::share::delivery::Owner;
 use cairn_replication::{FetchError, FetchMeter, Read};
@@ -61,17 +62,26 @@ pub(super) struct Subscription {
     failure: Option<QueueError>,
     /// The session's owner, if its latest delivery from this queue was alone.
     lone_holder: Option<Owner>,
+    _reading: Option<Reading>,
 }
 
 impl Subscription {
     /// The table has already counted the session.
-    pub(super) fn new(queue: Arc<Queue>) -> Self {
+    pub(super) fn new(queue: Arc<Queue>, reading: Option<Reading>) -> Self {
         let state = queue.state.lock();
         let will_open = matches!(state.phase, Phase::Closed | Phase::Wanted);
         let generation = state.generation;
         let check = if will_open { Check::Passed } else { Check::Needed };
         drop(state);
-        Self { queue, log_end: UNKNOWN_END, generation, check, failure: None, lone_holder: None }
+        Self {
+            queue,
+            log_end: UNKNOWN_END,
+            generation,
+            check,
+            failure: None,
+            lone_holder: None,
+            _reading: reading,
+        }
     }
 
     /// Whether the session holds a record that may crash its worker. It must then get no other, from any partition.

@@ -1,6 +1,10 @@
 //! Identifies the caller of a request, and the listener that received it.
 
-use super::{ANONYMOUS, ListenerKind, Security, Session, SessionEnd};
+use super::{
+    ANONYMOUS, ListenerKind, Security, Session, SessionEnd,
+    clients::{Announcement, ClientTracker},
+    session,
+};
 use cairn_base::{budget::Client, clock::Monotonic};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -55,9 +59,28 @@ pub struct Context {
     pub listener: ListenerKind,
     /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
     pub deadline: Option<Monotonic>,
+    /// Counts the call's traffic for the list of clients.
+    pub tracker: ClientTracker,
 }
 
 impl Context {
+    /// Creates a context that has no deadline and counts no traffic.
+    pub fn new(principal: Principal, client_id: &str, listener: ListenerKind) -> Self {
+        let tracker = ClientTracker::default();
+        Self { principal, client_id: client_id.into(), listener, deadline: None, tracker }
+    }
+
+    /// Returns `None` unless the caller is a client that has logged in.
+    fn announcement<'a>(&'a self, protocol: ListenerKind, user_agent: &'a [u8]) -> Option<Announcement<'a>> {
+        Some(Announcement {
+            principal: &self.principal.session()?.principal,
+            client_id: &self.client_id,
+            user_agent,
+            host: self.principal.address()?.ip(),
+            protocol: protocol.name(),
+        })
+    }
+
     /// The client that pays for the state that this call creates.
     pub fn client(&self) -> Client {
         Client::new(
@@ -69,6 +92,22 @@ impl Context {
 }
 
 impl Security {
+    /// Makes the calls with `context` count in the list of clients. `user_agent` names the client's library as `NAME/VERSION`.
+    pub fn track_client(&self, context: &mut Context, connection: &session::Client, user_agent: &[u8]) {
+        if let Some(announced) = context.announcement(context.listener, user_agent) {
+            context.tracker = self.0.clients.track(&mut connection.state.lock().record, announced);
+        }
+    }
+
+    /// Like [`Self::track_client`], for a client that is connected to another broker with `protocol`.
+    pub fn track_forwarded_client(&self, context: &mut Context, protocol: ListenerKind, user_agent: &[u8]) {
+        if let Some(address) = context.principal.address()
+            && let Some(announced) = context.announcement(protocol, user_agent)
+        {
+            context.tracker = self.0.clients.track_forwarded(address.port(), announced);
+        }
+    }
+
     /// Checks that the caller's session, if it has one, has not ended.
     pub fn check_caller(&self, context: &Context) -> Result<(), SessionEnd> {
         context.principal.session().map_or(Ok(()), |session| self.check_session(session))

@@ -5,8 +5,8 @@ mod administrators;
 mod audit_log;
 mod authorizer;
 mod certificates;
-mod client_loads;
 mod client_problems;
+pub(crate) mod clients;
 mod connections;
 mod context;
 mod issuer;
@@ -28,8 +28,8 @@ pub use authorizer::Permissions;
 pub use authorizer::{Access, Denial};
 pub use certificates::Certificates;
 pub use certificates::{InternalTls, TlsFiles};
-pub(crate) use client_loads::{ClientLoad, ClientName};
 pub use client_problems::{ClientProblem, Occurrences};
+pub use clients::ClientTracker;
 pub use context::{Context, Principal};
 pub use login::LoginError;
 pub use sasl::{SaslExchange, SaslStep};
@@ -91,7 +91,7 @@ struct Inner {
     passwords: passwords::Passwords,
     failures: Mutex<login::Failures>,
     client_problems: Mutex<client_problems::ClientProblems>,
-    client_loads: Mutex<client_loads::ClientLoads>,
+    clients: clients::ClientRegistry,
     pending_logins: pending_logins::PendingLogins,
     buckets: Mutex<quotas::Buckets>,
     connections: connections::ConnectionCounts,
@@ -117,6 +117,7 @@ impl Security {
     ) -> Self {
         let pending_logins =
             pending_logins::PendingLogins::new(options.login_memory_bytes_max.unwrap_or(usize::MAX));
+        let clients = clients::ClientRegistry::new(Arc::clone(&clock));
         Self(Arc::new(Inner {
             options,
             images,
@@ -125,7 +126,7 @@ impl Security {
             passwords: passwords::Passwords::new(),
             failures: Mutex::default(),
             client_problems: Mutex::default(),
-            client_loads: Mutex::default(),
+            clients,
             pending_logins,
             buckets: Mutex::default(),
             connections: connections::ConnectionCounts::default(),
@@ -184,6 +185,10 @@ impl Security {
     /// The TLS certificates.
     pub fn certificates(&self) -> &Certificates {
         &self.0.options.certificates
+    }
+
+    pub(crate) fn clients(&self) -> &clients::ClientRegistry {
+        &self.0.clients
     }
 
     /// The audit log.

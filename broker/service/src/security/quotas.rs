@@ -143,7 +143,7 @@ impl Security {
     /// Charges produced or fetched bytes, and returns how long the client must pause.
     pub fn charge_bytes(&self, context: &Context, key: QuotaKey, bytes: usize) -> Duration {
         if key == QuotaKey::ProducerByteRate {
-            self.count_produce_request(context, bytes);
+            context.tracker.count_produce_request(bytes);
         }
         self.charge(context, key, u32::try_from(bytes).map_or(f64::from(u32::MAX), f64::from))
     }

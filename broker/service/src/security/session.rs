@@ -1,6 +1,8 @@
 //! Listeners, the connections that arrive on them, and the sessions that a login creates.
 
-use super::{Security, connections::ConnectionPermit, pending_logins::PendingLogin};
+use super::{
+    Security, clients::ConnectionRecord, connections::ConnectionPermit, pending_logins::PendingLogin,
+};
 use cairn_access::Credential;
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 use cairn_metadata::{DEFAULT_LISTENER, SecurityState};
@@ -223,6 +225,7 @@ pub(super) struct ClientState {
     pub(super) login: Option<(Arc<Session>, Option<ConnectionPermit>)>,
     pub(super) address_permit: Option<ConnectionPermit>,
     pub(super) pending: Option<PendingLogin>,
+    pub(super) record: ConnectionRecord,
 }
 
 impl Client {

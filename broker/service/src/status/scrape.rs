@@ -141,6 +141,7 @@ impl Status {
             clock_offset_ms,
             is_age_deletion_delayed: self.base.clock.deletion_problem().is_some(),
             requests: self.requests().totals(),
+            libraries: self.base.security().clients().libraries(self.base.clock.now()),
             topics: Limited::new(topics, |topic| {
                 (topic.traffic.produced_bytes + topic.traffic.fetched_bytes, topic.size_bytes)
             }),

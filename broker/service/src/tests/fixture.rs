@@ -112,12 +112,7 @@ impl Fixture {
 pub(super) fn context(principal: &str) -> Context {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let session = Session::delegated(principal, Vec::new(), DEFAULT_LISTENER.into(), address);
-    Context {
-        principal: Principal::Session(Arc::new(session)),
-        client_id: "test".into(),
-        listener: ListenerKind::Http,
-        deadline: None,
-    }
+    Context::new(Principal::Session(Arc::new(session)), "test", ListenerKind::Http)
 }
 
 /// The stores of a broker that is registered and unfenced.

@@ -35,6 +35,8 @@ async fn calls_need_their_permissions() {
         call(&describe, async |user| monitor.health(user).await),
         call(&describe, async |user| monitor.last_hour(user)),
         call(&describe, async |user| monitor.disk_activity(user)),
+        call(&describe, async |user| monitor.clients(user, None)),
+        call(&[cluster(Describe), topic(Describe, OPEN)], async |user| monitor.clients(user, Some(OPEN))),
         call(&[group(Describe, "g")], async |user| monitor.lag_history(user, "g")),
         call(&[topic(Describe, OPEN)], async |user| monitor.topic_groups(user, OPEN)),
     ];
@@ -42,15 +44,44 @@ async fn calls_need_their_permissions() {
     broker.stop().await;
 }
 
+fn tracked(broker: &Fixture, mut context: crate::Context) -> crate::Context {
+    broker.security().track_forwarded_client(&mut context, crate::ListenerKind::Http, b"curl/8.1");
+    context
+}
+
+#[tokio::test]
+async fn list_of_clients_names_only_visible_topics() {
+    let broker = Fixture::start().await;
+    let monitor = Monitor::new(&broker);
+    let operator = broker.user(&[cluster(Describe), topic(Describe, OPEN)]).await;
+    let producer = tracked(&broker, broker.root.clone());
+    for name in [OPEN, SECRET] {
+        producer.tracker.count_produced(broker.partition(name, 0).topic, 100, broker.clock().now());
+    }
+    let topics = |user, selected| {
+        let clients = monitor.clients(user, selected).unwrap().clients;
+        Vec::from_iter(clients.into_iter().flat_map(|client| client.produced).map(|usage| usage.topic))
+    };
+    assert_eq!(topics(&broker.root, None), [OPEN, SECRET]);
+    assert_eq!(topics(&operator, None), ["", OPEN]);
+    assert_eq!(topics(&operator, Some(OPEN)), [OPEN]);
+    assert!(topics(&broker.root, Some("missing")).is_empty());
+    broker.stop().await;
+}
+
 #[tokio::test]
 async fn disk_activity_names_producers_and_only_visible_topics() {
     let broker = Fixture::start().await;
     let monitor = Monitor::new(&broker);
-    let operator = broker.user(&[cluster(Describe), topic(Describe, OPEN)]).await;
+    let operator = tracked(&broker, broker.user(&[cluster(Describe), topic(Describe, OPEN)]).await);
     monitor.mark_disk_traffic();
     broker.append(broker.partition(OPEN, 0), &["a"]).await;
     broker.append(broker.partition(SECRET, 0), &["a", "b", "c"]).await;
-    broker.security().charge_bytes(&broker.root, QuotaKey::ProducerByteRate, 1 << 20);
+    broker.security().charge_bytes(
+        &tracked(&broker, broker.root.clone()),
+        QuotaKey::ProducerByteRate,
+        1 << 20,
+    );
     // A consumer's bytes usually come from the page cache.
     broker.security().charge_bytes(&operator, QuotaKey::ConsumerByteRate, 1 << 20);
 

@@ -43,12 +43,7 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
         let topic = TopicId::from_slice(&topic).expect("an id");
         let [blocked, other] =
             [0, 1].map(|partition| TopicPartition { topic, partition: PartitionIndex(partition) });
-        let context = Context {
-            principal: Principal::Anonymous,
-            client_id: "a consumer".into(),
-            listener: ListenerKind::Kafka,
-            deadline: None,
-        };
+        let context = Context::new(Principal::Anonymous, "a consumer", ListenerKind::Kafka);
         // Larger than the segment's allocated space.
         let long = batch(&["x".repeat(900_000).as_str()]);
         let produce = ProduceRequest { partition: blocked, leader_epoch: None, acks: Acks::All, batch: long };

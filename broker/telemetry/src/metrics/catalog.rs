@@ -2,8 +2,8 @@
 //! declarations. Released names never change.
 
 use super::{
-    ApiTotals, BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, QueueValues,
-    Scrape, Snapshot, TierValues, TopicValues, TransactionValues,
+    BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, QueueValues, Scrape,
+    Snapshot, TierValues, TopicValues, TransactionValues,
     writer::{
         Counter, Gauge,
         Label::{Number, Text},
@@ -18,7 +18,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     cluster(out, &snapshot.cluster, snapshot.scrape.loss_events)?;
     broker(out, snapshot)?;
     replication(out, snapshot)?;
-    requests(out, metrics, &snapshot.requests)?;
+    requests(out, metrics, snapshot)?;
     traffic(out, metrics, snapshot)?;
     storage(out, snapshot)?;
     disk_load(out, &snapshot.disk_loads)?;
@@ -97,7 +97,8 @@ fn replication(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
 }
 
 #[rustfmt::skip]
-fn requests(out: &mut Writer<'_>, metrics: &Metrics, apis: &[ApiTotals]) -> fmt::Result {
+fn requests(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot) -> fmt::Result {
+    let apis = &snapshot.requests;
     out.section("Requests", "`listener` is `kafka` or `grpc`, and `api` is the name of the Kafka API or the gRPC method.")?;
     let counts = apis.iter().map(|api| ([Text(api.listener), Text(&api.api)], Counter(api.requests)));
     out.family("cairn_requests_total", "Completed requests. On gRPC streams, each produced batch and each pushed response counts as one", ["listener", "api"], counts)?;
@@ -110,6 +111,8 @@ fn requests(out: &mut Writer<'_>, metrics: &Metrics, apis: &[ApiTotals]) -> fmt:
     out.family("cairn_request_duration_seconds", "Time to handle a request, including waits for replication, records or group members", ["listener", "api"], durations)?;
     out.live("cairn_errors_total", "Errors of individual partitions in produce and fetch responses", &["operation", "error"], &metrics.errors)?;
     out.live("cairn_connections", "Connections of clients and of other brokers", &[], &metrics.connections)?;
+    let libraries = snapshot.libraries.iter().map(|([name, version], count)| ([Text(name), Text(version)], Gauge(*count)));
+    out.family("cairn_client_connections", "Open connections of clients, by the library that they announce. The 100 most common versions have their own series, and the library `(other)` has the rest", ["library", "version"], libraries)?;
     out.live("cairn_connections_refused_total", "Connections rejected because connection-memory-bytes-max, connections-max or the limit of open files was reached", &[], &metrics.connections_rejected)?;
     out.live("cairn_streams", "Open gRPC produce and fetch streams", &[], &metrics.streams)
 }

@@ -126,6 +126,8 @@ pub struct Snapshot {
     pub clock_offset_ms: i64,
     pub is_age_deletion_delayed: bool,
     pub requests: Vec<ApiTotals>,
+    /// The open connections for each name and version of a client library.
+    pub libraries: Vec<([String; 2], usize)>,
     pub topics: Limited<TopicValues>,
     pub groups: Limited<GroupValues>,
     pub lags: Limited<LagValues>,

@@ -54,12 +54,7 @@ pub(super) struct Listener {
 
 /// The context of a client without a deadline.
 pub(super) fn context() -> Context {
-    Context {
-        principal: Principal::Anonymous,
-        client_id: "".into(),
-        listener: ListenerKind::Grpc,
-        deadline: None,
-    }
+    Context::new(Principal::Anonymous, "", ListenerKind::Grpc)
 }
 
 impl Listener {

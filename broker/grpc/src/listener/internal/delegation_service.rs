@@ -26,17 +26,14 @@ impl InternalServices {
             request,
             timeout_ms,
             transactional_id,
-            ..
+            software,
+            is_grpc,
         } = request.into_inner();
         let address = client_address.parse().or(Err(Status::invalid_argument("invalid client address")))?;
-        let context = Context {
-            principal: Principal::Session(Arc::new(Session::delegated(
-                &principal, groups, listener, address,
-            ))),
-            client_id: client_id.into(),
-            listener: ListenerKind::Http,
-            deadline: None,
-        };
+        let session = Arc::new(Session::delegated(&principal, groups, listener, address));
+        let mut context = Context::new(Principal::Session(session), &client_id, ListenerKind::Http);
+        let protocol = if is_grpc { ListenerKind::Grpc } else { ListenerKind::Http };
+        services.broker.security().track_forwarded_client(&mut context, protocol, &software);
         let timeout = Duration::from_millis(timeout_ms.into());
         let payload = services.call(context, &method, request, timeout, transactional_id);
         Ok(Response::new(Envelope { payload: payload.await? }))

@@ -2,7 +2,7 @@
 //! session's credit from reads near the log end.
 
 use super::FetchSession;
-use crate::{Partitions, security::ClientName};
+use crate::{Partitions, security::ClientTracker};
 use cairn_replication::{FetchError, Read, ReadRequest, Residency};
 use std::time::Duration;
 
@@ -44,12 +44,12 @@ impl Partitions {
     /// Like [`Self::read_blocking`], and counts the read towards the client's load on the disks.
     pub(super) async fn read_blocking_for(
         &self,
-        client: Option<ClientName>,
+        client: &ClientTracker,
         request: ReadRequest,
     ) -> Result<Read, FetchError> {
         let read = self.read_blocking(request).await?;
-        if let Some(client) = client.filter(|_| !read.batches.is_empty()) {
-            self.base.security().count_cold_read(client, read.batches.len());
+        if !read.batches.is_empty() {
+            client.count_cold_read(read.batches.len());
         }
         Ok(read)
     }

@@ -5,7 +5,10 @@
 //! those late.
 
 use super::ready_queue::ReadyQueue;
-use crate::Partitions;
+use crate::{
+    Context, Partitions,
+    security::clients::{ClientTracker, Reading},
+};
 use cairn_replication::{FetchWaker, ReadRequest, Replicas};
 use std::{collections::HashMap, fmt, sync::Arc};
 
@@ -14,14 +17,22 @@ pub struct IdleReads {
     replicas: Replicas,
     pub(super) ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
-    requests: HashMap<u64, ReadRequest>,
+    client: ClientTracker,
+    requests: HashMap<u64, (ReadRequest, Reading)>,
 }
 
 impl IdleReads {
-    /// Creates an empty set.
-    pub fn new(partitions: &Partitions) -> Self {
+    /// Creates an empty set for the caller's reads.
+    pub fn new(partitions: &Partitions, context: &Context) -> Self {
         let ready = Arc::new(ReadyQueue::default());
-        Self { replicas: partitions.replicas.clone(), waker: ready.clone(), ready, requests: HashMap::new() }
+        let client = context.tracker.clone();
+        Self {
+            replicas: partitions.replicas.clone(),
+            waker: ready.clone(),
+            ready,
+            client,
+            requests: HashMap::new(),
+        }
     }
 
     /// Adds a read under an unused token. Returns `false`, and adds nothing, if the read would already return something.
@@ -29,14 +40,14 @@ impl IdleReads {
         let ReadRequest { partition, offset, isolation, .. } = request;
         let is_parked = self.replicas.wait_readable(partition, offset, isolation, &self.waker, token);
         if is_parked {
-            self.requests.insert(token, request);
+            self.requests.insert(token, (request, self.client.start_reading(partition.topic)));
         }
         is_parked
     }
 
     /// Removes a read, if the token has one.
     pub fn remove(&mut self, token: u64) -> Option<ReadRequest> {
-        let request = self.requests.remove(&token)?;
+        let (request, _) = self.requests.remove(&token)?;
         self.replicas.cancel_wait(request.partition, &self.waker, token);
         Some(request)
     }
@@ -63,7 +74,7 @@ impl IdleReads {
 
 impl Drop for IdleReads {
     fn drop(&mut self) {
-        for (token, request) in &self.requests {
+        for (token, (request, _)) in &self.requests {
             self.replicas.cancel_wait(request.partition, &self.waker, *token);
         }
     }

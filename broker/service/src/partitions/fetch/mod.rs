@@ -12,7 +12,10 @@ pub(crate) mod once;
 pub(crate) mod ready_queue;
 mod remote;
 
-use crate::{Access, AdmissionError, Context, Partitions, security::ClientName};
+use crate::{
+    Access, AdmissionError, Context, Partitions,
+    security::clients::{ClientTracker, Reading},
+};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -54,7 +57,7 @@ pub struct Push {
 /// The state of one consumer's fetch stream.
 pub struct FetchSession {
     partitions: Partitions,
-    client: Option<ClientName>,
+    client: ClientTracker,
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
     subscriptions: HashMap<u64, ActiveSubscription>,
@@ -76,6 +79,7 @@ struct ActiveSubscription {
     /// Whether a response was sent. The first is sent even if empty, because it reports the partition's offsets.
     has_responded: bool,
     meter: FetchMeter,
+    _reading: Reading,
 }
 
 struct ColdRead {
@@ -90,7 +94,7 @@ impl FetchSession {
         let waker: Arc<dyn FetchWaker> = ready.clone();
         Self {
             partitions,
-            client: ClientName::of(context),
+            client: context.tracker.clone(),
             ready,
             waker,
             subscriptions: HashMap::new(),
@@ -125,7 +129,9 @@ impl FetchSession {
         self.next_token += 1;
         self.tokens.insert(subscription.id, token);
         let meter = FetchMeter::default();
-        self.subscriptions.insert(token, ActiveSubscription { subscription, has_responded: false, meter });
+        let _reading = self.client.start_reading(subscription.request.partition.topic);
+        self.subscriptions
+            .insert(token, ActiveSubscription { subscription, has_responded: false, meter, _reading });
         self.ready.push(token);
         Ok(())
     }
@@ -251,7 +257,7 @@ impl FetchSession {
             // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
             let outcome = loop {
                 if !partitions.replicas.is_blocked(request.partition) {
-                    break partitions.read_blocking_for(client, request).await;
+                    break partitions.read_blocking_for(&client, request).await;
                 }
                 if let Err(error) = partitions.check_still_served(request) {
                     break Err(error);
@@ -290,6 +296,7 @@ impl FetchSession {
         };
         let request = &mut active.subscription.request;
         active.meter.count(request.offset, &read);
+        self.client.count_consumed(partition.topic, read.batches.len());
         request.offset = read.next_offset;
         if !read.batches.is_empty() {
             // Later reads continue from this log's own data, so only the first needs the divergence check.

@@ -7,7 +7,7 @@
 //! waits while it holds memory of the remote cache.
 
 use super::{BLOCKED_RETRY, idle::IdleReads, ready_queue::ReadyQueue, remote::still_loading};
-use crate::{Access, AdmissionError, Context, ListenerKind, Partitions, security::ClientName};
+use crate::{Access, AdmissionError, Context, ListenerKind, Partitions};
 use bytes::Bytes;
 use cairn_base::{clock::Monotonic, ids::Offset};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
@@ -68,6 +68,14 @@ impl Partitions {
         idle: Option<&mut IdleReads>,
     ) -> Result<(Vec<Result<Read, FetchError>>, Vec<(u64, ReadRequest)>), AdmissionError> {
         self.base.admission.admit(context, Access::Authenticated)?;
+        // A consumer uses its topics from the start of its wait.
+        for same_topic in
+            params.partitions.chunk_by(|one, other| one.partition.topic == other.partition.topic)
+        {
+            if let Some(request) = same_topic.first() {
+                context.tracker.count_consumed(request.partition.topic, 0);
+            }
+        }
         let mut fetch = Fetch::new(self, context, params);
         fetch.idle = idle.filter(|idle| !idle.is_empty());
         let access_changes = self.base.security().changes();
@@ -256,8 +264,7 @@ impl<'a> Fetch<'a> {
                         && (!is_late || replicas.is_tail(request.partition, request.offset)) =>
                 {
                     let started = clock.now();
-                    let outcome =
-                        self.partitions.read_blocking_for(ClientName::of(self.context), request).await;
+                    let outcome = self.partitions.read_blocking_for(&self.context.tracker, request).await;
                     self.disk_time += clock.now().since(started);
                     outcome
                 }
@@ -430,7 +437,11 @@ impl<'a> Fetch<'a> {
         self.cancel_waits();
         let replicas = &self.partitions.replicas;
         let has_records = self.entries.iter().any(|entry| entry.bytes() > 0);
+        let tracker = &self.context.tracker;
         let result_of = |entry: PartitionFetch| {
+            if entry.bytes() > 0 {
+                tracker.count_consumed(entry.request.partition.topic, entry.bytes());
+            }
             let is_pending = match entry.outcome {
                 Err(FetchError::Tiered) if needs_records => return Err(still_loading()),
                 // Some clients discard a whole response if one partition has an error.

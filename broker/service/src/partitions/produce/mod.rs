@@ -119,13 +119,14 @@ impl Partitions {
         }
     }
 
-    /// Begins to audit a batch that this broker forwards to its leader.
-    pub fn audit_forwarded(
+    /// Counts a batch that this broker forwards to its leader, which does not know the client, and begins to audit it.
+    pub fn begin_forwarded(
         &self,
         context: &Context,
         partition: TopicPartition,
         batch: &Bytes,
     ) -> Option<Box<WriteAudit>> {
+        context.tracker.count_produced(partition.topic, batch.len(), self.base.clock.now());
         WriteAudit::of_batch(&self.base, context, partition, batch)
     }
 
@@ -141,6 +142,7 @@ impl Partitions {
     ) {
         self.metrics.produce_requests.inc();
         self.metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+        context.tracker.count_produced(request.partition.topic, request.batch.len(), admitted);
         let admit = || self.base.admission.budgets().producers.admit(&context.client(), PRODUCER_BYTES);
         let charge = match self.replicas.admit_producer(&request, admit) {
             Ok(charge) => charge,

@@ -87,6 +87,11 @@ impl QueueSession {
             self.acquire(context, limits);
         }
         self.await_proofs().await;
+        for Pending { fetched, .. } in &self.pending {
+            if let Ok(delivered) = &fetched.outcome {
+                context.tracker.count_consumed(fetched.partition.topic, delivered.batches.len());
+            }
+        }
         Ok(self.pending.drain(..).map(|pending| pending.fetched).collect())
     }
 
