@@ -22,6 +22,7 @@ pub(crate) type BrokerChannel = cairn_proto::identity::CheckedChannel<Channel>;
 pub struct Channel {
     pub(crate) transport: transport::Channel,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) client_id: http::HeaderValue,
 }
 
 impl fmt::Debug for Channel {
@@ -50,6 +51,7 @@ impl Service<http::Request<Body>> for Channel {
             }
             None => {}
         }
+        request.headers_mut().insert(cairn_proto::clients::CLIENT_ID_HEADER, self.client_id.clone());
         Either::Left(self.transport.call(request))
     }
 }

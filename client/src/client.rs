@@ -6,7 +6,7 @@ use crate::{
     client_core::{ClientOptions, Core, Handle, NONE_REACHABLE},
     clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
-    connection::{CallError, Connections, check_address, cluster_client},
+    connection::{CallError, Connections, SOFTWARE, check_address, cluster_client},
     error::{TLS_FAILED, UnreachableCause},
     responsiveness::Responsiveness,
     retry::CONNECT_BACKOFF,
@@ -43,6 +43,7 @@ pub struct Client {
 pub struct ClientBuilder {
     addresses: Addresses,
     client_id: String,
+    software: String,
     request_timeout: Duration,
     timeouts: Timeouts,
     wait: Duration,
@@ -64,7 +65,8 @@ impl Client {
     pub fn builder(addresses: impl Into<Addresses>) -> ClientBuilder {
         ClientBuilder {
             addresses: addresses.into(),
-            client_id: concat!("cairn-client/", env!("CARGO_PKG_VERSION")).to_owned(),
+            client_id: SOFTWARE.to_owned(),
+            software: SOFTWARE.to_owned(),
             request_timeout: REQUEST_TIMEOUT_DEFAULT,
             timeouts: Timeouts::default(),
             wait: Duration::ZERO,
@@ -143,9 +145,16 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// Sets the name that identifies this client in the brokers' logs.
+    /// Sets the name that identifies this client in quotas, in the list of clients and in the brokers' logs.
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.client_id = client_id.into();
+        self
+    }
+
+    /// Sets the library that the list of clients and the brokers' metrics show, for a program or framework that wraps this crate.
+    /// The default is `cairn-client` with its version. Use only letters, digits and `.-_+`.
+    pub fn software(mut self, name: &str, version: &str) -> Self {
+        self.software = format!("{name}/{version}");
         self
     }
 
@@ -216,7 +225,8 @@ impl ClientBuilder {
                 self.timeouts,
                 self.security.clone(),
                 runtime.clone(),
-            ),
+            )
+            .with_software(self.software.clone()),
             responsiveness: Responsiveness::default(),
             routing: Routing::new(),
             aborts: Arc::default(),

@@ -61,10 +61,15 @@ pub(crate) struct StreamSlot {
     _connection: Arc<BrokerChannel>,
 }
 
+/// The name and version that this library announces, and the default client id.
+pub(crate) const SOFTWARE: &str = concat!("cairn-client/", env!("CARGO_PKG_VERSION"));
+
 /// All channels of one client.
 #[derive(Debug)]
 pub(crate) struct Connections {
     client_id: String,
+    /// The `User-Agent`.
+    software: String,
     pub(crate) timeouts: Timeouts,
     security: Security,
     /// The runtime for the connections' tasks.
@@ -78,12 +83,17 @@ impl Connections {
     pub(crate) fn new(client_id: String, timeouts: Timeouts, security: Security, runtime: Handle) -> Self {
         Self {
             client_id,
+            software: SOFTWARE.to_owned(),
             timeouts,
             security,
             runtime,
             channels: Mutex::new(HashMap::new()),
             cluster: Mutex::new(None),
         }
+    }
+
+    pub(crate) fn with_software(self, software: String) -> Self {
+        Self { software, ..self }
     }
 
     /// Returns the id of the cluster that calls expect.
@@ -172,8 +182,12 @@ impl Connections {
     }
 
     fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
+        let client_id = self.client_id.parse().map_err(|error| ConnectError::InvalidAddress {
+            address: address.to_owned(),
+            reason: format!("the client id has a control character: {error}"),
+        })?;
         // The socket detects a silent broker, so an unanswered ping needs no timeout.
-        let endpoint = endpoint(address, &self.client_id)?
+        let endpoint = endpoint(address, &self.software)?
             .http2_keep_alive_interval(self.timeouts.keepalive_interval())
             .keep_alive_timeout(FOREVER)
             .keep_alive_while_idle(true);
@@ -183,7 +197,7 @@ impl Connections {
             self.timeouts,
             self.security.clone(),
         ));
-        Ok(Channel { transport, credentials: self.security.credentials.clone() })
+        Ok(Channel { transport, credentials: self.security.credentials.clone(), client_id })
     }
 
     /// Drops all cached channels. Each connection closes once it has no other users.
@@ -210,7 +224,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), ConnectError> {
     endpoint(address, "").map(drop)
 }
 
-fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, ConnectError> {
+fn endpoint(address: &str, software: &str) -> Result<Endpoint, ConnectError> {
     let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
     let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".to_owned()))?;
     if host.is_empty() {
@@ -223,7 +237,7 @@ fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, ConnectError> {
     }
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(error.to_string()))?;
-    let endpoint = endpoint.user_agent(client_id).map_err(|error| invalid(error.to_string()))?;
+    let endpoint = endpoint.user_agent(software).map_err(|error| invalid(error.to_string()))?;
     Ok(endpoint
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

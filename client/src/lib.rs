@@ -104,6 +104,7 @@ pub use admin::{
     BalancerStatus, BrokerUsage, Change, GroupSettingsList, PlannedBroker, PlannedMove, RebalancePlan,
     ThrottleRates, Validation,
 };
+pub use admin::{ClientList, ClientUsage, TopicUsage};
 pub use admin::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
 pub use admin::{KeySearch, SearchKey, UndecodedKeys};
 pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};

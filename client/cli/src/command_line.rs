@@ -10,6 +10,7 @@ use crate::{
         bench::BenchCommand,
         canary::CanaryArgs,
         chaos::ChaosArgs,
+        client::{self, ClientCommand},
         cluster::ClusterCommand,
         consume::ConsumeArgs,
         doctor::DoctorArgs,
@@ -107,6 +108,9 @@ pub(crate) enum Command {
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
+    /// List the applications that use the cluster or a topic, with their libraries and rates
+    #[command(subcommand, arg_required_else_help = true, alias = "clients", after_help = client::EXAMPLES)]
+    Client(ClientCommand),
     /// Show what the object store holds and what a restore would lose, and verify or adopt its objects
     #[command(subcommand, arg_required_else_help = true)]
     Tier(TierCommand),

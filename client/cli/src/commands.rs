@@ -6,6 +6,7 @@ pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod canary;
 pub(crate) mod chaos;
+pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod consume;
 pub(crate) mod doctor;

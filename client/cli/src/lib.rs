@@ -12,7 +12,7 @@ use cairn_values::text::is_control;
 use clap::CommandFactory;
 use command_line::{Command, CommandLine};
 use commands::{
-    acl, apply, bench, canary, chaos,
+    acl, apply, bench, canary, chaos, client,
     cluster::{self, ClusterCommand},
     consume, doctor,
     function::{self, FunctionCommand},
@@ -193,6 +193,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::Transaction(command) => {
             session.unless_interrupted(Box::pin(transaction::run(command, session))).await
         }
+        Command::Client(command) => session.unless_interrupted(Box::pin(client::run(command, session))).await,
         Command::Cluster(command) => {
             session.unless_interrupted(Box::pin(cluster::run(command, session))).await
         }

@@ -4,6 +4,7 @@
 mod backups;
 mod balancer;
 mod batches;
+mod clients;
 mod cluster;
 mod configuration;
 pub(crate) mod convert;
@@ -37,6 +38,7 @@ pub use backups::{
     RestoreOptions, RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
 };
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
+pub use clients::{ClientList, ClientUsage, TopicUsage};
 pub use configuration::{Change, ThrottleRates, Validation};
 pub use dead_jobs::{DeadJob, DeadJobPage, DeadJobSelection, DeadJobsResult};
 pub use feature_level::{FeatureLevelStatus, LevelHold};

@@ -40,6 +40,15 @@ pub fn duration(duration_ms: u64) -> String {
     }
 }
 
+/// A rate as `1.5 KiB/s`. Without traffic, the time since the last use as `5m 6s ago`, or `waiting` within a second of it.
+pub fn activity(bytes_per_second: u64, idle_ms: u64) -> String {
+    match (bytes_per_second, idle_ms) {
+        (0, ..1000) => "waiting".into(),
+        (0, _) => format!("{} ago", duration(idle_ms)),
+        _ => format!("{}/s", bytes(bytes_per_second)),
+    }
+}
+
 /// Formats a timestamp as RFC 3339 in UTC with milliseconds. A time outside the years 0 to 9999 is printed as a number.
 pub fn timestamp(timestamp_ms: i64) -> String {
     // `Timestamp` does not reach the end of the year 9999, but `DateTime` does.
@@ -65,5 +74,9 @@ mod tests {
         assert_eq!(duration(61_000), "1m 1s");
         assert_eq!(duration(3_600_000), "1h 0m");
         assert_eq!(duration(90_000_000), "1d 1h");
+        assert_eq!(
+            [activity(1536, 0), activity(0, 999), activity(0, 61_000)],
+            ["1.5 KiB/s", "waiting", "1m 1s ago"]
+        );
     }
 }

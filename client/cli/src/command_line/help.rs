@@ -8,7 +8,7 @@ use clap::{Arg, Command};
 const TASKS: &[(&str, &[&str])] = &[
     ("Write and read records", &["topic", "produce", "consume", "group", "queue", "transaction", "schema"]),
     ("Process and copy topics", &["function", "table", "link", "mirror"]),
-    ("Operate a cluster", &["cluster", "doctor", "tier", "apply", "export"]),
+    ("Operate a cluster", &["cluster", "client", "doctor", "tier", "apply", "export"]),
     ("Secure a cluster", &["security", "user", "acl", "quota", "seal"]),
     ("Test a cluster", &["verify", "canary", "chaos", "bench"]),
     ("Set up this program", &["profile", "completions", "version"]),

@@ -84,7 +84,9 @@ impl Session {
 
 /// Connects a client to the first of the given brokers that responds.
 pub(crate) async fn connect(global: &GlobalArgs) -> Result<Client, Failure> {
-    let mut builder = Client::builder(global.broker.as_slice()).client_id("cairn-cli");
+    let mut builder = Client::builder(global.broker.as_slice())
+        .client_id("cairn-cli")
+        .software("cairn-cli", env!("CARGO_PKG_VERSION"));
     if let Some(DurationArg(timeout)) = global.connect_timeout {
         builder = builder.connect_timeout(timeout);
     }
