@@ -94,6 +94,7 @@ methods!({
     GET_PROBES "v1.PeerProbes/GetProbes" v1::ProbesRequest => v1::ProbesResponse;
     GET_AVAILABILITY "v1.ObservedHealth/GetAvailability" v1::AvailabilityRequest => v1::Availability;
     GET_HEALTH "v1.ObservedHealth/GetHealth" v1::HealthReportRequest => v1::HealthReport;
+    LIST_CLIENTS "v1.Clients/ListClients" v1::ListClientsRequest => v1::ListClientsResponse;
     GET_DISK_ACTIVITY "v1.Disks/GetDiskActivity" v1::DiskActivityRequest => v1::DiskActivity;
     GET_BACKUP_CONDITION "v1.BackupHealth/GetBackupCondition" v1::BackupHealthRequest => v1::BackupCondition;
     GET_BACKUP_REPORT "v1.BackupHealth/GetBackupReport" v1::BackupHealthRequest => v1::BackupReport;

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod balancer;
 pub(crate) mod brokers;
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod consume;
 pub(crate) mod dead_jobs;
@@ -61,6 +62,7 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(cluster::elect_preferred_leaders))
         .routes(routes!(balancer::describe_balancer, balancer::alter_balancer))
         .routes(routes!(balancer::start_rebalance, balancer::cancel_rebalance))
+        .routes(routes!(clients::list_clients))
         .routes(routes!(events::list_events))
         .routes(routes!(history::get_history))
         .routes(routes!(history::get_broker_history))

@@ -5,6 +5,7 @@ mod assets;
 mod broker;
 mod brokers;
 mod chart;
+mod clients;
 mod condition;
 mod dead_jobs;
 mod dead_letters;
@@ -80,10 +81,12 @@ pub(crate) fn router() -> Router {
         .route("/console/events", get(events::page))
         .route("/console/brokers", get(brokers::page))
         .route("/console/brokers/{broker}", get(broker::page))
+        .route("/console/clients", get(clients::page))
         .route("/console/topics", get(topics::page))
         .route("/console/topics/{topic}", get(topic::partitions))
         .route("/console/topics/{topic}/settings", get(settings::page))
         .route("/console/topics/{topic}/groups", get(groups::of_topic))
+        .route("/console/topics/{topic}/clients", get(clients::of_topic))
         .route("/console/topics/{topic}/queues", get(queues::of_topic))
         .route("/console/topics/{topic}/records", get(records::page))
         .route("/console/groups", get(groups::list))

@@ -11,7 +11,13 @@ use maud::{Html, html};
 const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     (
         "Cluster",
-        &[("", "Overview"), ("events", "Events"), ("brokers", "Brokers"), ("reassignments", "Reassignments")],
+        &[
+            ("", "Overview"),
+            ("events", "Events"),
+            ("brokers", "Brokers"),
+            ("clients", "Clients"),
+            ("reassignments", "Reassignments"),
+        ],
     ),
     (
         "Data",

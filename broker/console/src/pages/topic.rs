@@ -26,11 +26,12 @@ use cairn_proto::v1;
 use cairn_values::format::bytes;
 use maud::{Html, html};
 
-const TABS: [(&str, &str); 5] = [
+const TABS: [(&str, &str); 6] = [
     ("", "Partitions"),
     ("/records", "Records"),
     ("/groups", "Groups"),
     ("/queues", "Queues"),
+    ("/clients", "Clients"),
     ("/settings", "Settings"),
 ];
 /// The class, the mark and the description of a leader, an in-sync replica and any other replica.
