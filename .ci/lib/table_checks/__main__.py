@@ -13,7 +13,17 @@ from pathlib import Path
 from all_features.cluster import Directories
 from harness import CheckFailed
 
-from . import aws, formats, maintenance, manual, memory, nemesis, partitions, self_test
+from . import (
+    aws,
+    current_view,
+    formats,
+    maintenance,
+    manual,
+    memory,
+    nemesis,
+    partitions,
+    self_test,
+)
 from .schemas import Avro, Protobuf
 from .site import Site
 
@@ -26,6 +36,7 @@ CHECKS: dict[str, dict[str, Callable[[Site], None]]] = {
         "json": formats.check_json,
         "avro": partial(formats.check_schemas, language=Avro),
         "protobuf": partial(formats.check_schemas, language=Protobuf),
+        "current-view": current_view.check,
         "partitions": partitions.check,
         "s3": formats.check_s3,
         "azure": formats.check_azure,

@@ -8,8 +8,8 @@ use crate::schema::{Primitive, Schema, Type};
 
 /// Debezium's default value for an unchanged column that PostgreSQL has left out of its log.
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
-/// The same bytes in JSON without a schema.
-const PLACEHOLDER_BASE64: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
+/// The same bytes in JSON without a schema, without the padding.
+const PLACEHOLDER_BASE64: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ";
 /// The only element of such an array of UUIDs.
 const PLACEHOLDER_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 /// The fields of Debezium's change event.
@@ -57,11 +57,10 @@ pub fn current_view(name: &str, source: Source<'_>, schema: &Schema) -> Option<S
     let metadata = list(fixed.iter().filter(|name| **name != "_value"));
     let mut deleted = format!("list_count([UNPACK(COLUMNS(* EXCLUDE ({metadata}))::VARCHAR)]) = 0");
     if content != Content::Rows {
-        deleted += " OR op = 'd'";
+        deleted = format!("{deleted} OR op = 'd'\n    OR {}", is_truncated(schema));
     } else if schema.field(DELETED).is_some() {
         deleted += " OR __deleted::VARCHAR = 'true'";
     }
-    let truncated = if content == Content::Rows { String::new() } else { not_truncated(schema) };
     let columns = match content {
         Content::Rows if schema.field(DELETED).is_some() => {
             r#"* EXCLUDE (__deleted, "row.deleted", "row.time", "row.key", "row.number")"#.to_owned()
@@ -79,7 +78,7 @@ WITH records AS (FROM {scan}),
 keyed AS (
   SELECT *, {key} AS "row.key",
     {deleted} AS "row.deleted"
-  FROM records r WHERE _key IS NOT NULL{truncated}),
+  FROM records r WHERE _key IS NOT NULL),
 timed AS (
   SELECT *, max(_timestamp) OVER (PARTITION BY "row.key", _topic_partition ORDER BY _offset) AS "row.time" FROM keyed),
 numbered AS (
@@ -115,9 +114,9 @@ fn scan(source: Source<'_>) -> String {
     }
 }
 
-/// Returns the condition that no truncation follows the record `r`. A truncate event has no key and is in only one partition, so
+/// Returns the condition that a truncation follows the record `r`. A truncate event has no key and is in only one partition, so
 /// PostgreSQL's log position decides where both have one.
-fn not_truncated(schema: &Schema) -> String {
+fn is_truncated(schema: &Schema) -> String {
     let mut order =
         "if(t._topic_partition = r._topic_partition, t._offset > r._offset, t._timestamp > r._timestamp)"
             .to_owned();
@@ -132,7 +131,7 @@ fn not_truncated(schema: &Schema) -> String {
             lsn("r"),
         );
     }
-    format!("\n    AND NOT EXISTS (FROM records t WHERE t.op = 't' AND {order})")
+    format!("EXISTS (FROM records t WHERE t.op = 't' AND {order})")
 }
 
 /// Returns the rest of the query, which takes each column from the key's last row that has no placeholder in it. If every row has

@@ -3,6 +3,7 @@
 #![expect(clippy::expect_used, reason = "a fuzz target reports a defect by panicking")]
 
 use super::{
+    connect::Envelope,
     options::{Column, Format, Options},
     writer::{Appended, Finished, Writer},
 };
@@ -29,7 +30,8 @@ pub fn values(data: &[u8]) -> bool {
     // A value that is not a JSON object changes neither the columns nor another row.
     let is_object =
         |row: &Row| !matches!(column(row, "_error"), Field::Str(error) if !error.starts_with("field `"));
-    let fitting = records.into_iter().zip(rows).filter(|(_, row)| is_object(row));
+    let is_envelope = |record: &ConsumedRecord| record.value.as_deref().and_then(Envelope::parse).is_some();
+    let fitting = records.into_iter().zip(rows).filter(|(record, row)| is_object(row) || is_envelope(record));
     let (records, rows): (Vec<_>, Vec<_>) = fitting.unzip();
     assert_eq!(write(Format::Json, &records), (schema, rows));
     !records.is_empty() || typed.iter().any(fits)
@@ -46,7 +48,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
         r#"{"a":2.5e0,"A":true,"_key":null,"e.f":123456789012345678901234567890}"#,
         r#"{"g":false,"a":"text"}"#,
     ];
-    vec![typed.join(&SEPARATOR), json.map(str::as_bytes).join(&SEPARATOR)]
+    let envelope = br#"{"schema":{"type":"struct","fields":[{"field":"l","type":"array","items":{"type":"map",
+"keys":{"type":"string"},"values":{"type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}}}},
+{"field":"s","type":"struct","fields":[{"field":"a","type":"int32"}]}]},"payload":{"s":{"a":1},"l":[{"k":"AfQ="},{}]}}"#;
+    vec![envelope.to_vec(), typed.join(&SEPARATOR), json.map(str::as_bytes).join(&SEPARATOR)]
 }
 
 pub(super) fn record(offset: i64, value: &[u8]) -> ConsumedRecord {
