@@ -7,9 +7,11 @@
 mod deploy;
 mod editor;
 mod error;
+mod keyed_outputs;
 mod letter;
 mod manage;
 mod module;
+mod output_schemas;
 mod read;
 mod records;
 mod redrive;

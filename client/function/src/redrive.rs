@@ -217,7 +217,8 @@ impl Redrive {
             offsets_total: position.iter().zip(&ends).map(|(start, end)| end.abs_diff(*start)).sum(),
             ..RedriveSummary::default()
         };
-        let runner = Box::pin(Runner::start(client, pool, name, definition, trusted_copies)).await?;
+        let runner =
+            Box::pin(Runner::start(client, pool, name, definition, trusted_copies, options.dry_run)).await?;
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
         let overwrites = Overwrites::new(input.clone(), options.trust.copies != TrustedCopies::None);
         Ok(Self {

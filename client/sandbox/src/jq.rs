@@ -1,5 +1,8 @@
 //! The jq engine: it decodes a record, runs the function's expressions, and writes each result as an output.
 //!
+//! A keyed topic stays right in three ways: a tombstone in the input passes, a keyed result of `null` becomes a tombstone, and a
+//! record without a result deletes its key from [`Spec::keyed_outputs`].
+//!
 //! After an upgrade of jaq, run `.ci/extended function-jq`, which compares the results with jq's.
 
 mod builtins;
@@ -16,6 +19,8 @@ mod strings;
 #[cfg(test)]
 mod tests;
 mod time;
+#[cfg(test)]
+mod tombstone_tests;
 mod value;
 mod write;
 
@@ -29,13 +34,17 @@ use bytes::Bytes;
 use cairn_jq::parse::Precedence;
 use cairn_pool::Jq;
 use cairn_proto::record::schema_id::Part;
-use codec::Codec;
+use codec::{Codec, Source};
 use jaq_json::{Num, Val};
 use program::{Program, Variables};
 
 /// Why a tombstone fails in a function with a key expression. Without a value, the keys of the earlier outputs are unknown.
-pub const REKEYED_TOMBSTONE: &str = "the record is a tombstone, and with --key its key could belong to another record's output: \
+pub const REKEYED_TOMBSTONE: &str = "the record is a tombstone or its result is null, and with --key its key could belong to another record's output: \
     for null, let that expression yield $key to pass tombstones on, as in `.id // $key`, or empty to drop them";
+
+/// Why a result of `null` fails if the key expression finds no key for it.
+const KEYLESS_DELETION: &str = "the result is null, which deletes a key, but the key expression yields no key for it: \
+    let that expression yield the key to delete, or drop the result with `values`";
 
 /// A variable's name, and how to compute it from the record and its decoded value.
 type Variable = (&'static str, fn(&Input, &Val) -> Val);
@@ -61,6 +70,8 @@ pub(crate) struct Engine<'a> {
     spec: &'a Spec,
     expression: Program<'a>,
     key: Option<Program<'a>>,
+    /// Whether the key expression mentions `$value`, from which it can compute the key for a result of `null`.
+    key_reads_input: bool,
     route: Option<Program<'a>>,
     env: Val,
     /// The variables that the expressions mention. The engine computes no others.
@@ -85,6 +96,7 @@ impl<'a> Engine<'a> {
             spec,
             expression: compile("jq", &code.expression)?,
             key: code.key.as_deref().map(|source| compile("key", source)).transpose()?,
+            key_reads_input: code.key.as_deref().is_some_and(|source| source.contains("$value")),
             route: code.route.as_deref().map(|source| compile("route", source)).transpose()?,
             env: Val::obj(env.collect()),
             variables,
@@ -94,39 +106,62 @@ impl<'a> Engine<'a> {
 
     /// Writes the record's outputs. After an error, the caller discards them.
     pub(crate) fn process(&mut self, input: &Input, host: &mut Host) -> Result<(), String> {
-        let headers = || input.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
-        let all_topics = 0..self.spec.outputs.len();
         let Some(payload) = &input.value else {
             if !self.keeps_tombstone(input)? {
                 return Ok(());
             }
-            return all_topics
-                .into_iter()
+            let headers = || headers(input, |_| true);
+            return (0..self.spec.outputs.len())
                 .try_for_each(|topic| host.write(topic, input.key.as_deref(), None, headers()));
         };
         let source = self.codec.decode(payload, input.schema_header(Part::Value), host)?;
+        let mut stale = if input.key.is_some() { self.spec.keyed_outputs.clone() } else { Vec::new() };
+        self.write_results(input, &source, host, |topic| stale.retain(|other| *other != topic))?;
+        // The readers of these topics must not see the record, so they get only the header that its key needs.
+        let headers = || headers(input, |name| name == Part::Key.header().as_bytes());
+        stale.into_iter().try_for_each(|topic| host.write(topic, input.key.as_deref(), None, headers()))
+    }
+
+    /// Runs the expressions on a value, and calls `on_output` with the topic of each output.
+    fn write_results(
+        &mut self,
+        input: &Input,
+        source: &Source,
+        host: &mut Host,
+        mut on_output: impl FnMut(usize),
+    ) -> Result<(), String> {
         let variables = self.variables(input, &source.value);
         for result in self.expression.run(source.value.clone(), &variables) {
             let result = result?;
+            let is_null = matches!(result, Val::Null);
+            if is_null && !self.key_reads_input && !self.keeps_tombstone(input)? {
+                continue;
+            }
             let new_key = self.key.as_ref().map(|program| key(program, &result, &variables, self.spec));
             let new_key = new_key.transpose().map_err(|error| format!("key expression: {error}"))?;
             let key = new_key.as_ref().unwrap_or(&input.key).as_deref();
             let keeps_key = key == input.key.as_deref();
+            if is_null && key.is_none() && !keeps_key {
+                return Err(KEYLESS_DELETION.into());
+            }
+            let is_deletion = is_null && key.is_some();
             let mut write = |topic: usize| -> Result<(), String> {
-                let encoded = self.codec.encode(&result, &source, topic)?;
+                on_output(topic);
+                let encoded =
+                    (!is_deletion).then(|| self.codec.encode(&result, source, topic)).transpose()?;
+                let keeps_value = encoded.as_ref().is_some_and(|encoded| encoded.keeps_header);
                 // A header that names the schema of a replaced key or value would make consumers misread the new one.
-                let is_stale = |name: &[u8]| {
-                    (!keeps_key && name == Part::Key.header().as_bytes())
-                        || (!encoded.keeps_header && name == Part::Value.header().as_bytes())
-                };
-                let kept = input.headers.iter().filter(|header| !is_stale(&header.key));
-                let kept = kept.map(|header| (&*header.key, header.value.as_deref()));
-                let added =
-                    encoded.header.as_deref().map(|value| (Part::Value.header().as_bytes(), Some(value)));
-                host.write(topic, key, Some(encoded.value), kept.chain(added))
+                let kept = headers(input, |name| {
+                    (keeps_key || name != Part::Key.header().as_bytes())
+                        && (keeps_value || name != Part::Value.header().as_bytes())
+                });
+                let added = encoded.as_ref().and_then(|encoded| encoded.header.as_deref());
+                let added = added.map(|value| (Part::Value.header().as_bytes(), Some(value)));
+                host.write(topic, key, encoded.as_ref().map(|encoded| encoded.value), kept.chain(added))
             };
-            match &self.route {
-                None => all_topics.clone().try_for_each(write)?,
+            // Any output may hold the input's key. A new key, however, may belong to another record in other topics.
+            match self.route.as_ref().filter(|_| !(is_deletion && keeps_key)) {
+                None => (0..self.spec.outputs.len()).try_for_each(write)?,
                 Some(route) => route.run(result.clone(), &variables).try_for_each(|name| {
                     let topic = name.and_then(|name| topic(&name, &self.spec.outputs));
                     write(topic.map_err(|error| format!("route expression: {error}"))?)
@@ -153,6 +188,12 @@ impl<'a> Engine<'a> {
         let values = self.variables.iter().map(|(_, compute)| compute(input, value));
         Variables::new([self.env.clone()].into_iter().chain(values))
     }
+}
+
+/// Returns the input's headers whose names pass `is_kept`.
+fn headers(input: &Input, is_kept: impl Fn(&[u8]) -> bool) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    let kept = input.headers.iter().filter(move |header| is_kept(&header.key));
+    kept.map(|header| (&*header.key, header.value.as_deref()))
 }
 
 fn key(program: &Program, result: &Val, variables: &Variables, spec: &Spec) -> Result<Option<Bytes>, String> {

@@ -2,10 +2,10 @@
 
 use crate::{
     denial::RecordSchema,
-    schemas::{Resolver, fetch, qualified},
+    schemas::{Resolver, fetch, names, qualified},
     spec::Error,
 };
-use cairn_client::{Schema, SchemaError, SchemaRegistry, SchemaVersion};
+use cairn_client::{Schema, SchemaError, SchemaRegistry};
 use cairn_proto::{
     record::schema_id::{Guid, SchemaId},
     schemas::code,
@@ -148,12 +148,8 @@ async fn respond_to_denial(registry: &SchemaRegistry, denial: &SchemaError, orig
 
 /// A schema of the input topic's own subject is never foreign. The registry denies it if it has a denied reference.
 async fn is_foreign(registry: &SchemaRegistry, schema: &RecordSchema) -> Result<bool, SchemaError> {
-    let is_named = |version: &SchemaVersion| match schema.id {
-        SchemaId::Number(id) => version.id == id,
-        SchemaId::Guid(guid) => version.guid == Some(guid.to_string()),
-    };
     let may_be_own = match registry.versions(&schema.own_subject, true).await {
-        Ok(versions) => versions.iter().any(is_named),
+        Ok(versions) => versions.iter().any(|version| names(schema.id, version)),
         Err(error) if error.is_not_found() => false,
         Err(error) if error.code() == Some(code::DENIED) => true,
         Err(error) => return Err(error),

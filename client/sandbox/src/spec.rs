@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_client::{ConsumedRecord, Header};
 use cairn_pool::Jq;
-use cairn_proto::record::schema_id::{Framed, Part};
+use cairn_proto::record::schema_id::{Framed, Part, SchemaId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,6 +18,8 @@ pub struct Spec {
     pub input: String,
     /// The output topics.
     pub outputs: Vec<String>,
+    /// The indexes of the outputs that get a tombstone for each keyed input without a result for them. Only jq code uses this.
+    pub keyed_outputs: Vec<usize>,
     /// A module's environment, or `$ENV` in jq.
     pub env: BTreeMap<String, String>,
     /// The resource limits.
@@ -36,6 +38,7 @@ impl Spec {
             },
             input: declared.input.clone(),
             outputs: declared.outputs.clone(),
+            keyed_outputs: Vec::new(),
             env: declared.env.clone(),
             limits: declared.limits.into(),
         }
@@ -135,22 +138,25 @@ impl Output {
     /// Whether the key is not null and names no schema, neither at its start nor in a header.
     #[must_use]
     pub fn key_lacks_schema(&self) -> bool {
-        self.lacks_schema(Part::Key, self.key.as_deref())
+        self.key.is_some() && self.schema_id(Part::Key).is_none()
     }
 
     /// Like [`key_lacks_schema`](Self::key_lacks_schema), for the value.
     #[must_use]
     pub fn value_lacks_schema(&self) -> bool {
-        self.lacks_schema(Part::Value, self.value.as_deref())
+        self.value.is_some() && self.schema_id(Part::Value).is_none()
     }
 
-    fn lacks_schema(&self, part: Part, payload: Option<&[u8]>) -> bool {
+    /// Returns the schema that the key or the value names, at its start or in a header.
+    #[must_use]
+    pub fn schema_id(&self, part: Part) -> Option<SchemaId> {
+        let payload = if part == Part::Key { self.key.as_deref() } else { self.value.as_deref() };
         let header = self
             .headers
             .iter()
             .rfind(|(key, _)| key == part.header())
             .and_then(|(_, value)| value.as_deref());
-        payload.is_some_and(|payload| Framed::parse(header, payload).is_none())
+        Framed::parse(header, payload?).map(|framed| framed.id)
     }
 }
 

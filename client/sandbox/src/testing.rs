@@ -23,7 +23,15 @@ pub(crate) fn launcher() -> Launcher {
 
 pub(crate) fn spec(code: Code, outputs: &[&str]) -> Spec {
     let outputs = outputs.iter().map(|&topic| topic.into()).collect();
-    Spec { name: "test".into(), code, input: "in".into(), outputs, env: [].into(), limits: Limits::default() }
+    Spec {
+        name: "test".into(),
+        code,
+        input: "in".into(),
+        outputs,
+        keyed_outputs: Vec::new(),
+        env: [].into(),
+        limits: Limits::default(),
+    }
 }
 
 pub(crate) fn input(value: &str) -> Input {

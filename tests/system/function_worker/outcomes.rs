@@ -93,3 +93,23 @@ async fn large_outputs_take_bounded_memory_beside_a_function_that_hangs() -> Res
     site.wait_for("hang", "/state", "running").await?;
     worker.terminate()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_record_deletes_its_key_only_between_compacted_topics() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["events"]).await?;
+    site.run("cairn topic create in rows --partitions 1 --config cleanup.policy=compact")?;
+    site.run("cairn function deploy f --from in --to rows,events --jq '.n | select(. != 2)'")?;
+    let values = [json!({ "n": 1 }), json!({ "n": 2 }), json!({ "n": null }), json!({ "n": 4 })];
+    site.send(values.map(|value| Record::to("in").key("k").value(value.to_string()))).await?;
+    let _worker = site.worker("")?;
+    for (topic, expected) in [("rows", &[true, false, false, true][..]), ("events", &[true, false, true])] {
+        let records = site.read(topic, expected.len()).await?;
+        assert_eq!(
+            records.iter().map(|record| record.value.is_some()).collect::<Vec<_>>(),
+            expected,
+            "{topic}"
+        );
+    }
+    Ok(())
+}

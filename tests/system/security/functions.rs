@@ -1,20 +1,22 @@
-//! The ACLs that the manual lists for a pool's workers and its deployer.
+//! The ACLs that the manual lists for a pool's workers and its deployer, and the schemas that the readers of an output get.
 
 use super::{PASSWORD, Secured, cairn};
 use crate::function_deploy::{Background, expect, manual_script, run, wait_for};
 use anyhow::Result;
-use cairn_tests::waiting::eventually;
+use cairn_tests::{command_line::CommandLine, waiting::eventually};
+
+fn user(secured: &Secured, name: &str, password: &str) -> CommandLine {
+    cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+        .with_variable("CAIRN_USERNAME", name)
+        .with_variable("CAIRN_PASSWORD", password)
+        .with_variable("CAIRN_POOL", "shop")
+}
 
 #[tokio::test]
 async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
     let secured = Secured::start(&[]).await?;
-    let user = |name: &str, password: &str| {
-        cairn(secured.broker.grpc_address())
-            .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
-            .with_variable("CAIRN_USERNAME", name)
-            .with_variable("CAIRN_PASSWORD", password)
-            .with_variable("CAIRN_POOL", "shop")
-    };
+    let user = |name: &str, password: &str| user(&secured, name, password);
     for name in ["worker", "deployer"] {
         secured.admin.create_user(name, PASSWORD).await?;
     }
@@ -78,5 +80,43 @@ async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
     expect(deployer, &deploy, 1, "--operation describe-configs")?;
     run(admin, "cairn acl allow deployer --operation describe-configs --topic old")?;
     expect(deployer, &deploy, 1, "cairn topic alter old --config retention.")?;
+    Ok(())
+}
+
+/// The schemas get the ids 1 to 5 in this order. The second record's key names the schema of another topic.
+const MASKED_STREAM: &str = r#"set -e
+    cairn topic create orders big-orders
+    register() { echo "$2" | cairn schema register "$1" -; }
+    order() { echo '{"type": "record", "name": "Order", "fields": [{"name": "card", "type": "string"}'"$1"']}'; }
+    register orders-key '"long"'
+    register orders-value "$(order)"
+    register orders-value "$(order ', {"name": "unused", "type": "int", "default": 0}')"
+    register salaries-key '"boolean"'
+    register receipts-value '"string"'
+    printf '\0\0\0\0\1\16=\0\0\0\0\2\0021\n\0\0\0\0\4\0=\0\0\0\0\2\0022\n' | cairn produce orders -K =
+    cairn acl allow app --operation read --topic big-orders
+    cairn acl allow worker --operation describe --topic salaries --topic receipts
+    cairn function deploy big --from orders --to big-orders --start beginning --schema input --jq '.card = "*"'
+"#;
+
+#[tokio::test]
+async fn reader_of_an_output_can_decode_it_and_sees_no_other_schema() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    secured.admin.create_user("worker", PASSWORD).await?;
+    let admin = &user(&secured, "admin", &secured.files.admin_password()?);
+    run(admin, &(manual_script("cairn acl allow worker") + MASKED_STREAM))?;
+    let _worker = Background::start(&user(&secured, "worker", PASSWORD), "function worker")?;
+    let reader = &user(&secured, "app", PASSWORD);
+    run(reader, "cairn consume big-orders -n 2 --output json")?;
+    expect(reader, "cairn consume big-orders -n 1 --decode schema --format '%k %v'", 0, r#"7 {"card":"*"}"#)?;
+
+    run(admin, "cairn function deploy big --from orders --to big-orders --schema id:5 --jq .card")?;
+    run(admin, "cairn schema config big-orders-value --compatibility NONE")?;
+    wait_for(admin, "cairn function logs big", "started version 2").await?;
+    run(admin, r#"echo '{"card": "3"}' | cairn produce orders"#)?;
+    expect(reader, "cairn consume big-orders --from 2 -n 1 --decode schema", 0, r#""3""#)?;
+    for id in [3, 4] {
+        expect(reader, &format!("cairn schema show --id {id}"), 1, "not authorized")?;
+    }
     Ok(())
 }

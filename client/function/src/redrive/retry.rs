@@ -1,6 +1,9 @@
 //! Runs a function's code on one dead letter, and decides what to write for it.
 
-use crate::{PoolError, letter::Letter, load_module, records::output_record};
+use crate::{
+    PoolError, keyed_outputs::KeyedOutputs, letter::Letter, load_module, output_schemas::OutputSchemas,
+    records::output_record,
+};
 use cairn_client::{
     AdminError, Client, ConsumeError, Record,
     dead_letter::{TrustedCopies, content_of, original_of},
@@ -102,6 +105,8 @@ pub(super) struct Runner {
     outputs: Vec<Arc<str>>,
     spec: cairn_sandbox::Spec,
     sandbox: Sandbox,
+    /// `None` in a dry run.
+    schemas: Option<OutputSchemas>,
     trusted_copies: TrustedCopies,
 }
 
@@ -112,12 +117,15 @@ impl Runner {
         name: &str,
         definition: Definition,
         trusted_copies: TrustedCopies,
+        is_dry_run: bool,
     ) -> Result<Self, PoolError> {
         let module = Box::pin(load_module(client, pool, name, &definition)).await?;
-        let spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
+        let mut spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
+        spec.keyed_outputs = KeyedOutputs::find(&client.admin(), &definition.spec).await?.indexes;
+        let schemas = (!is_dry_run).then(|| OutputSchemas::new(client.schemas(), &definition.spec));
         let sandbox = start_sandbox(client, &spec).await?;
         let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();
-        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox, trusted_copies })
+        Ok(Self { client: client.clone(), definition, outputs, spec, sandbox, schemas, trusted_copies })
     }
 
     /// Fails only for a cause that is not the record's fault, such as an outage.
@@ -149,6 +157,11 @@ impl Runner {
             }
             outcome => outcome?,
         };
+        if let (Some(schemas), Some(Ok(outputs))) = (&mut self.schemas, &outcome) {
+            let registered = schemas.register(outputs.iter(), |message| tracing::warn!("{message}")).await;
+            let failed = |error| format!("cannot use the schema registry: {error}");
+            registered.map_err(|error| cairn_sandbox::Error::Unavailable(failed(error)))?;
+        }
         let produced = |output: &Output| {
             let record = output_record(&self.outputs, timestamp_ms, output)?;
             let key = output.key.as_deref().map(<[u8]>::to_vec);

@@ -54,12 +54,17 @@ pub enum EventKind {
     Redrive,
     /// A table lies outside the worker's warehouse, or names another catalog.
     Ignored,
+    /// A function continues, but a setting or a permission keeps its outputs from being fully usable.
+    Warning,
 }
 
 impl EventKind {
     /// Whether an operator may have to act.
     #[must_use]
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::Failing | Self::Stopped | Self::Loss | Self::Restored | Self::Retrying)
+        matches!(
+            self,
+            Self::Failing | Self::Stopped | Self::Loss | Self::Restored | Self::Retrying | Self::Warning
+        )
     }
 }

@@ -15,7 +15,7 @@ use super::{
     restored,
     session::Session,
 };
-use crate::load_module;
+use crate::{keyed_outputs::KeyedOutputs, load_module};
 use cairn_client::{GroupConsumer, OffsetReset};
 use cairn_pool::WorkerState;
 use cairn_sandbox::{Sandbox, Spec};
@@ -116,6 +116,8 @@ async fn prepare(
             health.recover();
         }
     }
+    let keyed = KeyedOutputs::find(&function.shared.client.admin(), &function.definition.spec).await;
+    let keyed = keyed.map_err(|error| Failure::cannot("look up the settings of the topics", &error))?;
     let spec = match cached {
         Some(spec) => spec,
         None => {
@@ -130,6 +132,9 @@ async fn prepare(
                 let registry = Some(shared.client.schemas());
                 Box::pin(Sandbox::start(spec.clone(), launcher, registry)).await.map(drop)?;
             }
+            if let Some(warning) = keyed.warning() {
+                function.report(EventKind::Warning, warning);
+            }
             cached.insert(spec)
         }
     };
@@ -138,7 +143,7 @@ async fn prepare(
         Box::pin(restored::rewind(function)).await?;
         *checked_cluster = cluster;
     }
-    Ok((spec.clone(), join(function).await?))
+    Ok((Spec { keyed_outputs: keyed.indexes, ..spec.clone() }, join(function).await?))
 }
 
 /// Returns the committed offset of each input partition that has one. Fails if the group has lost its offsets.

@@ -1,13 +1,17 @@
 //! Writes outcomes and the offsets of their inputs in one transaction. Each offset carries its partition's [`History`].
 
 use super::{
+    EventKind,
     failure::Failure,
     function::{Function, now_ms},
     health::Health,
     history::{Ends, History, topic_key},
     window::{Inputs, Outcome},
 };
-use crate::records::{Rejection, output_record};
+use crate::{
+    output_schemas::OutputSchemas,
+    records::{Rejection, output_record},
+};
 use cairn_client::{
     Admin, Delivered, Delivery, GroupConsumer, GroupPartition, TransactionError, TransactionalProducer,
 };
@@ -53,6 +57,7 @@ pub(super) struct Writer<'a> {
     function: &'a Function,
     outputs: Vec<Arc<str>>,
     dead_letters: Option<Arc<str>>,
+    schemas: OutputSchemas,
     producer: Option<TransactionalProducer>,
     /// The committed history of each input partition that was assigned.
     histories: BTreeMap<u32, History>,
@@ -66,6 +71,7 @@ impl<'a> Writer<'a> {
             function,
             outputs,
             dead_letters: spec.dead_letters().map(Arc::from),
+            schemas: OutputSchemas::new(function.shared.client.schemas(), spec),
             producer: None,
             histories: BTreeMap::new(),
         }
@@ -89,6 +95,10 @@ impl<'a> Writer<'a> {
         outcomes: &[Outcome],
         health: &mut Health<'_>,
     ) -> Result<(), WriteError> {
+        let function = self.function;
+        let warn = |message| function.report(EventKind::Warning, message);
+        let registered = self.schemas.register(outcomes.iter().flatten().flatten(), warn).await;
+        registered.map_err(|error| WriteError::Failed(Failure::cannot("use the schema registry", &error)))?;
         let mut producer = match self.producer.take() {
             Some(producer) => producer,
             None => health.watch(Box::pin(self.start_producer())).await?,
