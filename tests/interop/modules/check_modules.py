@@ -70,6 +70,9 @@ def check_without_cluster() -> None:
     kept = '{"id":1,"region":"eu"}\n'
     output = cairn("function", "test", "--wasm", MODULES / "filter.wasm", stdin=kept + '{"id":2,"region":"us"}\n')
     expect("the manual's filter", output, kept)
+    for module in ("filter", "redact"):
+        output = cairn("function", "test", "--wasm", MODULES / f"{module}.wasm", *LONG_TIMEOUT, "--input=json", stdin='{"key": "k", "value": null}\n')
+        expect(f"{module} passes a tombstone", "(tombstone)" in output, True)
     # The count shows that one instance processed all records. After an overflow, a new child would process the rest.
     output = cairn("function", "test", "--wasm", MODULES / "probe.wasm", *LONG_TIMEOUT, stdin=f"compute {ROUNDS}\n" * LOOPS + "seen\n")
     expect("long loops do not overflow the interpreter's stack", output, f"{ROUNDS}\n" * LOOPS + f"{LOOPS + 1}\n")

@@ -58,6 +58,11 @@ func redact(value []byte) []byte {
 func transform(payload []byte) {
 	_, afterKey := field(payload)
 	value, headers := field(afterKey)
+	if value == nil {
+		// A tombstone passes unchanged.
+		writeRecord(unsafe.Pointer(&payload[0]), int32(len(payload)))
+		return
+	}
 	value = redact(value)
 	output := append([]byte(nil), payload[:len(payload)-len(afterKey)]...)
 	output = append(append(binary.AppendVarint(output, int64(len(value))), value...), headers...)
