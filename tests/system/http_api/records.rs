@@ -1,5 +1,7 @@
 //! Producing, long polls and streams.
 
+mod search;
+
 use super::{column, create, produce, read, start, wait_for_topic};
 use crate::fixture;
 use anyhow::Result;

@@ -25,7 +25,6 @@ use cairn_service::{
     Access, AdmissionError,
     leaders::{Lookup, Position},
 };
-use prost::Message as _;
 use std::{sync::Arc, time::Duration};
 
 const KEY_BYTES_MAX: usize = 64 << 10;
