@@ -113,6 +113,7 @@ pub use status::watch::{MetadataUpdate, WatchSession};
 pub use status::{ClusterStatus, Status, summary::PartitionSummary};
 pub use tasks::applier::{Applier, ApplyRound, ApplyState};
 pub use tasks::disk_reports::DiskReporter;
+pub use tasks::erasures::run_erasures;
 pub use tasks::feature_level::LevelRecorder;
 pub use tasks::isr_changes::IsrProposer;
 pub use tasks::repair::Repair;

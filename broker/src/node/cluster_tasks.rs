@@ -16,8 +16,10 @@ use cairn_grpc::{
 };
 use cairn_metadata::{ClusterState, LivenessOptions};
 use cairn_quorum::{Controller, Handle, Heartbeats, HeartbeatsSetup, PeerTransport};
-use cairn_replication::Replicas;
-use cairn_service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair, SelfFencing};
+use cairn_replication::{Eraser, Replicas};
+use cairn_service::{
+    AppliedImages, Certificates, DiskReporter, IsrProposer, Repair, SelfFencing, run_erasures,
+};
 use cairn_telemetry::metrics::Metrics;
 use std::{
     future::Future,
@@ -148,7 +150,7 @@ impl ClusterTasks {
         }
     }
 
-    /// Starts the tasks for heartbeats, replication from other leaders, ISR changes and repair from intact replicas.
+    /// Starts the tasks for heartbeats, replication from other leaders, ISR changes, repair and erasures.
     /// Returns once this broker is unfenced in the applied image, from which clients get their metadata.
     pub(super) async fn start(&self, tasks: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
         let Member { metadata, replicas, epoch, images, stop } = member;
@@ -181,6 +183,8 @@ impl ClusterTasks {
             Arc::new(GrpcRangeSource::new(images.clone(), self.certificates.clone())),
         );
         tasks.spawn(repair.run(images.clone(), stop.clone()));
+        let eraser = Eraser::new(replicas.clone(), self.broker, epoch);
+        tasks.spawn(run_erasures(eraser, metadata.clone(), images.clone(), stop.clone()));
         // Also true if this registration was removed or replaced, which `Node::failed` reports.
         let is_unfenced = |image: &Arc<ClusterState>| {
             image.broker(self.broker).is_none_or(|record| record.epoch != epoch || !record.fenced)

@@ -14,6 +14,7 @@ mod data_path;
 mod delegated;
 mod diagnostics;
 mod disks;
+mod erasures;
 mod error_code;
 mod fetch;
 mod group_settings;
@@ -165,6 +166,7 @@ impl ClientServices {
             .add_service(links::server(&services))
             .add_service(imports::ImportsService { services: services.clone(), bytes_max: batches_max })
             .add_service(private_texts::server(&services))
+            .add_service(erasures::server(&services))
             .add_service(writers::server(&services))
             .add_service(disks::server(&services, monitor.clone()))
             .add_service(observed_health::server(&services, monitor.clone()))
@@ -255,6 +257,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::schemas_server::SERVICE_NAME,
         cairn_proto::v2::schemas_server::SERVICE_NAME,
         cairn_proto::v1::group_settings_server::SERVICE_NAME,
+        cairn_proto::v1::erasures_server::SERVICE_NAME,
         cairn_proto::v1::writers_server::SERVICE_NAME,
     ];
     for name in names {

@@ -9,6 +9,7 @@ pub(super) mod configs;
 mod deletion_counts;
 mod demotion;
 pub(super) mod elections;
+mod erasures;
 mod group_configs;
 mod group_deletion;
 mod kafka_broker_configs;

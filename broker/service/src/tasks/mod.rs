@@ -3,6 +3,7 @@
 pub(super) mod applier;
 pub(super) mod catch_up_window;
 pub(super) mod disk_reports;
+pub(super) mod erasures;
 pub(super) mod feature_level;
 pub(super) mod isr_changes;
 pub(super) mod load_reports;

@@ -60,6 +60,7 @@ fn topic_steps(id: uuid::Uuid) -> Vec<Step> {
             m!(DeleteRecordsRequest { name: "a" }),
             "delete_records cluster succeeded a/0",
         ),
+        step("Erasures/StartErasure", m!(StartErasureRequest { topic: "a" }), "erase topic:a error"),
         step("Admin/DeleteTopic", m!(DeleteTopicRequest { name: "a" }), "delete_topic topic:a succeeded"),
         step(
             "Links/CreateLinkedTopic",
