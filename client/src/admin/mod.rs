@@ -10,6 +10,7 @@ mod configuration;
 pub(crate) mod convert;
 mod dead_jobs;
 mod descriptions;
+mod erasures;
 mod feature_level;
 mod find;
 mod group_settings;

@@ -2,6 +2,7 @@
 
 mod consent;
 mod elastic;
+mod erasure;
 mod faults;
 mod queues;
 mod reads;

@@ -5,6 +5,7 @@ pub(crate) mod config;
 mod confirm;
 mod describe;
 mod elect;
+mod erase;
 mod reassign;
 mod settings;
 mod several;
@@ -76,6 +77,8 @@ pub(crate) enum TopicCommand {
     },
     /// Permanently delete a partition's records before an offset
     DeleteRecords(DeleteRecordsArgs),
+    /// Permanently remove a key's values from a compacted topic, and wait until no replica, journal or tiered object has them
+    Erase(erase::EraseArgs),
     /// Move partition replicas to other brokers and wait for the reassignment to finish
     Reassign(reassign::ReassignArgs),
     /// Elect the preferred leaders, or force an unclean election if no replica has all acknowledged records
@@ -186,6 +189,7 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
         }
         TopicCommand::Purge { names, confirmation } => Box::pin(purge(names, *confirmation, session)).await,
         TopicCommand::DeleteRecords(args) => Box::pin(delete_records(args, session)).await,
+        TopicCommand::Erase(args) => Box::pin(erase::run(args, session)).await,
         TopicCommand::Reassign(args) => reassign::run(args, session).await,
         TopicCommand::ElectLeaders(args) => elect::run(args, session).await,
     }
