@@ -379,6 +379,7 @@ fn cluster_rules() -> Vec<Rule> {
                 "Backups/ListBackups",
                 "Balancer/DescribeBalancer",
                 "Balancer/PlanRebalance",
+                "Clients/ListClients",
                 "Disks/GetDiskActivity",
                 "ObservedHealth/GetHealth",
                 "PeerProbes/GetProbes",

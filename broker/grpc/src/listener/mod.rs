@@ -6,6 +6,7 @@ mod admin;
 mod backups;
 mod batches;
 mod call;
+mod clients;
 mod cluster;
 mod configuration;
 mod connection;
@@ -168,6 +169,7 @@ impl ClientServices {
             .add_service(private_texts::server(&services))
             .add_service(erasures::server(&services))
             .add_service(writers::server(&services))
+            .add_service(clients::server(&services, monitor.clone()))
             .add_service(disks::server(&services, monitor.clone()))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::probes_server(&services, monitor.clone()))
@@ -244,6 +246,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         SettingsServer::<Services>::NAME,
         TelemetryServer::<Services>::NAME,
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
+        cairn_proto::v1::clients_server::SERVICE_NAME,
         cairn_proto::v1::disks_server::SERVICE_NAME,
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
