@@ -149,6 +149,8 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
         rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
         rule("Lineage/GetLineage", m!(LineageRequest { topic: TOPIC }), [(Describe, topic)]),
         rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),
+        rule("Erasures/StartErasure", m!(StartErasureRequest { topic: TOPIC }), [(Delete, topic)]),
+        rule("Erasures/DescribeErasure", m!(DescribeErasureRequest { topic: TOPIC }), [(Describe, topic)]),
         // `permissions` checks that the list is filtered.
         rule("Admin/ListTopics", (), []),
     ])

@@ -74,6 +74,9 @@ impl Matches {
     }
 
     pub(super) fn describe(&self) -> String {
+        if self.values == 0 {
+            return "no value of the key".into();
+        }
         let partitions = counted(self.first_values.len() as u64, "partition");
         format!("{} of the key in {partitions}", counted(self.values, "value"))
     }
