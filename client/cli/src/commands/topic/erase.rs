@@ -139,7 +139,7 @@ fn outcome(topic: &TopicDescription, found: &Matches, newer_values: u64) -> Stri
         0 => format!("topic '{name}' showed no value for the key; if you expected one, check the key\n"),
         _ => format!("erased {} from topic '{name}'\n", found.describe()),
     };
-    text += "no replica, journal or tiered object has a superseded value of this key or any other\n";
+    text += "no replica, journal or tiered object has its old values; other keys were compacted too\n";
     if newer_values > 0 {
         text += &format!(
             "warning: the key has {} written since, which the erasure keeps\n",
