@@ -11,9 +11,9 @@ use serde_json::json;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn search_resumes_on_any_broker_and_reports_what_it_could_not_compare() -> Result<()> {
     let fixture = fixture()?;
-    let (cluster, [first, second]) = start(&fixture, &[]).await?;
+    let (cluster, [first, second, third]) = start(&fixture, &[]).await?;
     create(&first, "t", 2).await?;
-    wait_for_topic([&first, &second], "t").await?;
+    wait_for_topic([&first, &second, &third], "t").await?;
     let client = cluster.client().await?;
     let record =
         |partition, value: &'static str| Record::to("t").partition(partition).key("ada").value(value);
