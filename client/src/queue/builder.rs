@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-const PREFETCH_DEFAULT: u32 = 500;
+/// Credit is granted half at a time, so a delivery has the 500 records of a Kafka client's poll.
+const PREFETCH_DEFAULT: u32 = 1000;
 
 /// Configures and creates a [`QueueConsumer`].
 ///
@@ -41,7 +42,7 @@ impl QueueConsumerBuilder {
         self
     }
 
-    /// Sets the most records that each broker may deliver ahead of the application. Default 500.
+    /// Sets the most records that each broker may deliver ahead of the application. Default 1,000.
     ///
     /// Within this limit the consumer prefetches what the application takes in 100 ms, so a slow worker hoards nothing. It returns
     /// a record that has waited for half a second, and that delivery does not count towards the record's limit.

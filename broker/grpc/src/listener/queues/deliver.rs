@@ -52,13 +52,18 @@ impl Page {
         let lock_set = delivered.lock_set;
         let lock_ms = u32::try_from(delivered.lock_duration.as_millis()).unwrap_or(u32::MAX);
         let memory = broker.admission().response_memory().reserve(delivered.batches.len()).await;
-        let permit = Arc::clone(&handler.conversions).acquire_owned().await;
-        let task = tokio::task::spawn_blocking(move || {
-            let _permits = (memory, permit);
+        let Selection { records, unsent, unreadable } = if decode::is_quick(&delivered.batches, 0, usize::MAX)
+        {
             select(&delivered, left)
-        });
-        // The task is cancelled only when the process exits.
-        let Selection { records, unsent, unreadable } = task.await.unwrap_or_default();
+        } else {
+            let permit = Arc::clone(&handler.conversions).acquire_owned().await;
+            let task = tokio::task::spawn_blocking(move || {
+                let _permits = (memory, permit);
+                select(&delivered, left)
+            });
+            // The task is cancelled only when the process exits.
+            task.await.unwrap_or_default()
+        };
         if let Some(reason) = unreadable {
             tracing::warn!("cannot deliver a record of {topic}/{} over gRPC: {reason}", partition.partition);
         }
@@ -122,6 +127,7 @@ fn select(delivered: &Delivered, bounds: Bounds) -> Selection {
             }
         },
     };
+    selection.records.reserve(records.len());
     let mut records = records.into_iter().peekable();
     for &AcquiredRange { first, last, delivery_count } in &delivered.ranges {
         for offset in first.get()..=last.get() {

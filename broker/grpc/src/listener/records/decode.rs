@@ -3,7 +3,7 @@
 //! Invariant: the page holds every selected record between the requested position and the page's next position. A page ends
 //! before an unreadable record, so the next read reports it.
 
-use super::HEADERS_MAX;
+use super::{HEADERS_MAX, INLINE_BYTES_MAX};
 use bytes::Bytes;
 use cairn_proto::{
     record::{Batch, BatchError, BatchHeader, Compression, DecompressLimit, Header, Record},
@@ -47,7 +47,7 @@ pub(super) struct Survey {
     /// The offset after the last batch, if the batches span fewer offsets than the page may have records.
     pub(super) short_end: Option<i64>,
     /// An upper bound on the bytes to decode, or `None` if some are compressed.
-    pub(super) plain_bytes: Option<usize>,
+    plain_bytes: Option<usize>,
 }
 
 /// Surveys the page of at most `records_max` records from the offset `start` on.
@@ -70,6 +70,11 @@ pub(super) fn survey(mut batches: &[u8], start: i64, records_max: usize) -> Surv
         batches = batches.get(header.total_bytes()..).unwrap_or_default();
     }
     Survey { short_end: (end.saturating_sub(start) < wanted).then_some(end), plain_bytes }
+}
+
+/// Whether [`records`] is quick enough for a network thread.
+pub(crate) fn is_quick(batches: &[u8], start: i64, records_max: usize) -> bool {
+    survey(batches, start, records_max).plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX)
 }
 
 /// Returns the records of `batches` from `start` on, except those of the `aborted` transactions. Fails only if the first

@@ -1,7 +1,7 @@
 //! The `Read` call: resolves the start position, fetches batches from the leader and decodes them.
 
 use super::{
-    Call, Failure, INLINE_BYTES_MAX, RECORDS_MAX,
+    Call, Failure, RECORDS_MAX,
     decode::{self, Bounds},
     no_offset, partition_of,
 };
@@ -64,8 +64,7 @@ impl Call<'_> {
             let response = failed(Failure::new(fetched.error(), fetched.message), (damaged_from, damaged_to));
             return Ok(v1::ReadRecordsResponse { log_start_offset, high_watermark, ..response });
         }
-        let survey = decode::survey(&fetched.batches, position.offset, bounds.records_max);
-        let is_small = survey.plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX);
+        let is_small = decode::is_quick(&fetched.batches, position.offset, bounds.records_max);
         let decode = move || Ok(decode::records(fetched.batches, &fetched.aborted, position, bounds));
         let page = if is_small { decode() } else { self.convert(decode).await }?;
         Ok(match page {
