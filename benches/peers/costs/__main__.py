@@ -19,10 +19,10 @@ sys.path[:0] = [str(PEERS), str(PEERS / "compare")]
 import report
 from clusters import progress, stop_on_signals
 
-from costs import admin_rows, feature_rows, http_rows, record_rows
+from costs import admin_rows, feature_rows, http_rows, key_rows, record_rows
 from costs.bench import Bench, Cost, Row, Shared, Way, forget_settings
 
-ROWS = [*admin_rows.ROWS, *http_rows.ROWS, *record_rows.ROWS, *feature_rows.ROWS]
+ROWS = [*admin_rows.ROWS, *http_rows.ROWS, *record_rows.ROWS, *key_rows.ROWS, *feature_rows.ROWS]
 FACTOR = 10
 RATIO_MAX = 2
 GROWTH_MAX = 12
