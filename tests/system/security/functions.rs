@@ -112,9 +112,11 @@ async fn reader_of_an_output_can_decode_it_and_sees_no_other_schema() -> Result<
 
     run(admin, "cairn function deploy big --from orders --to big-orders --schema id:5 --jq .card")?;
     run(admin, "cairn schema config big-orders-value --compatibility NONE")?;
+    // The number of transaction markers varies, and with it the next offset.
+    run(admin, "cairn topic delete-records big-orders --partition 0 --before -1 --yes")?;
     wait_for(admin, "cairn function logs big", "started version 2").await?;
     run(admin, r#"echo '{"card": "3"}' | cairn produce orders"#)?;
-    expect(reader, "cairn consume big-orders --from 2 -n 1 --decode schema", 0, r#""3""#)?;
+    expect(reader, "cairn consume big-orders -n 1 --decode schema", 0, r#""3""#)?;
     for id in [3, 4] {
         expect(reader, &format!("cairn schema show --id {id}"), 1, "not authorized")?;
     }
