@@ -1,6 +1,7 @@
 //! The HTTP API on real brokers. `security/http_api.rs` covers logins and permissions, and `tests/console` the pages in a browser.
 
 mod administration;
+mod clients;
 mod limits;
 mod pages;
 mod queues;
