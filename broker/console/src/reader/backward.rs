@@ -7,7 +7,7 @@ use super::{
     POLL_BYTES_MAX, Reader, SHRINK_FACTOR,
     cursor::{Cursor, Position, READS_MAX},
     decode,
-    key::read_page,
+    key::{PAGE_TIME, read_page},
 };
 use crate::{
     caller::{FAILOVER_TIMEOUT, off_thread},
@@ -24,8 +24,6 @@ pub(crate) const SEARCH_RECORDS: usize = 8192;
 const WINDOW_RECORDS_MAX: u32 = 4096;
 /// A window grows by this factor while its records stay within the limits, so a gap that compaction left takes few reads.
 const GROWTH: u8 = 4;
-/// A search by key returns few records and is limited by time, so its window grows only after a read that took less than this.
-const GROWTH_TIME_MAX: Duration = Duration::from_millis(40);
 /// The most selected records that one partition holds.
 const QUEUED_MAX: usize = 50;
 
@@ -199,7 +197,10 @@ async fn read_window<T: Send + 'static>(
         let started = reader.caller.backend.elapsed();
         let mut page =
             read_page(&reader.caller, filter, request, Some(scan.unread_end), FAILOVER_TIMEOUT).await?;
-        let has_time = filter.is_none() || reader.caller.backend.elapsed() < started + GROWTH_TIME_MAX;
+        // A search by key returns few records, so time limits a large window.
+        let has_time = filter.is_none()
+            || offsets < i64::from(WINDOW_RECORDS_MAX)
+            || reader.caller.backend.elapsed() < started + PAGE_TIME / u32::from(GROWTH);
         if page.next_offset >= scan.unread_end {
             page.records.retain(|record| record.offset < scan.unread_end);
             let Some(decoded) = decode(decoder, page.records.iter().collect(), bytes_max).await? else {

@@ -6,10 +6,14 @@ use crate::{
     problem::Result,
 };
 use cairn_proto::v1::{self, find_records_request::Key, read_records_request::Start};
+use prost::Message as _;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+
+/// A page continues towards its end offset for this long, because a backward reader discards a page that falls short.
+pub(super) const PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// The key of a search, and what the search could not compare.
 pub(crate) struct KeyFilter {
@@ -38,7 +42,7 @@ pub(super) async fn read_page(
 ) -> Result<v1::ReadRecordsResponse> {
     let Some(filter) = filter else { return caller.call_with(None, timeout, READ, request).await };
     let v1::ReadRecordsRequest { topic, partition, start, last_epoch, max_records, max_bytes, .. } = request;
-    let request = v1::FindRecordsRequest {
+    let mut request = v1::FindRecordsRequest {
         topic,
         partition,
         key: Some(filter.key.clone()),
@@ -49,10 +53,24 @@ pub(super) async fn read_page(
         max_bytes,
         ..Default::default()
     };
-    let found = caller.call_with(None, timeout, FIND, request).await?;
-    if found.undecoded_keys > 0 {
-        filter.undecoded.get_or_init(|| found.undecoded_reason);
+    let deadline = caller.backend.elapsed() + PAGE_TIME;
+    let mut page = v1::ReadRecordsResponse::default();
+    loop {
+        let found = caller.call_with(None, timeout, FIND, request.clone()).await?;
+        if found.undecoded_keys > 0 {
+            filter.undecoded.get_or_init(|| found.undecoded_reason);
+        }
+        page.records.extend(found.records);
+        page.next_offset = found.next_offset;
+        page.last_epoch = found.last_epoch;
+        let is_full = page.records.len() >= max_records as usize || page.encoded_len() >= max_bytes as usize;
+        if is_full
+            || end_offset.is_none_or(|end| page.next_offset >= end)
+            || caller.backend.elapsed() >= deadline
+        {
+            return Ok(page);
+        }
+        request.offset = page.next_offset;
+        request.last_epoch = page.last_epoch;
     }
-    let v1::FindRecordsResponse { records, next_offset, last_epoch, .. } = found;
-    Ok(v1::ReadRecordsResponse { records, next_offset, last_epoch, ..Default::default() })
 }

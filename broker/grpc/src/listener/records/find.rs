@@ -30,6 +30,8 @@ use std::{sync::Arc, time::Duration};
 const KEY_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of batches in one step.
 const STEP_BYTES_MAX: usize = 1 << 20;
+/// How long a step waits for batches, which another leader may first have to download.
+const FETCH_WAIT: Duration = Duration::from_secs(1);
 /// A call starts no further step after this time.
 const STEPS_TIME: Duration = Duration::from_millis(200);
 
@@ -142,9 +144,9 @@ impl Search<'_> {
         call.leaders.await_quota(QuotaKey::ConsumerByteRate).await?;
         let offsets = usize::try_from(end - offset).unwrap_or(usize::MAX);
         let guess = offsets.saturating_mul(GUESSED_RECORD_BYTES).clamp(GUESS_BYTES_MIN, STEP_BYTES_MAX);
+        let wait = call.leaders.start_wait(FETCH_WAIT);
         let bytes_max = guess.min(call.fetch_bytes_max());
-        let fetched =
-            call.leaders.fetch(isolation, partition, position, bytes_max, &|| Duration::ZERO).await?;
+        let fetched = call.leaders.fetch(isolation, partition, position, bytes_max, &wait).await?;
         let size = FetchSize { bytes_max, reserved_bytes: SCAN_BYTES_MAX };
         let (fetched, _memory) = call.reserve_response(fetched, isolation, partition, position, size).await?;
         call.broker().security().charge_bytes(
