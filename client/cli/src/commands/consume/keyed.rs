@@ -81,8 +81,8 @@ async fn open(
             note_open_transaction(session, topic, *partition, range.end);
         }
     }
-    let starts = locate(("--from", args.from), topic, &search, session).await?;
-    let ends = locate(("--until", until), topic, &search, session).await?;
+    let starts = locate("--from", args.from, topic, &search, session).await?;
+    let ends = locate("--until", until, topic, &search, session).await?;
     for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {
         search.narrow(*partition, start..end);
     }
@@ -91,7 +91,8 @@ async fn open(
 
 /// Returns the offset of an option's position in each partition of a search.
 async fn locate(
-    (option, position): (&str, Position),
+    option: &str,
+    position: Position,
     topic: &str,
     search: &KeySearch,
     session: &Session,
