@@ -29,6 +29,11 @@ fn key_is_found_whichever_partitioner_wrote_it() -> Result<()> {
     expect_message(&cairn, "consume t -k alice --latest", 0, "is a tombstone")?;
     expect_message(&cairn, "consume t -k alice --latest", 0, "also has records in t/5")?;
     expect_message(&cairn, "consume t -k alic", 0, "no record of 't' has this key")?;
+
+    text(&cairn, "topic create c -p 1 -c cleanup.policy=compact")?;
+    run_with_input(&cairn, "produce c -K =", "alice=one\n")?.expect_code(0)?;
+    expect_message(&cairn, "topic erase c -k alic --yes", 1, "no record of topic 'c' has this key")?;
+    ensure!(json(&cairn, "topic erase c -k alic --dry-run --allow-absent")?[0]["values"] == 0);
     stop_cleanly(broker)
 }
 

@@ -55,6 +55,10 @@ async fn users_acls_and_quotas_are_managed_and_a_denial_names_the_permission() -
         Some(4)
     );
     produce(&password)?.expect_code(0)?;
+    // Hidden settings must not pass for a topic without compaction.
+    let mut erase = cairn(address).command("topic erase present -k k --yes --username shop".split(' '));
+    let erase = erase.env("CAIRN_CA_FILE", &ca).env("CAIRN_PASSWORD", &password).spawn()?;
+    ensure!(finish(erase, b"", TIMEOUT)?.expect_code(1)?.errors.contains("describe-configs"));
     assert_eq!(lines("acl list --topic present")?.len(), 2);
     run("acl delete")?.expect_code(2)?;
     lines("acl delete User:shop --operation read")?;

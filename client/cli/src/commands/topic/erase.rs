@@ -16,7 +16,7 @@ use crate::support::{
     table::{counted, duration, printable},
     values::DurationArg,
 };
-use cairn_client::{SearchKey, TopicDescription};
+use cairn_client::{AdminError, SearchKey, TopicDescription};
 use cairn_durable::TopicRole;
 use cairn_proto::v1::{ErasureResponse, ErasureWait};
 use clap::Args;
@@ -44,6 +44,9 @@ pub(crate) struct EraseArgs {
     /// Count the key's records and list the other copies, but change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Erase even if no record has the key, such as after its tombstones have expired
+    #[arg(long)]
+    allow_absent: bool,
     /// Fail if the brokers have not finished in this time; they still continue [default: wait indefinitely]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<DurationArg>,
@@ -59,6 +62,13 @@ pub(super) async fn run(args: &EraseArgs, session: &Session) -> Result<(), Failu
             "topic '{name}' holds Cairn's own state, so no key can be erased"
         )));
     }
+    // The broker omits the settings that the user may not read.
+    if topic.configs.is_empty() {
+        return Err(Failure::failed(format!(
+            "not authorized to read the settings of topic '{name}', so nothing was erased"
+        ))
+        .advise("an erasure needs read, write, delete and describe-configs on the topic"));
+    }
     if !retention::has_policy(&topic, "compact") {
         return Err(retention::explain(&topic, &Matches::find(&admin, &topic, &key).await?));
     }
@@ -69,6 +79,16 @@ pub(super) async fn run(args: &EraseArgs, session: &Session) -> Result<(), Failu
     // Before the first tombstone, so that a missing permission or feature level changes nothing.
     let mut erasure = admin.start_erasure(name, true).await?;
     let found = Matches::find(&admin, &topic, &key).await?;
+    if found.last_offsets.is_empty() && !args.allow_absent {
+        return Err(Failure::failed(format!(
+            "no record of topic '{name}' has this key, so nothing was erased"
+        ))
+        .detail("values", 0)
+        .advise(
+            "compare it with the keys that `cairn consume` prints. If it is right, add --allow-absent \
+                 to remove any old values that files still have",
+        ));
+    }
     let link = admin.linked_topics().await?.into_iter().find(|linked| linked.name == *name);
     let active_link = link.as_ref().filter(|linked| !linked.is_promoted);
     if let Some(linked) = active_link.filter(|_| !found.is_deleted()) {
@@ -81,7 +101,6 @@ pub(super) async fn run(args: &EraseArgs, session: &Session) -> Result<(), Failu
         ));
     }
     let mut text = String::new();
-    let mut newer_values = 0;
     if args.dry_run {
         text += &plan(&topic, &found);
         text += "dry run: nothing was changed\n";
@@ -94,8 +113,8 @@ pub(super) async fn run(args: &EraseArgs, session: &Session) -> Result<(), Failu
         }
         let id = admin.start_erasure(name, false).await?.id;
         erasure = wait(args, id, topic.summary.partitions, session).await?;
-        newer_values = verify(session, &topic, &key, &found).await?;
-        text += &outcome(&topic, &found, newer_values);
+        verify(session, name, &key).await?;
+        text += &outcome(&topic, &found);
     }
     let copies = copies::list(session, name, link.as_ref(), &erasure).await;
     let value = json!({
@@ -105,7 +124,6 @@ pub(super) async fn run(args: &EraseArgs, session: &Session) -> Result<(), Failu
         "values": found.values,
         "partitions": found.last_offsets.keys().collect::<Vec<_>>(),
         "key_encodings": found.encodings(),
-        "newer_values": newer_values,
         "tombstone_retention_ms": retention::limit(&topic, "delete.retention.ms"),
         "other_copies": copies,
     });
@@ -133,19 +151,13 @@ fn plan(topic: &TopicDescription, found: &Matches) -> String {
 }
 
 /// Describes a complete erasure.
-fn outcome(topic: &TopicDescription, found: &Matches, newer_values: u64) -> String {
+fn outcome(topic: &TopicDescription, found: &Matches) -> String {
     let name = printable(&topic.summary.name);
     let mut text = match found.values {
-        0 => format!("topic '{name}' showed no value for the key; if you expected one, check the key\n"),
+        0 => format!("topic '{name}' showed no value for the key\n"),
         _ => format!("erased {} from topic '{name}'\n", found.describe()),
     };
     text += "no replica, journal or tiered object has its old values; other keys were compacted too\n";
-    if newer_values > 0 {
-        text += &format!(
-            "warning: the key has {} written since, which the erasure keeps\n",
-            counted(newer_values, "value")
-        );
-    }
     if !found.last_offsets.is_empty() {
         let kept = duration(retention::limit(topic, "delete.retention.ms").unwrap_or(0));
         text +=
@@ -169,7 +181,12 @@ async fn wait(
     let mut printed_at = started;
     loop {
         let described = admin.describe_erasure(&args.name, id).await;
-        let erasure = described.map_err(|error| Failure::from(error).advise(RUN_AGAIN))?;
+        let erasure = described.map_err(|error| match error {
+            AdminError::UnknownTopic { .. } => Failure::from(error)
+                .advise("it was deleted during the erasure, so nothing confirms that its files are gone"),
+            AdminError::Rejected { retryable: false, .. } => Failure::from(error),
+            _ => Failure::from(error).advise(RUN_AGAIN),
+        })?;
         if erasure.complete {
             return Ok(erasure);
         }
@@ -206,20 +223,17 @@ fn waiting_line(waits: &[ErasureWait]) -> String {
     format!("waiting for {}", if parts.is_empty() { "the brokers' reports".into() } else { parts.join(", ") })
 }
 
-/// Searches again, because an election that loses records can lose a tombstone. Returns the number of values written since.
-async fn verify(
-    session: &Session,
-    topic: &TopicDescription,
-    key: &SearchKey,
-    before: &Matches,
-) -> Result<u64, Failure> {
-    let after = Matches::find(&session.client.admin(), topic, key).await;
-    let after = after.map_err(|failure| failure.advise("run this command again to confirm the erasure"))?;
-    match after.partition_with_value_from(before) {
-        None => Ok(after.values),
-        Some(partition) => Err(Failure::failed(format!(
-            "partition {partition} still has a value, because it has no committed tombstone for the key"
-        ))
-        .advise("run this command again")),
+/// Fails if the key still has a value. A producer may have written one since the first search, also to a new partition, and an
+/// election that loses records can lose a tombstone.
+async fn verify(session: &Session, name: &str, key: &SearchKey) -> Result<(), Failure> {
+    let search =
+        async { Matches::find(&session.client.admin(), &session.describe(name, None).await?, key).await };
+    let left =
+        search.await.map_err(|failure| failure.advise("run this command again to confirm the erasure"))?;
+    if left.values == 0 {
+        return Ok(());
     }
+    Err(Failure::failed(format!("topic '{name}' still has {} after the erasure", left.describe()))
+        .detail("values", left.values)
+        .advise("stop whatever still writes the key, and run this command again"))
 }

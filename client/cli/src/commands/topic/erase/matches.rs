@@ -16,8 +16,8 @@ pub(super) struct Matches {
     pub(super) newest_ms: i64,
     /// The offset of each partition's last record.
     pub(super) last_offsets: BTreeMap<u32, i64>,
-    /// The offset of each partition's first value.
-    first_values: BTreeMap<u32, i64>,
+    /// The partitions that have a value.
+    value_partitions: BTreeSet<u32>,
     /// The last record of each stored key in each partition. Compaction compares bytes, so each needs its own tombstone.
     latest: BTreeMap<(u32, Bytes), ConsumedRecord>,
 }
@@ -47,7 +47,7 @@ impl Matches {
         if record.value.is_some() {
             self.values += 1;
             self.newest_ms = self.newest_ms.max(record.timestamp_ms);
-            self.first_values.entry(record.partition).or_insert(record.offset);
+            self.value_partitions.insert(record.partition);
         }
         self.last_offsets.insert(record.partition, record.offset);
         self.latest.insert((record.partition, record.key.clone().unwrap_or_default()), record);
@@ -63,21 +63,11 @@ impl Matches {
         self.latest.values().all(|record| record.value.is_none())
     }
 
-    /// Returns a partition that still has a value that the `earlier` search found.
-    pub(super) fn partition_with_value_from(&self, earlier: &Self) -> Option<u32> {
-        let was_found =
-            |partition, offset| earlier.last_offsets.get(partition).is_some_and(|last| offset <= last);
-        self.first_values
-            .iter()
-            .find(|(partition, offset)| was_found(*partition, *offset))
-            .map(|(partition, _)| *partition)
-    }
-
     pub(super) fn describe(&self) -> String {
         if self.values == 0 {
             return "no value of the key".into();
         }
-        let partitions = counted(self.first_values.len() as u64, "partition");
+        let partitions = counted(self.value_partitions.len() as u64, "partition");
         format!("{} of the key in {partitions}", counted(self.values, "value"))
     }
 
@@ -96,7 +86,7 @@ impl Matches {
                 let message =
                     format!("cannot write a tombstone to partition {partition}: {}", failure.message);
                 Failure::new(failure.exit, message).advise(
-                    "nothing is erased yet; remove the cause and run this command again. A key from before \
+                    "the erasure has not started; remove the cause and run this command again. A key from before \
                      confluent.key.schema.validation was set needs that setting off",
                 )
             })?;
