@@ -38,7 +38,7 @@ impl Admin {
     /// Returns the progress of an erasure, or of a later one that has replaced it.
     ///
     /// # Errors
-    /// The topic or the erasure is unknown.
+    /// The topic or the erasure is unknown, or the erasure cannot finish because the topic is no longer compacted.
     pub fn describe_erasure(
         &self,
         context: &Context,
@@ -55,6 +55,12 @@ impl Admin {
             let reason = format!("the topic {name:?} has no erasure {id}: start another");
             return Err(ProposeError::Rejected(Rejection::Invalid(reason)).into());
         };
+        if !erasure.pending.is_empty() && topic.config().is_ok_and(|config| !config.cleanup.compact) {
+            let reason = format!(
+                "the erasure has stopped, because the topic {name:?} is no longer compacted: its values may remain"
+            );
+            return Err(ProposeError::Rejected(Rejection::Invalid(reason)).into());
+        }
         let mut waits = BTreeMap::<_, u32>::new();
         for wait in erasure.pending.keys().flat_map(|partition| image.erasure_waits(*partition)) {
             *waits.entry(explain(wait, &image, topic)).or_default() += 1;

@@ -10,14 +10,16 @@ use tokio_util::sync::CancellationToken;
 /// The delay between two polls while an erasure is unfinished.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs until `stop` is cancelled. Sleeps while no erasure is unfinished.
+/// Runs until `stop` is cancelled. Sleeps while no compacted topic has an unfinished erasure.
 pub async fn run_erasures(eraser: Eraser, metadata: Handle, images: AppliedImages, stop: CancellationToken) {
     stop.run_until_cancelled(poll_while_pending(eraser, metadata, images)).await;
 }
 
 async fn poll_while_pending(mut eraser: Eraser, metadata: Handle, mut images: AppliedImages) -> Option<()> {
-    let has_work =
-        |image: &Arc<ClusterState>| image.erasures.values().any(|erasure| !erasure.pending.is_empty());
+    let has_work = |image: &Arc<ClusterState>| {
+        let unfinished = image.erasures.iter().filter(|(_, erasure)| !erasure.pending.is_empty());
+        unfinished.filter_map(|(id, _)| image.topic(*id)?.config().ok()).any(|config| config.cleanup.compact)
+    };
     loop {
         let image = Arc::clone(&*images.wait_for(has_work).await.ok()?);
         let poll = move || (eraser.poll(&image), eraser);
