@@ -28,7 +28,7 @@ ROW_FIELDS = [
 ]
 EVENT_FIELDS = [
     {"field": "after", "type": "struct", "fields": ROW_FIELDS},
-    {"field": "source", "type": "struct", "fields": [{"field": "lsn", "type": "int64"}, {"field": "table", "type": "string"}]},
+    {"field": "source", "type": "struct", "fields": [{"field": "lsn", "type": "int64"}, {"field": "ts_ms", "type": "int64"}, {"field": "table", "type": "string"}]},
     {"field": "op", "type": "string"},
 ]
 
@@ -48,6 +48,7 @@ def check(site: Site) -> None:
         return record._replace(value=record.value and {"schema": {"type": "struct", "fields": EVENT_FIELDS}, "payload": record.value})
 
     current = [(1, "long", [1.5], b"a"), (3, PLACEHOLDER, [1.5], b"a"), (4, None, [1.5], b"a"), (7, "long", [1.5], b"a")]
+    current += [(8, "new", [1.5], b"a"), (9, "new", [1.5], b"a")]
     _check_view(warehouse, "typed-events", [enveloped(record) for record in _events()], "id, note, scores, photo", current)
     from_text = "(after ->> 'id')::int, after ->> 'note', (after -> 'scores')::double[], from_base64(after ->> 'photo')"
     _check_view(warehouse, "text-events", _events(), from_text, current)
@@ -73,7 +74,7 @@ def check(site: Site) -> None:
 def _events() -> list[Record]:
     def event(op: str, number: int | None, lsn: int, partition: int = 0, table: str = "t", **changes: Any) -> Record:
         row = {"id": number, "note": "long", "scores": [1.5], "photo": "YQ=="} | changes
-        value = {"after": None if op in "dt" else row, "source": {"lsn": lsn, "table": table}, "op": op}
+        value = {"after": None if op in "dt" else row, "source": {"lsn": lsn, "ts_ms": lsn, "table": table}, "op": op}
         return Record(None if number is None else json.dumps({"id": number}), value, partition)
 
     return [
@@ -93,6 +94,12 @@ def _events() -> list[Record]:
         event("c", 4, lsn=10),
         event("u", 4, lsn=11, note=None),
         event("t", None, lsn=12, table="other"),
+        # A redrive writes an old event after a newer one.
+        event("u", 8, lsn=14, note="new"),
+        event("c", 8, lsn=13)._replace(age_ms=60_000),
+        # Only the producer's clock goes back.
+        event("c", 9, lsn=15),
+        event("u", 9, lsn=16, note="new")._replace(age_ms=60_000),
     ]
 
 

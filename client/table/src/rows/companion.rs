@@ -51,6 +51,11 @@ pub(super) fn holds(column: Primitive, ty: Primitive) -> bool {
 pub(super) fn suits(column: &Field, kind: &Kind, lineage: &Lineage) -> bool {
     match (&column.ty, kind) {
         (Type::Primitive(Primitive::String), Kind::Union(_)) => !lineage.plain_strings.contains(&column.id),
+        // Among dates as text, a count of days or microseconds would be a wrong value.
+        (
+            Type::Primitive(Primitive::String),
+            Kind::Temporal(Temporal::Date | Temporal::Timestamp(_) | Temporal::LocalTimestamp(_)),
+        ) => false,
         // The members of a struct get their own companions.
         (Type::Struct(_), Kind::Record(_) | Kind::VariableDecimal { .. })
         | (Type::Primitive(Primitive::Binary), Kind::String)

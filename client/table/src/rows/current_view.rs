@@ -37,8 +37,10 @@ enum Content {
 }
 
 /// Returns the statement that creates the view `NAME_current`, or `None` if another engine has dropped `_key`.
+///
+/// `reuses_offsets` is whether the topic was recreated or truncated, so that a later row can have a lower offset.
 #[must_use]
-pub fn current_view(name: &str, source: Source<'_>, schema: &Schema) -> Option<String> {
+pub fn current_view(name: &str, source: Source<'_>, schema: &Schema, reuses_offsets: bool) -> Option<String> {
     schema.field(fixed::KEY)?;
     let decoded = schema.fields.iter().find(|field| Some(field.id) == schema.lineage.decoded_key);
     let decoded = decoded.map(|field| field.name.as_str());
@@ -71,6 +73,7 @@ pub fn current_view(name: &str, source: Source<'_>, schema: &Schema) -> Option<S
     };
     let view = identifier(&format!("{name}_current"));
     let scan = scan(source);
+    let time = time(content != Content::Rows && schema.field("source").is_some(), reuses_offsets);
     let latest = latest(content);
     Some(format!(
         r#"CREATE OR REPLACE VIEW {view} AS
@@ -80,7 +83,8 @@ keyed AS (
     {deleted} AS "row.deleted"
   FROM records r WHERE _key IS NOT NULL),
 timed AS (
-  SELECT *, max(_timestamp) OVER (PARTITION BY "row.key", _topic_partition ORDER BY _offset) AS "row.time" FROM keyed),
+  SELECT *, {time} AS "row.time"
+  FROM keyed WINDOW earlier AS (PARTITION BY "row.key", _topic_partition ORDER BY _offset)),
 numbered AS (
   SELECT *, row_number() OVER (PARTITION BY "row.key" ORDER BY "row.time" NULLS FIRST, _topic_partition, _offset) AS "row.number" FROM timed),
 live AS (
@@ -112,6 +116,17 @@ fn scan(source: Source<'_>) -> String {
             format!("lake.{}.{}", identifier(namespace), identifier(name))
         }
     }
+}
+
+/// Returns the time that orders a key's rows. The greatest timestamp so far keeps a partition's order if a producer's clock goes back.
+/// A change event keeps an older timestamp if the database's clock agrees, because a redrive writes old events after newer ones.
+fn time(has_source: bool, reuses_offsets: bool) -> String {
+    let in_order = "max(_timestamp) OVER earlier";
+    if has_source {
+        let changed = "try_cast(try_cast(source AS JSON) ->> 'ts_ms' AS BIGINT)";
+        return format!("if({changed} =\n    max({changed}) OVER earlier, {in_order}, _timestamp)");
+    }
+    if reuses_offsets { "_timestamp" } else { in_order }.to_owned()
 }
 
 /// Returns the condition that a truncation follows the record `r`. A truncate event has no key and is in only one partition, so

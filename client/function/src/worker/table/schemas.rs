@@ -73,7 +73,14 @@ async fn is_copy(task: &Task<'_>, input: &Input) -> Result<bool, Failure> {
 
 async fn look_up(registry: &SchemaRegistry, topic: &str, part: Part, id: SchemaId) -> Lookup {
     let subject = part.subject(topic);
-    let error = match fetch(registry, id, &subject).await {
+    let found = async {
+        // A key from Kafka's `LongSerializer` starts like an id, and another topic's schema could give two such keys the same JSON.
+        if part == Part::Key && matches!(id, SchemaId::Number(_)) {
+            Box::pin(registry.resolve(&subject, None)).await?;
+        }
+        fetch(registry, id, &subject).await
+    };
+    let error = match found.await {
         Ok(resolved) => return Ok(block_in_place(|| parse(resolved)).map(Arc::new)),
         // These codes mean not found, and an invalid schema, version or subject.
         Err(SchemaError::Rejected { code: 40400..40500 | 42201 | 42202 | 42208, message }) => {

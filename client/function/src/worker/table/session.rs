@@ -89,7 +89,10 @@ fn describe_view(task: &Task<'_>, table: &Table, positions: &Positions) -> Optio
     } else {
         Source::Folder(table.location())
     };
-    current_view(task.name, source, table.schema()).filter(|_| positions.counters.rows > 0)
+    let mut causes = positions.losses.iter().map(|loss| loss.cause);
+    let is_reused =
+        causes.any(|cause| matches!(cause, LossCause::SourceTruncated | LossCause::SourceRecreated));
+    current_view(task.name, source, table.schema(), is_reused).filter(|_| positions.counters.rows > 0)
 }
 
 fn stored_positions(table: &Table, input: &Input) -> Result<Option<Positions>, String> {

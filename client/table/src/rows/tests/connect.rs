@@ -130,6 +130,14 @@ fn debezium_avro_has_logical_types_and_earlier_columns_keep_their_numbers() {
 }
 
 #[test]
+fn text_field_that_becomes_a_date_gets_a_companion() {
+    let mut table = Table::new(Format::Json, &[]);
+    table.commit(&[envelope(&json!([{"field": "born", "type": "string"}]), r#"{"born":"1970-01-02"}"#)]);
+    let fields = json!([named("born", "int32", "io.debezium.time.Date")]);
+    assert_eq!(table.commit(&[envelope(&fields, r#"{"born":1}"#)])[0]["born__date"], json!(1));
+}
+
+#[test]
 fn declarations_restore_the_types_of_a_payload_without_its_schema() {
     let declared = ["at:timestamp(us)", "m:decimal(9,2)(base64)", "v:decimal(9,2)(base64)"];
     let rows = Table::new(Format::Json, &declared)
@@ -169,7 +177,7 @@ fn decoded_key_shares_no_column_with_a_field_and_is_dropped_with_the_key() {
     table.schema.fields.retain(|field| field.name != "_key");
     table.schema.trace([earlier]);
     assert_eq!(column(&mut table, &records, "_key_json"), json!([null]));
-    assert_eq!(current_view("t", Source::Folder("/t"), &table.schema), None);
+    assert_eq!(current_view("t", Source::Folder("/t"), &table.schema, false), None);
 }
 
 #[test]
@@ -184,7 +192,7 @@ fn view_quotes_names_and_deletes_by_op_only_in_change_events() {
     let view = |value: &str, source: Source<'_>| {
         let mut table = Table::new(Format::Json, &[]);
         table.commit(&[value]);
-        current_view("a\"b", source, &table.schema).unwrap()
+        current_view("a\"b", source, &table.schema, false).unwrap()
     };
     let events = view(r#"{"op":"c","after":{},"source":{}}"#, Source::Folder("file:///it's"));
     for part in [r#"VIEW "a""b_current""#, "iceberg_scan('/it''s')", "op = 'd'", "t.op = 't'"] {
