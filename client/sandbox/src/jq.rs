@@ -145,6 +145,8 @@ impl<'a> Engine<'a> {
                 return Err(KEYLESS_DELETION.into());
             }
             let is_deletion = is_null && key.is_some();
+            // Any output may hold the input's key. A new key, however, may belong to another record in other topics.
+            let skips_route = is_deletion && keeps_key && self.route.is_some();
             let mut write = |topic: usize| -> Result<(), String> {
                 on_output(topic);
                 let encoded =
@@ -152,15 +154,17 @@ impl<'a> Engine<'a> {
                 let keeps_value = encoded.as_ref().is_some_and(|encoded| encoded.keeps_header);
                 // A header that names the schema of a replaced key or value would make consumers misread the new one.
                 let kept = headers(input, |name| {
-                    (keeps_key || name != Part::Key.header().as_bytes())
-                        && (keeps_value || name != Part::Value.header().as_bytes())
+                    if name == Part::Key.header().as_bytes() {
+                        return keeps_key;
+                    }
+                    // The route may have kept the record, with its headers, from this topic's readers.
+                    !skips_route && (keeps_value || name != Part::Value.header().as_bytes())
                 });
                 let added = encoded.as_ref().and_then(|encoded| encoded.header.as_deref());
                 let added = added.map(|value| (Part::Value.header().as_bytes(), Some(value)));
                 host.write(topic, key, encoded.as_ref().map(|encoded| encoded.value), kept.chain(added))
             };
-            // Any output may hold the input's key. A new key, however, may belong to another record in other topics.
-            match self.route.as_ref().filter(|_| !(is_deletion && keeps_key)) {
+            match self.route.as_ref().filter(|_| !skips_route) {
                 None => (0..self.spec.outputs.len()).try_for_each(write)?,
                 Some(route) => route.run(result.clone(), &variables).try_for_each(|name| {
                     let topic = name.and_then(|name| topic(&name, &self.spec.outputs));

@@ -201,6 +201,26 @@ async fn tombstone_deletes_only_a_key_that_was_not_written_again() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn null_result_deletes_only_a_key_that_was_not_written_again() -> Result<()> {
+    let site = Site::start().await?;
+    site.create(&["in", "out"]).await?;
+    site.run(&format!("{DEPLOY} f --to out --jq '.after // error'"))?;
+    let record = |key: &'static str, value: &'static str| Record::to("in").key(key).value(value);
+    site.send([record("live", "{}"), record("gone", "{}"), record("live", r#"{"after": 1}"#)]).await?;
+    let worker = site.worker("")?;
+    site.read("dead", 2).await?;
+    site.read("out", 1).await?;
+    worker.terminate()?;
+
+    site.run(&format!("{DEPLOY} f --to out --jq .after"))?;
+    assert_eq!(site.redrive("", 0)?, json!([2, 0, 0]));
+    let outputs = site.read("out", 2).await?;
+    let deleted = outputs.iter().filter(|output| output.value.is_none());
+    assert_eq!(deleted.filter_map(|output| output.key.clone()).collect::<Vec<_>>(), ["gone"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_value_does_not_overwrite_a_newer_one_in_a_compacted_output() -> Result<()> {
     let site = Site::start().await?;
     site.create(&["in"]).await?;

@@ -1,6 +1,6 @@
 //! Keeps a retried record from undoing a later record with its key. Its outputs follow those of later records, so they would win.
 //!
-//! * In any topic, a retried tombstone deletes nothing if the input has a later value for its key.
+//! * In any topic, a retried deletion has no effect if the input has a later value for its key.
 //! * In a compacted topic, an output is dropped if the topic has a newer one for its key. Other topics get every output.
 //!
 //! An output has its input's timestamp, which orders it unless the input partition shows the order. If neither does, the letter stays.
@@ -142,9 +142,15 @@ impl Overwrites {
             return;
         }
         match self.input.last(retry) {
-            Some(last) if !last.is_tombstone => retry.retain_outputs(|output| !output.is_tombstone),
+            Some(last) if !last.is_tombstone && retry.is_tombstone => {
+                retry.retain_outputs(|output| !output.is_tombstone);
+            }
+            Some(last) if !last.is_tombstone && last.offset > retry.letter.offset => {
+                let key = retry.input_key.clone();
+                retry.retain_outputs(|output| !output.is_tombstone || output.key != key);
+            }
             None if !self.trusts_expired => retry.postpone(
-                "the input no longer has the tombstone, so its key may have been written again: to delete the key anyway, \
+                "the input no longer has the deletion, so its key may have been written again: to delete the key anyway, \
                  run cairn function redrive with --trust-copies",
             ),
             _ => {}

@@ -33,7 +33,7 @@ pub(super) struct Retry {
     keeps_reason: bool,
     /// The key of the record that failed.
     pub(super) input_key: Option<Vec<u8>>,
-    is_tombstone: bool,
+    pub(super) is_tombstone: bool,
     /// How many outputs were removed, because they would undo a later record.
     pub(super) superseded: u64,
 }
@@ -55,11 +55,11 @@ impl Retry {
         }
     }
 
-    /// Whether the input is a tombstone with a key, and one of its outputs is a tombstone too.
+    /// Whether the input has a key, and one of its outputs is a tombstone that has this key or comes from a tombstone.
     pub(super) fn is_deletion(&self) -> bool {
-        self.is_tombstone
-            && self.input_key.is_some()
-            && self.outputs().iter().any(|output| output.is_tombstone)
+        let deletes =
+            |output: &Produced| output.is_tombstone && (self.is_tombstone || output.key == self.input_key);
+        self.input_key.is_some() && self.outputs().iter().any(deletes)
     }
 
     pub(super) fn retain_outputs(&mut self, is_kept: impl FnMut(&Produced) -> bool) {

@@ -71,9 +71,11 @@ fn keyed_output_without_a_result_gets_a_tombstone() {
 }
 
 #[test]
-fn tombstone_of_a_filtered_record_has_only_the_keys_schema_header() {
+fn tombstone_of_a_filtered_or_routed_record_has_only_the_keys_schema_header() {
     let header = |name: &'static str| Header { key: name.into(), value: Some("x".into()) };
-    let input = Input { headers: vec![header("__key_schema_id"), header("email")], ..keyed("1") };
-    let outputs = run(jq("empty"), &[0], input).unwrap();
-    assert_eq!(outputs[0].headers, [("__key_schema_id".to_owned(), Some("x".into()))]);
+    for code in [jq("empty"), Jq { route: Some(r#""us""#.into()), ..jq("null") }] {
+        let input = Input { headers: vec![header("__key_schema_id"), header("email")], ..keyed("1") };
+        let outputs = run(code, &[0], input).unwrap();
+        assert_eq!(outputs[0].headers, [("__key_schema_id".to_owned(), Some("x".into()))]);
+    }
 }
