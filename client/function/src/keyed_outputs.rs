@@ -2,11 +2,18 @@
 //!
 //! If the input and an output are both compacted, each holds the current value of every key. A record that the function drops
 //! then replaces one that it may have passed, so the output needs a tombstone. Records of any other input are events, and
-//! dropping one says nothing about the earlier ones.
+//! dropping one says nothing about the earlier ones. Nor does a function delete from an output that another one writes, because
+//! the key's value there may be the other's.
 
 use crate::topics::setting;
 use cairn_client::{Admin, AdminError, ErrorCode, TopicDescription};
 use cairn_pool::{Code, Spec};
+use std::collections::BTreeSet;
+
+/// Returns the outputs of `spec` that one of the pool's `others` also writes.
+pub(crate) fn shared_outputs<'a>(spec: &Spec, others: impl Iterator<Item = &'a Spec>) -> BTreeSet<String> {
+    others.flat_map(|other| &other.outputs).filter(|topic| spec.outputs.contains(topic)).cloned().collect()
+}
 
 /// The result of the lookup.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -15,26 +22,33 @@ pub(crate) struct KeyedOutputs {
     pub(crate) indexes: Vec<usize>,
     /// The topics whose settings could add an index, but which the caller may not read.
     hidden: Vec<String>,
+    /// The outputs that would be keyed if no other function wrote them.
+    shared: Vec<String>,
 }
 
 impl KeyedOutputs {
     /// Looks up the topics' settings. A module or a key expression may change keys, so such a function has no keyed outputs.
-    pub(crate) async fn find(admin: &Admin, spec: &Spec) -> Result<Self, AdminError> {
+    pub(crate) async fn find(
+        admin: &Admin,
+        spec: &Spec,
+        shared: &BTreeSet<String>,
+    ) -> Result<Self, AdminError> {
         if !matches!(&spec.code, Code::Jq(jq) if jq.key.is_none()) {
             return Ok(Self::default());
         }
         let names: Vec<String> = [&spec.input].into_iter().chain(&spec.outputs).cloned().collect();
         let described = Box::pin(admin.describe_topics(&names)).await;
         let compacted = described.into_iter().map(is_compacted).collect::<Result<Vec<_>, _>>()?;
-        Ok(Self::of(names.into_iter().zip(compacted)))
+        Ok(Self::of(names.into_iter().zip(compacted), shared))
     }
 
     /// Takes the input and then the outputs, each with the result of [`is_compacted`].
-    fn of(mut topics: impl Iterator<Item = (String, Option<bool>)>) -> Self {
+    fn of(mut topics: impl Iterator<Item = (String, Option<bool>)>, shared: &BTreeSet<String>) -> Self {
         let mut found = Self::default();
         let Some((input, is_keyed @ (None | Some(true)))) = topics.next() else { return found };
         for (index, (output, is_compacted)) in topics.enumerate() {
             match is_compacted {
+                Some(true) if shared.contains(&output) => found.shared.push(output),
                 Some(true) => found.indexes.push(index),
                 Some(false) => {}
                 None => found.hidden.push(output),
@@ -47,15 +61,19 @@ impl KeyedOutputs {
         found
     }
 
-    /// Returns what to tell the operator if hidden settings may leave stale keys in an output.
-    pub(crate) fn warning(&self) -> Option<String> {
-        (!self.hidden.is_empty()).then(|| {
+    /// Returns the reasons for which an output may keep stale keys.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let shared = self.shared.iter().map(|topic| {
+            format!("a dropped record does not delete its key in {topic}, which another function also writes: yield null to delete it")
+        });
+        let hidden = (!self.hidden.is_empty()).then(|| {
             format!(
                 "if the input and an output are compacted, a dropped record will not delete its key there: to detect that, \
                  grant describe-configs on the topics {}, and then pause and resume the function",
                 self.hidden.join(", ")
             )
-        })
+        });
+        shared.chain(hidden)
     }
 }
 
@@ -78,7 +96,10 @@ mod tests {
     #[test]
     fn output_is_keyed_only_if_it_and_the_input_are_known_to_be_compacted() {
         let find = |compacted: [Option<bool>; 3]| {
-            let found = KeyedOutputs::of(["in", "a", "b"].map(String::from).into_iter().zip(compacted));
+            let found = KeyedOutputs::of(
+                ["in", "a", "b"].map(String::from).into_iter().zip(compacted),
+                &BTreeSet::new(),
+            );
             (found.indexes, found.hidden.join(","))
         };
         assert_eq!(find([Some(true), Some(false), Some(true)]), (vec![1], String::new()));

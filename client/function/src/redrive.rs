@@ -20,6 +20,7 @@ pub use trust::RedriveTrust;
 
 use crate::{
     PoolError,
+    keyed_outputs::shared_outputs,
     letter::Letter,
     read::{BUFFER_BYTES, next_run},
     read_definitions,
@@ -177,6 +178,8 @@ impl Redrive {
         let mut state = Box::pin(read_definitions(client, pool)).await?;
         let definition =
             state.definitions.remove(name).ok_or_else(|| PoolError::UnknownFunction(name.clone()))??;
+        let others = state.definitions.values().flatten().map(|other| &other.spec);
+        let shared = shared_outputs(&definition.spec, others);
         let topic = definition.spec.dead_letter_topic.clone();
         let input = definition.spec.input.clone();
         let admin = client.admin();
@@ -218,7 +221,8 @@ impl Redrive {
             ..RedriveSummary::default()
         };
         let runner =
-            Box::pin(Runner::start(client, pool, name, definition, trusted_copies, options.dry_run)).await?;
+            Box::pin(Runner::start(client, pool, name, definition, &shared, trusted_copies, options.dry_run))
+                .await?;
         let mirrored_since_ms = options.mirrored_since_ms.or(options.all.then_some(i64::MIN));
         let overwrites = Overwrites::new(input.clone(), options.trust.copies != TrustedCopies::None);
         Ok(Self {

@@ -113,3 +113,18 @@ async fn dropped_record_deletes_its_key_only_between_compacted_topics() -> Resul
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filter_deletes_nothing_from_an_output_that_another_function_writes() -> Result<()> {
+    let site = Site::start().await?;
+    site.run("cairn topic create in rows --partitions 1 --config cleanup.policy=compact")?;
+    site.run("cairn function deploy low --from in --to rows --jq 'select(.n < 5)'")?;
+    site.run("cairn function deploy high --from in --to rows --jq 'select(.n >= 5)'")?;
+    // Each function would write a tombstone before its last value.
+    let rows = [("a", 1), ("b", 9), ("c", 2), ("d", 8)];
+    site.send(rows.map(|(key, n)| Record::to("in").key(key).value(json!({ "n": n }).to_string()))).await?;
+    let _worker = site.worker("")?;
+    let records = site.read("rows", rows.len()).await?;
+    assert!(records.iter().all(|record| record.value.is_some()), "{records:?}");
+    Ok(())
+}

@@ -11,7 +11,7 @@ use cairn_client::{
 };
 use cairn_pool::Definition;
 use cairn_sandbox::{Input, Launcher, Output, Sandbox};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The result of running the code on a letter.
 #[derive(Debug)]
@@ -116,12 +116,14 @@ impl Runner {
         pool: &str,
         name: &str,
         definition: Definition,
+        shared_outputs: &BTreeSet<String>,
         trusted_copies: TrustedCopies,
         is_dry_run: bool,
     ) -> Result<Self, PoolError> {
         let module = Box::pin(load_module(client, pool, name, &definition)).await?;
         let mut spec = cairn_sandbox::Spec::of(name, &definition.spec, module);
-        spec.keyed_outputs = KeyedOutputs::find(&client.admin(), &definition.spec).await?.indexes;
+        spec.keyed_outputs =
+            KeyedOutputs::find(&client.admin(), &definition.spec, shared_outputs).await?.indexes;
         let schemas = (!is_dry_run).then(|| OutputSchemas::new(client.schemas(), &definition.spec));
         let sandbox = start_sandbox(client, &spec).await?;
         let outputs = definition.spec.outputs.iter().map(|topic| Arc::from(topic.as_str())).collect();

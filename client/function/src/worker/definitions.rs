@@ -1,11 +1,15 @@
 //! Follows the pool's definitions. During an outage, the last known ones stay in effect.
 
 use super::{Event, EventKind, function::Shared};
+use crate::keyed_outputs::shared_outputs;
 use cairn_client::{ConsumeError, StartAt};
 use cairn_pool::{
     DEFINITIONS_PARTITION, Definition, Pool, RedriveRequest, TableDefinition, definitions_topic,
 };
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::{sync::watch, time::sleep};
 
 /// How often the worker checks for a pool that does not exist.
@@ -24,6 +28,14 @@ pub(super) struct Definitions {
     pub(super) tables: BTreeMap<String, TableDefinition>,
     /// The redrives that this worker was requested to run, by function.
     pub(super) redrives: BTreeMap<String, RedriveRequest>,
+}
+
+impl Definitions {
+    /// Returns the outputs of a function that another one also writes.
+    pub(super) fn shared_outputs(&self, name: &str, definition: &Definition) -> BTreeSet<String> {
+        let others = self.functions.iter().filter(|(other, _)| *other != name);
+        shared_outputs(&definition.spec, others.map(|(_, other)| &other.spec))
+    }
 }
 
 /// Publishes the definitions whenever they change.

@@ -9,6 +9,7 @@ use super::{
 use cairn_client::{Client, GroupError, GroupOffset};
 use cairn_pool::{DEFINITIONS_PARTITION, Definition, Status, WorkerState, definitions_topic};
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -60,6 +61,8 @@ pub(super) struct Function {
     pub(super) name: String,
     pub(super) group: String,
     pub(super) definition: Definition,
+    /// The revision starts again when these change.
+    pub(super) shared_outputs: BTreeSet<String>,
     pub(super) definitions: watch::Receiver<Definitions>,
 }
 
@@ -90,6 +93,7 @@ impl Function {
     fn is_in(&self, definitions: &Definitions) -> bool {
         let identity = |definition: &Definition| (definition.incarnation, definition.revision);
         definitions.functions.get(&self.name).map(identity) == Some(identity(&self.definition))
+            && definitions.shared_outputs(&self.name, &self.definition) == self.shared_outputs
     }
 
     pub(super) fn update_status(&self, change: impl FnOnce(&mut Status)) {

@@ -37,11 +37,13 @@ pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::R
     while let Some(definition) = current() {
         shared.statuses.start(&name, &definition);
         let group = cairn_pool::group(&shared.options.pool, &name);
+        let shared_outputs = definitions.borrow().shared_outputs(&name, &definition);
         let function = Function {
             shared: Arc::clone(&shared),
             name: name.clone(),
             group,
             definition,
+            shared_outputs,
             definitions: definitions.clone(),
         };
         let overdue = async {
@@ -116,7 +118,8 @@ async fn prepare(
             health.recover();
         }
     }
-    let keyed = KeyedOutputs::find(&function.shared.client.admin(), &function.definition.spec).await;
+    let admin = function.shared.client.admin();
+    let keyed = KeyedOutputs::find(&admin, &function.definition.spec, &function.shared_outputs).await;
     let keyed = keyed.map_err(|error| Failure::cannot("look up the settings of the topics", &error))?;
     let spec = match cached {
         Some(spec) => spec,
@@ -132,7 +135,7 @@ async fn prepare(
                 let registry = Some(shared.client.schemas());
                 Box::pin(Sandbox::start(spec.clone(), launcher, registry)).await.map(drop)?;
             }
-            if let Some(warning) = keyed.warning() {
+            for warning in keyed.warnings() {
                 function.report(EventKind::Warning, warning);
             }
             cached.insert(spec)
