@@ -11,7 +11,7 @@
 name: cairn-cluster
 
 x-broker: &broker
-  image: ${CAIRN_IMAGE:-localhost/cairn:0.3.0}
+  image: ${CAIRN_IMAGE:-localhost/cairn:0.4.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -10,7 +10,7 @@ name: cairn
 
 services:
   broker:
-    image: ${CAIRN_IMAGE:-localhost/cairn:0.3.0}
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.4.0}
     environment:
       CAIRN_INSECURE: "true"
       CAIRN_LISTENERS: >-
@@ -52,7 +52,7 @@ services:
     stop_grace_period: 1m
 
   worker:
-    image: ${CAIRN_IMAGE:-localhost/cairn:0.3.0}
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.4.0}
     entrypoint: [cairn, function, worker]
     environment:
       CAIRN_BROKER: broker:29095
@@ -71,7 +71,7 @@ services:
 
   # `--profile link` starts it. CAIRN_SOURCE_KAFKA names the source's client properties, which the user 65532 must be able to read.
   link:
-    image: ${CAIRN_IMAGE:-localhost/cairn:0.3.0}
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.4.0}
     profiles: [link]
     entrypoint: [cairn, link, run, "${CAIRN_LINK_NAME:-old}"]
     command: ${CAIRN_LINK_OPTIONS:---regex=.* --groups=.*}
