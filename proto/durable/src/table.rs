@@ -279,6 +279,17 @@ pub const STATES: &[State] = &[
         code: &["ClusterState.throttles"],
     },
     State {
+        name: "the progress of erasures",
+        backup: Never,
+        restore: Omitted("repeat an unfinished one"),
+        export: NotNeeded,
+        apply: NotNeeded,
+        mirror: NotNeeded,
+        link: PerCluster,
+        trust: trust::ERASURES,
+        code: &["ClusterState.erasures"],
+    },
+    State {
         name: "the balancer's settings",
         backup: Never,
         restore: Omitted(""),

@@ -23,6 +23,9 @@ pub(crate) const TOPICS: Trust = Trust {
     limit: "A setting affects only its topic.",
 };
 
+pub(crate) const ERASURES: Trust =
+    Trust { writers: "`delete` on the topic", actors: "the brokers", limit: "" };
+
 pub(crate) const RECORDS: Trust = Trust {
     writers: "`write` on the topic",
     actors: "its readers, such as functions and links",
