@@ -87,7 +87,7 @@ def check_reflection(channel: grpc.Channel) -> None:
     database = ProtoReflectionDescriptorDatabase(channel)
     expect("cairn.v1.Records" in database.get_services(), True)
     service = database.FindFileContainingSymbol("cairn.v1.Records").service[0]
-    expect([method.name for method in service.method], ["Send", "Read"])
+    expect([method.name for method in service.method], ["Send", "Read", "Find"])
 
 
 def check_records(channels: list[grpc.Channel], kafka_addresses: list[str]) -> None:
