@@ -412,8 +412,9 @@ fn restored_group_keeps_members_and_assignments() {
 /// must never decrease, and the group must end up empty once all members are silent.
 #[test]
 fn every_request_gets_exactly_one_response() {
-    let seed: u64 = rand::random();
-    println!("seed {seed}");
+    let seed: u64 =
+        std::env::var("TEST_SEED").map_or_else(|_| rand::random(), |text| text.parse().expect("a number"));
+    println!("rerun with: TEST_SEED={seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     for _ in 0..200 {
         let mut group = group();
