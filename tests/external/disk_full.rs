@@ -206,7 +206,7 @@ async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
     let ballast = disk.host_path().join("ballast");
     fs::write(&ballast, vec![0; BALLAST_BYTES])?;
     let command = disk.broker(&fixture);
-    let broker = tokio::task::block_in_place(|| command.start())?;
+    let broker = tokio::task::block_in_place(|| command.start_restartable())?;
     let client = Client::connect(broker.grpc_address()).await?;
     let topic =
         NewTopic::named(TOPIC).config("segment.bytes", "2097152").config("max.message.bytes", "1048576");

@@ -16,6 +16,7 @@ pub mod ledger;
 mod machine_load;
 pub mod mirror;
 pub mod nemesis;
+pub mod ports;
 pub mod process;
 mod process_output;
 pub mod process_status;

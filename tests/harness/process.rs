@@ -121,6 +121,14 @@ impl BrokerCommand {
         self.start_at("127.0.0.1:0")
     }
 
+    /// Like [`Self::start`], with a gRPC address that stays free for a restart with [`Self::start_at`].
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_restartable(&self) -> anyhow::Result<BrokerProcess> {
+        self.start_at(&crate::ports::reserved_address()?)
+    }
+
     /// Like [`Self::start`], with a fixed gRPC address so that clients can reconnect after a restart.
     ///
     /// # Errors

@@ -75,7 +75,7 @@ fn hours_ago_ms() -> Result<i64> {
 async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
     let fixture = fixture()?;
     let command = fixture.small_broker();
-    let mut broker = tokio::task::block_in_place(|| command.start())?;
+    let mut broker = tokio::task::block_in_place(|| command.start_restartable())?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
     client.admin().create_topic(NewTopic::named(TOPIC).partitions(2)).await?;

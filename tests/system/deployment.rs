@@ -101,10 +101,8 @@ async fn broker_without_a_quorum_is_live_but_not_ready() -> Result<()> {
     let path = fixture.path().join("notify");
     let manager = UnixDatagram::bind(&path)?;
     let silent = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
-    let free = [TcpListener::bind("127.0.0.43:0")?, TcpListener::bind("127.0.0.43:0")?];
-    let http = free[0].local_addr()?.to_string();
-    let internal = free[1].local_addr()?.to_string();
-    drop(free);
+    let http = cairn_tests::ports::reserved_address()?;
+    let internal = cairn_tests::ports::reserved_address()?;
     let quorum = format!("1@{internal},2@{},3@{}", silent[0].local_addr()?, silent[1].local_addr()?);
     let broker = fixture
         .small_broker()

@@ -20,7 +20,7 @@ async fn every_acknowledged_record_outlives_fifty_kills() -> Result<()> {
     let mut random = seed::random();
     let fixture = crate::fixture()?;
     let command = fixture.small_broker();
-    let mut broker = command.start()?;
+    let mut broker = command.start_restartable()?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
     let options = WorkloadOptions::to(TOPIC);

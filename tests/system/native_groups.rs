@@ -30,7 +30,7 @@ fn start(fixture: &Fixture, address: Option<&str>) -> Result<BrokerProcess> {
         SHORT_TIMEOUTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
     tokio::task::block_in_place(|| match address {
         Some(address) => command.start_at(address),
-        None => command.start(),
+        None => command.start_restartable(),
     })
 }
 

@@ -136,7 +136,7 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
     drop(text);
     // A kill between writing an index and the checkpoint that covers it makes recovery rebuild the index.
     let command = fixture.broker();
-    let broker = command.start()?;
+    let broker = command.start_restartable()?;
     let address = broker.grpc_address().to_owned();
     let cairn = fixture.cairn(&broker);
     cairn.run(["topic", "create", "text", "--partitions", "4"])?.expect_code(0)?;

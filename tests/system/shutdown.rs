@@ -22,7 +22,7 @@ const FREE_PORT: &str = "127.0.0.1:0";
 
 async fn stop_under_load(signal: Signal) -> Result<()> {
     let fixture = fixture()?;
-    let mut broker = fixture.small_broker().start()?;
+    let mut broker = fixture.small_broker().start_restartable()?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
     let options = WorkloadOptions::to(TOPIC);

@@ -106,7 +106,7 @@ async fn open_listener(fixture: &Fixture, cairn: &CommandLine) -> Result<()> {
         .clone()
         .argument("--insecure")
         .argument("--listeners=kafka://0.0.0.0:9092?tls=off&auth=none&advertise=localhost:9092")
-        .start()?;
+        .start_restartable()?;
     let admin = fixture
         .cairn(&open)
         .with_variable("CAIRN_CA_FILE", files.join("clients/ca.pem"))

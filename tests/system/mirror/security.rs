@@ -128,8 +128,8 @@ async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> 
         let command = fixture.broker().argument(format!("--security-dir={root}/{name}/broker-1"));
         command.argument(format!("--listeners=grpc://{address}?auth=mtls")).expecting_warning("WARN").start()
     };
-    let east = secure_source("first", "127.0.0.1:0")?;
-    let address = east.grpc_address().to_owned();
+    let address = cairn_tests::ports::reserved_address()?;
+    let east = secure_source("first", &address)?;
     let files = format!("--ca-file {root}/ca.pem --cert-file {root}/app.pem --key-file {root}/app.key");
     ok(format!("profile set east --broker {address} {files}"), "")?;
     ok("--profile east produce orders --create".into(), "a\n")?;
