@@ -87,7 +87,7 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
     for (name, listed) in names {
         let count = match listed.filter(|count| args.partition.is_none_or(|only| only < *count)) {
             Some(count) => count,
-            None => session.describe(&name, args.partition).await?.summary.partitions,
+            None => session.describe_reachable(&name, args.partition).await?.summary.partitions,
         };
         selection.insert(name.into(), args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]));
     }

@@ -119,7 +119,7 @@ async fn describe_or_create(args: &ProduceArgs, session: &Session) -> Result<Top
             Err(error) => return Err(error.into()),
         }
     }
-    session.describe(&args.topic, args.partition).await
+    session.describe_reachable(&args.topic, args.partition).await
 }
 
 /// The topic's limit bounds a whole batch, so a larger record can never be sent.
