@@ -7,7 +7,7 @@
 use super::{
     group_configs::group_command,
     security::{
-        SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
+        SecurityError, check_change, check_login, expect_user, may_revoke_administration, required_access,
     },
 };
 use crate::{
@@ -181,7 +181,7 @@ impl Trial {
             }
             ProposedChange::Security(change) => {
                 self.authorize(required_access(&change))?;
-                check_acls(&self.image.security, &change, self.context.listener)?;
+                check_change(&self.image.security, &change, self.context.listener)?;
                 self.security_command(change)
             }
         }
