@@ -45,7 +45,14 @@ pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result
 
 fn actions(caller: &Caller, function: &Function) -> Html {
     let FunctionSummary { name, pool, state, version, .. } = &function.summary;
-    let may_change = version.is_some() && caller.may_all(&change_needs(pool));
+    let may_delete = caller.may_all(&change_needs(pool));
+    let may_change = version.is_some() && may_delete;
+    let expected =
+        function.version_id.as_ref().map(|id| format!("?expected_version_id={id}")).unwrap_or_default();
+    let delete = Action::new("DELETE", format!("functions/{}/{}{expected}", escape(pool), escape(name)))
+        .only_if(may_delete)
+        .next("/console/functions")
+        .done("The function was deleted.");
     let pause = |method| {
         Action::new(method, format!("functions/{}/{}/pause", escape(pool), escape(name))).only_if(may_change)
     };
@@ -58,6 +65,10 @@ fn actions(caller: &Caller, function: &Function) -> Html {
             (pause("DELETE").done("The function continues.").button("Resume"))
         }
         (new_version(function, may_change))
+        (delete.confirmed(
+            "Delete function", "Delete this function", name,
+            "Its code and its position in the input are deleted permanently. Its output topics and dead letters remain.",
+        ))
     }
 }
 
