@@ -1,6 +1,11 @@
 //! The frame of every page, and the parts that pages share.
 
-use super::{View, assets, format::UNKNOWN, forms::Action, navigation::navigation};
+use super::{
+    View, assets,
+    format::UNKNOWN,
+    forms::Action,
+    navigation::{navigation, without_denied_links},
+};
 use crate::{
     caller::{Absence, Caller, MissingBroker},
     problem::Problem,
@@ -52,15 +57,26 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Html {
                     @if let Some(caller) = caller { (navigation(caller, path)) (account(caller)) }
                 }
                 main #main {
-                    p.notice.critical #connection role="alert" hidden {}
+                    @if let Some(caller) = caller { (connection_notice(caller)) }
                     p.notice.warning #note role="alert" hidden {}
                     @if let Some(caller) = caller {
                         div #stale data-source="/console/contact" { @if caller.backend.is_stale() { (stale_notice()) } }
                     }
-                    (view.body)
+                    @if let Some(caller) = caller { (without_denied_links(caller, view.body)) } @else { (view.body) }
                     p.toast #toast role="status" {}
                 }
             }
+        }
+    }
+}
+
+/// The script fills and shows this notice when a refresh fails. It loads the other consoles beforehand.
+fn connection_notice(caller: &Caller) -> Html {
+    let broker = caller.backend.topology().ok().map(|topology| topology.local);
+    html! {
+        div.notice.critical #connection role="alert" data-broker=[broker] hidden {
+            p #problem {}
+            p #consoles data-source="/console/consoles" {}
         }
     }
 }
@@ -126,7 +142,7 @@ pub(super) fn error(problem: &Problem, caller: Option<&Caller>) -> View {
 
 /// A page's title, its description, and its buttons.
 pub(super) fn heading(title: &str, description: impl ToHtml, actions: Html) -> Html {
-    html! { div.heading { div { h1 { (title) } p { (description) } } div.actions { (actions) } } }
+    html! { div.heading { div #title { h1 { (title) } p { (description) } } div.actions { (actions) } } }
 }
 
 pub(super) fn badge(tone: Tone, text: impl ToHtml) -> Html {
