@@ -27,6 +27,7 @@ mod staging;
 mod stalling;
 mod torn_writes;
 mod truncating;
+mod unmapping;
 mod uploading;
 mod verifying;
 mod write_buffers;
