@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "these tests look at the files behind the store's back")]
 
 mod arrival;
+mod closed_segments;
 mod compacting;
 mod corrupt_headers;
 mod damage;
