@@ -23,7 +23,7 @@ use crate::{
     caller::Caller,
     codec::Decoder,
     problem::{Problem, Result},
-    reader::{BackwardReader, Reader, Select},
+    reader::{MergeReader, Reader, Select},
 };
 use axum::extract::{Path, Query};
 use cairn_access::Operation;
@@ -137,7 +137,7 @@ async fn read(caller: &Caller, topic: &str, group: &str, before: Option<&str>) -
         })
     });
     let decoder = caller.backend.topology()?.has_schemas.then(|| Decoder::new(caller.clone(), topic));
-    let mut reader = BackwardReader::new(reader, select, PAGE_LETTERS).await?;
+    let mut reader = MergeReader::backward(reader, select, PAGE_LETTERS).await?;
     let items = reader.next_page(decoder.as_ref(), PAGE_LETTERS, SCAN_TIME).await?;
     let before = if reader.remaining() > 0 { Some(reader.cursor().to_text()) } else { None };
     Ok(Letters { topic: topic.to_owned(), items, before, positions: None })

@@ -29,6 +29,12 @@ pub(crate) fn leader(routing: &v1::TopicRouting, partition: u32) -> Result<u32> 
         .or(Err(Problem::new(ErrorCode::NotLeader, format!("partition {partition} has no leader"))))
 }
 
+/// The error of a read that makes no progress before the last stable offset, as a new leader's may.
+pub(super) fn not_committed(partition: u32, offset: i64) -> Problem {
+    let detail = format!("partition {partition} has no committed record at offset {offset}");
+    Problem::new(ErrorCode::OffsetNotAvailable, detail)
+}
+
 impl Caller {
     /// Makes one attempt, and returns a result for each partition: the offset, or -1 if no record matches.
     pub(super) async fn try_offsets(
@@ -141,6 +147,17 @@ impl Caller {
         let ends = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadCommitted).await?;
         let starts = self.offsets(topic, partitions, At::Earliest(true), Isolation::ReadCommitted).await?;
         Ok(starts.into_iter().zip(ends).map(|(start, end)| start..end).collect())
+    }
+
+    /// Returns those of some distinct partitions in which an open transaction hides the newest records from readers.
+    pub(crate) async fn with_open_transaction(&self, topic: &str, partitions: &[u32]) -> Result<Vec<u32>> {
+        // In the other order, a record that arrives between the two lookups would seem hidden.
+        let written = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadUncommitted).await?;
+        let stable = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadCommitted).await?;
+        let ends = partitions.iter().zip(written.into_iter().zip(stable));
+        Ok(ends
+            .filter_map(|(partition, (written, stable))| (stable < written).then_some(*partition))
+            .collect())
     }
 
     /// Looks up the offsets that a reset to `target` needs, in every partition of a topic.
