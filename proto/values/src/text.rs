@@ -8,6 +8,13 @@ pub fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Whether a character is white space or has no glyph.
+pub(crate) fn is_invisible(character: char) -> bool {
+    character.is_whitespace()
+        || is_control(character)
+        || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+}
+
 /// Replaces each control character with U+FFFD. The result is one line.
 #[must_use]
 pub fn printable(text: &str) -> String {

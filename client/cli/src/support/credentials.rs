@@ -8,7 +8,7 @@ pub(crate) use files::{FILE_BYTES_MAX, read, read_secret};
 use crate::support::failure::Failure;
 use cairn_client::Security;
 use clap::Args;
-use std::{io, path::PathBuf};
+use std::{fmt::Display, io, path::PathBuf};
 
 const HEADING: &str = "Security options";
 const PASSWORD_VARIABLE: &str = "CAIRN_PASSWORD";
@@ -41,6 +41,15 @@ pub(crate) struct CredentialArgs {
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Reads a secret from an environment variable. Returns `None` if that is unset or empty.
+pub(crate) fn read_secret_variable(name: &str) -> Result<Option<String>, Failure> {
+    let invalid = |problem: &dyn Display| Failure::usage(format!("the variable {name} {problem}"));
+    let value = std::env::var_os(name).unwrap_or_default();
+    let text = value.to_str().ok_or_else(|| invalid(&"is not UTF-8"))?;
+    let secret = cairn_values::secret(text).map_err(|error| invalid(&error))?;
+    Ok((!secret.is_empty()).then(|| secret.to_owned()))
 }
 
 impl CredentialArgs {
@@ -97,7 +106,7 @@ impl CredentialArgs {
                 }
                 let missing =
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
-                Ok(security.password(user, &variable(PASSWORD_VARIABLE).ok_or_else(missing)?))
+                Ok(security.password(user, &read_secret_variable(PASSWORD_VARIABLE)?.ok_or_else(missing)?))
             }
             (None, Some(path)) => {
                 read_secret(&path)?;

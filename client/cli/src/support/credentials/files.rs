@@ -92,10 +92,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Reads the first line of a file. Spaces are part of it.
+/// Reads the first line of a file.
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
-    let invalid = |problem: &str| Failure::usage(format!("{}: {problem}", path.display()));
-    let text = cairn_values::file::text(&read(path)?).map_err(|error| invalid(&error.to_string()))?;
-    let line = text.lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| invalid("its first line is empty"))
+    cairn_values::secret_of_file(&read(path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
