@@ -7,21 +7,33 @@
 //! An old tag or branch makes a gap unavoidable. That library is safe while the table has a second reference, so workers add a tag
 //! of their own to a table that has one. They never remove it: the library counts the references after its commit, but deletes by
 //! the history from before it, so a gap stays dangerous for an unknown time after it has gone.
+//!
+//! S3 Tables expires snapshots by its own settings, and stops when a table has a tag or one of Iceberg's retention properties. Workers
+//! therefore leave its tables alone, unless such a property or their own tag has already stopped the service.
 
 use std::collections::HashSet;
 
 use serde_json::Value;
 
+use super::change::GAP_TAG;
 use super::metadata::{MAIN_BRANCH, Metadata, Snapshot};
 
 /// Iceberg's default.
 const AGE_MAX_MS: i64 = 5 * 24 * 60 * 60 * 1000;
-/// Bounds the metadata, which each commit rewrites, unless the table sets an age. Five days have 7,200 minutes.
+/// Bounds the metadata, which each commit rewrites, and whose size catalogs limit. Five days have 7,200 minutes.
 const SNAPSHOTS_MAX: usize = 10_000;
+/// The table property that replaces [`SNAPSHOTS_MAX`].
+const SNAPSHOTS_MAX_PROPERTY: &str = "cairn.max-snapshots";
 /// Bounds the work of the first commit after a long pause.
 const EXPIRED_PER_COMMIT_MAX: usize = 20;
 const AGE_SETTING: &str = "max-snapshot-age-ms";
 const COUNT_SETTING: &str = "min-snapshots-to-keep";
+
+/// Whether S3 Tables expires the snapshots. `is_managed` is true for its warehouse.
+pub(super) fn is_left_to_service(metadata: &Metadata, is_managed: bool) -> bool {
+    let is_set = |name: &str| metadata.property(&format!("history.expire.{name}")).is_some();
+    is_managed && !is_set(AGE_SETTING) && !is_set(COUNT_SETTING) && !metadata.refs.contains_key(GAP_TAG)
+}
 
 /// Returns the snapshots that the next commit removes.
 pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<Snapshot> {
@@ -33,12 +45,12 @@ pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<Snapshot> {
     };
     let mut retained = metadata.named_ids();
     let mut in_branch = HashSet::new();
+    // The commit adds one more.
+    let count_max = snapshots_max(metadata).map_or(usize::MAX, |count| count.saturating_sub(1));
     for (name, ancestors) in branches(metadata) {
         let age_max_ms = setting(metadata, Some(name), AGE_SETTING);
         let count_min = setting(metadata, Some(name), COUNT_SETTING);
         let count_min = count_min.and_then(|count| usize::try_from(count).ok()).unwrap_or(1);
-        // The commit adds one more.
-        let count_max = age_max_ms.map_or(SNAPSHOTS_MAX - 1, |_| usize::MAX);
         let kept = ancestors.iter().enumerate().take_while(|(newer, snapshot)| {
             *newer < count_min || (*newer < count_max && is_young(snapshot, age_max_ms))
         });
@@ -86,7 +98,16 @@ pub(super) fn is_enabled(metadata: &Metadata) -> bool {
         metadata.property(&format!("history.expire.{name}")).is_none()
             || setting(metadata, None, name).is_some_and(|value| value >= 0)
     };
-    metadata.allows_deletion() && is_valid(AGE_SETTING) && is_valid(COUNT_SETTING)
+    metadata.allows_deletion()
+        && is_valid(AGE_SETTING)
+        && is_valid(COUNT_SETTING)
+        && snapshots_max(metadata).is_some()
+}
+
+/// Returns `None` if the property is invalid.
+fn snapshots_max(metadata: &Metadata) -> Option<usize> {
+    let Some(text) = metadata.property(SNAPSHOTS_MAX_PROPERTY) else { return Some(SNAPSHOTS_MAX) };
+    text.parse().ok().filter(|count| *count > 0)
 }
 
 /// Returns each branch with its snapshots, the newest first. A catalog need not list the main branch.
@@ -146,12 +167,16 @@ mod tests {
     }
 
     #[test]
-    fn expiry_bounds_the_count_unless_the_table_sets_its_retention() {
+    fn expiry_bounds_the_count_whatever_the_age() {
         let long = chain(10_001);
         assert_eq!(expired_ids(&long, 20_000), [1, 2]);
         assert_eq!(expired_ids(&long, 2 * AGE_MAX_MS), Vec::from_iter(1..=20));
         for (key, value, expected) in [
-            ("history.expire.max-snapshot-age-ms", "19998", &[1_i64][..]),
+            ("history.expire.max-snapshot-age-ms", "2592000000", &[1_i64, 2][..]),
+            ("history.expire.max-snapshot-age-ms", "19996", &[1, 2, 3][..]),
+            ("cairn.max-snapshots", "9998", &[1, 2, 3, 4][..]),
+            ("cairn.max-snapshots", "20000", &[][..]),
+            ("cairn.max-snapshots", "0", &[][..]),
             ("history.expire.min-snapshots-to-keep", "10000", &[1][..]),
             ("gc.enabled", "false", &[][..]),
             ("gc.enabled", "no", &[][..]),

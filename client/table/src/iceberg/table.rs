@@ -125,7 +125,9 @@ impl Table {
 
     /// Whether the caller should commit even without rows, because of a rollback or a gap in the table's history.
     pub fn needs_repair(&self) -> bool {
-        self.state.rolled_back_to.is_some() || !expiry::detached(self.state.metadata()).is_empty()
+        let metadata = self.state.metadata();
+        let expires = !expiry::is_left_to_service(metadata, self.source.warehouse.is_managed());
+        self.state.rolled_back_to.is_some() || (expires && !expiry::detached(metadata).is_empty())
     }
 
     /// The schema that the next rows must extend. A catalog may have renumbered the initial one.
