@@ -65,9 +65,10 @@ async fn minimum_factor_raises_new_topics_and_rejects_shorter_broker_lists() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn default_factor_above_the_broker_count_does_not_block_groups_or_transactions() -> Result<()> {
+async fn default_factor_and_partition_limit_do_not_block_groups_or_transactions() -> Result<()> {
     let fixture = fixture()?;
-    let options = ClusterOptions::of(1).argument("--offsets-topic-partitions", "1");
+    let options =
+        ClusterOptions::of(1).argument("--offsets-topic-partitions", "2").argument("--partitions-max", "1");
     let cluster = Cluster::start(&fixture, &options.argument("--default-replication-factor", "3"))?;
     for key_type in [0, 1] {
         eventually("a coordinator", async || {

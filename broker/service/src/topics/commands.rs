@@ -27,7 +27,10 @@ impl Topics {
         internal: bool,
     ) -> Result<Command, TopicError> {
         let partitions = self.partition_count(&new);
-        self.check_partitions(image, 0, partitions)?;
+        // The limits are for clients' topics. A full cluster must still serve groups and transactions.
+        if !internal {
+            self.check_partitions(image, 0, partitions)?;
+        }
         let rules = FactorRules::new(self.base.limits(), image);
         let replication_factor = match internal {
             true => rules.internal_factor(),

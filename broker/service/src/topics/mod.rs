@@ -90,7 +90,7 @@ impl Topics {
                 let _reserved = self.reserve_partitions(partitions).await;
                 let image = self.base.image();
                 // If a concurrent request has created the topic, the caller needs the state machine's rejection.
-                if image.topic_by_name(&name).is_none() {
+                if !internal && image.topic_by_name(&name).is_none() {
                     self.check_partitions(&image, 0, partitions)?;
                 }
                 self.commit(command).await
