@@ -28,8 +28,10 @@ pub(super) enum StopReason {
 pub(super) struct Tally {
     /// The number of lines that were passed to the producer or skipped. They are always a prefix of the input.
     pub(super) lines_sent: u64,
-    /// Empty lines that were skipped.
-    pub(super) skipped: u64,
+    /// The number of records that were passed to the producer.
+    pub(super) records: u64,
+    /// The line of the last of those. It follows `lines_sent` while only some records of a line have been passed.
+    pub(super) last_record_line: u64,
     /// Receives each acknowledgement, with `--print-offsets`.
     pub(super) offsets: Option<OffsetPrinter>,
     /// Sent lines that were acknowledged.
@@ -60,11 +62,6 @@ impl Tally {
         if first.as_ref().is_none_or(|(earlier, _)| line < *earlier) {
             *first = Some((line, error));
         }
-    }
-
-    /// The number of records passed to the producer.
-    pub(super) fn records(&self) -> u64 {
-        self.lines_sent - self.skipped
     }
 
     /// Returns whether every outcome so far is an acknowledgement.
@@ -162,7 +159,8 @@ impl Tally {
             ));
         }
         if let Some(line) = self.first_unsent(stop) {
-            advice.push(format!("line {line} and all later lines were not sent"));
+            let part = if self.last_record_line == line { "the last records of " } else { "" };
+            advice.push(format!("{part}line {line} and all later lines were not sent"));
         }
         advice.join("\n")
     }
