@@ -1,5 +1,7 @@
 //! Looks up offsets at the partitions' leaders, with one call for each leader.
 
+mod last;
+
 use crate::{
     caller::{Caller, GATHER_TIMEOUT},
     methods::LIST_OFFSETS,
@@ -116,6 +118,9 @@ impl Caller {
         partitions: &[u32],
         position: Position,
     ) -> Result<Vec<i64>> {
+        if let Position::Last(count) = position {
+            return Box::pin(last::offsets(self, topic, partitions, count)).await;
+        }
         let look_up = |at| self.offsets(topic, partitions, at, Isolation::ReadCommitted);
         let unused = || vec![NO_OFFSET; partitions.len()];
         let starts = match position {
@@ -133,9 +138,8 @@ impl Caller {
         };
         let offsets = starts.into_iter().zip(ends).zip(found).map(|((start, end), found)| match position {
             Position::Beginning => start,
-            Position::End => end,
+            Position::End | Position::Last(_) => end,
             Position::Offset(offset) => offset,
-            Position::Last(count) => end.saturating_sub_unsigned(count).max(start),
             Position::Time(_) if found < 0 => end.max(start),
             Position::Time(_) => found,
         });

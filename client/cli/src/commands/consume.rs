@@ -11,11 +11,13 @@ mod limit;
 mod queued;
 mod render;
 
-use crate::support::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
+use crate::support::{
+    closed_pipe, exit::Exit, failure::Failure, last_records, position, session::Session, values,
+};
 pub(crate) use args::ConsumeArgs;
 use args::Selection;
 use buffer::{BUFFER_BYTES, flush, ready_now};
-use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
+use cairn_client::{ConsumeError, Consumer, Isolation, OffsetAt, RecordRun, StartAt};
 use cairn_values::{Position, ProbableTime};
 use group_end::note_open_transaction;
 use limit::ReadLimit;
@@ -41,7 +43,7 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     for (topic, partitions) in &selection {
         consumer = consumer.assign(&**topic, partitions.iter().copied());
     }
-    let consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
+    let mut consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
     if consumer.started_without_quorum() {
         session.output.print_note(
             "warning: the reachable brokers have no quorum, so other brokers may have later records; see: cairn cluster status",
@@ -49,7 +51,16 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     }
     let mut limit = ReadLimit::records(args.count);
     if let Some(until) = args.until.or(args.exit_at_end.then_some(Position::End)) {
-        limit = limit.ends(session.unless_interrupted(ends(until, &selection, &consumer, session)).await?);
+        let ends = ends(until, args.isolation(), &selection, &consumer, session);
+        limit = limit.ends(session.unless_interrupted(ends).await?);
+    }
+    // A seek updates the consumer's end offsets, so it must follow the limit.
+    if let Position::Last(count) = args.from {
+        session
+            .unless_interrupted(Box::pin(seek_to_last(count, args.isolation(), &mut consumer, session)))
+            .await?;
+    }
+    if args.until.is_some() || args.exit_at_end {
         for (topic, partition) in consumer.assignment() {
             if let Some(position) = consumer.position(&topic, partition) {
                 require_in_range(&consumer, &topic, partition, position)?;
@@ -97,6 +108,7 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
 /// Resolves the stop position to an exclusive end offset for each partition, at most its readable end at startup.
 async fn ends(
     until: Position,
+    isolation: Isolation,
     selection: &Selection,
     consumer: &Consumer,
     session: &Session,
@@ -113,9 +125,8 @@ async fn ends(
             let readable = consumer.end_offset(topic, *partition).unwrap_or_default();
             let end = match until {
                 Position::Beginning => 0,
-                Position::End => readable,
+                Position::End | Position::Last(_) => readable,
                 Position::Offset(offset) => offset,
-                Position::Last(count) => readable.saturating_sub_unsigned(count),
                 Position::Time(_) => found.get(index).and_then(|found| found.offset).unwrap_or(readable),
             };
             ends.push(((Arc::clone(topic), *partition), end.min(readable)));
@@ -125,6 +136,10 @@ async fn ends(
             }
         }
     }
+    if let Position::Last(count) = until {
+        let offsets = last_records::offsets(count, &ends, isolation, session).await?;
+        return Ok(ends.into_iter().map(|(partition, _)| partition).zip(offsets).collect());
+    }
     if let Position::Offset(offset) = until
         && let Some(probable) =
             ProbableTime::detect(offset, ends.iter().map(|(_, end)| *end), values::now_ms())
@@ -132,6 +147,27 @@ async fn ends(
         return Err(position::time_as_offset("--until", &probable));
     }
     Ok(ends)
+}
+
+/// Moves a consumer that starts `count` offsets before the end further back, where some of those offsets have no record.
+async fn seek_to_last(
+    count: u64,
+    isolation: Isolation,
+    consumer: &mut Consumer,
+    session: &Session,
+) -> Result<(), Failure> {
+    let mut ends = Vec::new();
+    for (topic, partition) in consumer.assignment() {
+        let end = consumer.end_offset(&topic, partition).unwrap_or_default();
+        ends.push(((topic, partition), end));
+    }
+    let starts = last_records::offsets(count, &ends, isolation, session).await?;
+    for (((topic, partition), _), start) in ends.iter().zip(starts) {
+        if consumer.position(topic, *partition) != Some(start) {
+            consumer.seek(topic, *partition, StartAt::Offset(start)).await?;
+        }
+    }
+    Ok(())
 }
 
 fn start_at(start: Position) -> StartAt {
