@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use super::expiry::GAP_TAG;
 use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
 use super::specs::Specs;
-
-/// Protects a gap in the history, as [`expiry`](super::expiry) explains. It follows the workers' commits, so that it retains no old files.
-pub(super) const GAP_TAG: &str = "cairn-history-gap";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {

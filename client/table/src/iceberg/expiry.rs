@@ -15,9 +15,10 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::change::GAP_TAG;
 use super::metadata::{MAIN_BRANCH, Metadata, Snapshot};
 
+/// Protects a gap in the history. It follows the workers' commits, so that it retains no old files.
+pub(super) const GAP_TAG: &str = "cairn-history-gap";
 /// Iceberg's default.
 const AGE_MAX_MS: i64 = 5 * 24 * 60 * 60 * 1000;
 /// Bounds the metadata, which each commit rewrites, and whose size catalogs limit. Five days have 7,200 minutes.

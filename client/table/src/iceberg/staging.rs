@@ -265,7 +265,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::iceberg::change::GAP_TAG;
+    use crate::iceberg::expiry::GAP_TAG;
     use crate::iceberg::tests::history::chain;
 
     /// Returns how many snapshots a commit expires long after the last one, and whether it sets the workers' tag.
