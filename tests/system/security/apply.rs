@@ -97,3 +97,14 @@ async fn password_loses_its_line_end_and_other_invisible_endings_are_named() -> 
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn broker_rejects_a_new_password_with_an_invisible_ending() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let changes =
+        ["secret\n", "secret ", "a secret"].map(|text| Change::SetPassword(USER.into(), text.into()));
+    let rejected = secured.admin.validate_changes(&changes).await?.rejected;
+    assert_eq!(rejected.len(), 2, "{rejected:?}");
+    assert!(rejected[&0].contains("line break") && rejected[&1].contains("white space"), "{rejected:?}");
+    Ok(())
+}

@@ -238,6 +238,11 @@ pub(super) fn check_login(name: &str, password: &str, is_new: bool) -> Result<()
             "a password must have 1 to {PASSWORD_BYTES_MAX} bytes and no zero byte"
         )));
     }
+    match cairn_values::secret(password) {
+        Ok(secret) if secret == password => {}
+        Ok(_) => return Err(SecurityError::Invalid("the password ends with a line break; remove it".into())),
+        Err(error) => return Err(SecurityError::Invalid(format!("the password {error}"))),
+    }
     if is_new && name.contains(':') {
         return Err(SecurityError::Invalid(
             "a user name has no colon; only ACLs need the prefix User:".into(),
