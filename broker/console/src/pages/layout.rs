@@ -8,10 +8,11 @@ use super::{
 };
 use crate::{
     caller::{Absence, Caller, MissingBroker},
-    problem::Problem,
+    methods::STATUS,
+    problem::{Problem, Result},
 };
 use cairn_doctor::broker_list;
-use cairn_proto::v1::{Availability, TopicOutage};
+use cairn_proto::v1::{Availability, StatusRequest, TopicOutage};
 use maud::{DOCTYPE, Html, ToHtml, html};
 
 /// The sidebar names this many of the groups in the user's token.
@@ -79,6 +80,22 @@ fn connection_notice(caller: &Caller) -> Html {
             p #consoles data-source="/console/consoles" {}
         }
     }
+}
+
+/// Links to the consoles of the other brokers that respond.
+pub(super) async fn consoles(caller: Caller) -> Result<View> {
+    let topology = caller.backend.topology()?;
+    let others = topology.brokers.into_iter().filter(|(id, is_up)| *is_up && *id != topology.local);
+    let gathered = caller.gather(STATUS, others.map(|(id, _)| (id, StatusRequest {})).collect()).await?;
+    let reported = gathered.responses.iter().flat_map(|(_, status)| &status.brokers);
+    let brokers = Vec::from_iter(reported.filter(|broker| !broker.console_url.is_empty()));
+    let body = html! {
+        p #others { @for (index, broker) in brokers.iter().enumerate() {
+            (if index == 0 { "Other consoles: " } else { ", " })
+            a href=(broker.console_url) { "broker " (broker.broker_id) }
+        } }
+    };
+    Ok(View::new("Other consoles", body))
 }
 
 /// While this notice is shown, the style sheet turns everything green to grey.

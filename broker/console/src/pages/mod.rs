@@ -118,6 +118,7 @@ pub(crate) fn router() -> Router {
         .route("/console/findings", get(findings::page))
         // A page that does not refresh polls this one for the notice about stale data.
         .route("/console/contact", get(async || View::new("Contact", Html::default())))
+        .route("/console/consoles", get(layout::consoles))
         .route(LOGIN_PATH, get(login::page))
         .route(START_PATH, get(login::start))
         .route(CALLBACK_PATH, get(login::callback));
