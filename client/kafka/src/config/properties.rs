@@ -45,6 +45,12 @@ impl Properties {
     /// Returns a value without surrounding white space, or `None` if it is missing or empty.
     pub(super) fn get(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
         let Some(raw) = self.values.get(key) else { return Ok(None) };
+        if matches!(raw.trim_ascii_end(), [b'"', .., b'"'] | [b'\'', .., b'\'']) {
+            return Err(ConfigError::invalid(
+                key,
+                "is in quotes, which would be part of its value: remove them",
+            ));
+        }
         // PEM has no backslashes of its own, and needs `\n` to fit on one line.
         let value = if self.is_librdkafka && !key.ends_with(".pem") {
             String::from_utf8(raw.clone())
@@ -221,6 +227,7 @@ mod tests {
             ("sasl.username=a\nkey=“hunter2”".as_bytes(), "typographic quotes"),
             ("sasl.username=a\nkey=hunter2\u{200b}".as_bytes(), "U+200B"),
             ("# “a”\n\n\u{a0}key=hunter2".as_bytes(), "line 3"),
+            (b"key=\"hunter2\"", "is in quotes"),
             (b"k\0e\0y\0=\0a\0", "UTF-16"),
         ] {
             let message = Properties::parse(file).and_then(|file| file.get("key")).unwrap_err().to_string();

@@ -75,6 +75,12 @@ fn settings(text: &str) -> Result<BTreeMap<&str, &str>, String> {
         if value.starts_with(['"', '\'']) && value.ends_with(['"', '\'']) {
             return Err(format!("{key} is in quotes; remove them"));
         }
+        if value.contains(" #") || value.contains("\t#") {
+            return Err(format!("line {number} ends in a comment; move that to a line of its own"));
+        }
+        if let Some(advice) = pasted_character_advice(value, 0).filter(|_| key != "credential") {
+            return Err(format!("line {number}: {advice}"));
+        }
         if values.insert(key, value).is_some() {
             return Err(format!("line {number} repeats {key}; keep one"));
         }
@@ -118,6 +124,8 @@ mod tests {
             ("credential=", "is empty"),
             ("token=a\ntoken=hunter2", "repeats token"),
             ("token=a\ncredential=hunter2", "either"),
+            ("credential=hunter2 # new", "comment"),
+            ("credential=hunter2\nscope=a\u{a0}b", "no-break space"),
             ("token=\"hunter2\"", "quotes"),
             ("token=“hunter2”", "typographic quotes"),
             ("credential=id:hunter2\u{200b}", "U+200B"),
