@@ -195,6 +195,15 @@ describe("users with few rights", () => {
     await button("Log out").waitFor();
   }
 
+  /** @param {string} user */
+  async function switchTo(user) {
+    // A console page would reload itself once the cookie is gone.
+    await page.goto("about:blank");
+    await page.context().clearCookies();
+    await open("");
+    await logIn(user);
+  }
+
   before(async () => {
     await start({ brokers: 1, secure: true });
     await produce("orders", [{ value: "job" }]);
@@ -217,9 +226,7 @@ describe("users with few rights", () => {
 
   for (const [user, { buttons }] of Object.entries(users)) {
     test(`every link and button that ${user} is offered is allowed`, async () => {
-      await page.context().clearCookies();
-      await open("");
-      await logIn(user);
+      await switchTo(user);
       const base = `${cluster.url(1)}/console/`;
       const paths = new Set(["", "topics?internal=true"]);
       const offered = new Set();
@@ -239,7 +246,17 @@ describe("users with few rights", () => {
     });
   }
 
+  test("a group or queue that the user may only list has unknown figures", async () => {
+    await switchTo("operator");
+    for (const [list, name] of Object.entries({ groups: "billing", queues: "jobs" })) {
+      await open(list);
+      await page.getByRole("row").filter({ hasText: name }).getByText("unknown").first().waitFor();
+    }
+    await inspectPage(page, "queues-limited");
+  });
+
   test("a topic that the user may not see is named without a link", async () => {
+    await switchTo("auditor");
     await open("functions/default/copy");
     await see("secrets");
     assert.equal(await page.getByRole("link", { name: "secrets" }).count(), 0);
