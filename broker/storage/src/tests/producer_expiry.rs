@@ -37,7 +37,6 @@ fn quiet_log_expires_producers_across_restarts() {
 }
 
 #[test]
-#[ignore = "shows a fault that is not fixed yet"]
 fn crash_and_truncation_do_not_postpone_expiry() {
     const HOUR: Duration = Duration::from_secs(3600);
     let directory = tempfile::tempdir().unwrap();
