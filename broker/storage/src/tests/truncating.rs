@@ -369,7 +369,6 @@ fn recovery_after_a_truncation_keeps_producers_whose_batches_are_deleted() {
 }
 
 #[test]
-#[ignore = "shows a fault that is not fixed yet"]
 fn checkpoint_during_a_truncation_keeps_the_producer_state_of_deleted_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(directory.path());

@@ -136,10 +136,10 @@ impl Engine {
 
     /// Plans the producer snapshots taken at segment rolls, plus a current one if many producers changed since the
     /// last.
+    ///
+    /// A pending truncation is no exception. Its replay rebuilds the producer state from these snapshots, and it removes those
+    /// after the new end under the checkpoint's lock.
     fn plan_snapshot(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
-        if state.truncating.is_some() {
-            return;
-        }
         for (end, snapshot) in std::mem::take(&mut state.snapshots_due) {
             plan.small_files.push((LogFile::Producers(end), snapshot));
             state.snapshots.push(end);
