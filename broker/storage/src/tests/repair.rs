@@ -197,7 +197,6 @@ fn deletion_during_a_repair_aborts_it_without_side_effects() {
 }
 
 #[test]
-#[ignore = "shows a fault that is not fixed yet"]
 fn lookup_by_time_succeeds_if_a_repair_finishes_meanwhile() {
     let pair = ReplicaPair::new();
     let file = segments(&pair.damaged)[1].clone();
