@@ -18,7 +18,7 @@ const button = (name) => page.getByRole("button", { name, exact: true });
 /** @param {string} name */
 const link = (name) => page.getByRole("link", { name, exact: true });
 /** @param {string} name */
-const field = (name) => page.getByLabel(name, { exact: true });
+const field = (name) => page.getByRole("search").getByLabel(name, { exact: true });
 /** @param {string | RegExp} text */
 const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
 const keys = () => page.locator("pre.key").allTextContents();
@@ -250,9 +250,14 @@ test("after the live tail, Show more returns every older record once", async () 
   }
 });
 
-test("the live tail loses and repeats no record in a failover", async () => {
+test("the live tail loses and repeats no record in a failover", async (context) => {
   await create("failover", 3, []);
   const victim = Math.max(...(await leaders("failover")));
+  context.after(async () => {
+    cluster.start(victim);
+    const isInSync = (/** @type {{isr: number[]}} */ partition) => partition.isr.length === 3;
+    await eventually("the broker is back", async () => (await cluster.api("GET topics/failover")).partitions.every(isInSync));
+  });
   await open("failover");
   await button("Live tail").click();
   for (const key of numbers(0, 60)) {
@@ -261,8 +266,14 @@ test("the live tail loses and repeats no record in a failover", async () => {
     await eventually("a write succeeds", () => produce("failover", [{ key, partition: Number(key) % 3 }]));
   }
   /** @type {{partition: number, key: {text: string}}[]} */
-  const stored = (await cluster.api("GET topics/failover/records")).records;
-  assert.ok(stored.length >= 60);
+  const stored = [];
+  let position = "from=beginning";
+  await eventually("the log has returned every key", async () => {
+    const { records, cursor } = await cluster.api(`GET topics/failover/records?${position}`);
+    stored.push(...records);
+    position = `cursor=${cursor}`;
+    return new Set(stored.map((record) => record.key.text)).size === 60;
+  });
   await eventually("the tail has caught up", async () => (await keys()).length >= stored.length);
   const shown = (await keys()).reverse();
   for (const index of [0, 1, 2]) {
@@ -273,10 +284,6 @@ test("the live tail loses and repeats no record in a failover", async () => {
     );
   }
   await see("Live, newest first.");
-  cluster.start(victim);
-  await eventually("the broker is back", async () =>
-    (await cluster.api("GET topics/failover")).partitions.every(({ isr }) => isr.length === 3),
-  );
 });
 
 test("an offline partition is named, and a search does not claim to have covered it", async () => {

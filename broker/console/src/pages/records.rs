@@ -20,8 +20,8 @@ use crate::{
     reader::{KeyFilter, PARTITIONS_MAX, Reader, Select},
 };
 use axum::{
+    Extension,
     extract::{Path, Query},
-    http::StatusCode,
     response::{IntoResponse as _, Response},
 };
 use cairn_proto::v1::{self, ErrorCode, find_records_request::Key};
@@ -69,19 +69,19 @@ pub(super) async fn page(
     Query(query): Query<RecordsQuery>,
 ) -> Result<Response> {
     let count = caller.routing(&topic).await?.partitions.len();
-    let correct = |mistake| (StatusCode::BAD_REQUEST, query.toolbar(Some(&mistake)));
-    let (status, content) = match query.parse(&topic, count, caller.backend.now_ms()) {
-        Err(mistake) => correct(mistake),
+    let (content, failure) = match query.parse(&topic, count, caller.backend.now_ms()) {
+        Err(mistake) => (query.toolbar(Some(&mistake)), None),
         Ok(selection) => match Box::pin(records(&caller, &topic, count, &query, selection)).await {
-            Ok(records) => (StatusCode::OK, html! { (query.toolbar(None)) (records) }),
+            Ok(records) => (html! { (query.toolbar(None)) (records) }, None),
             Err(problem) if problem.rejects_caller() => return Err(problem),
             Err(problem) if problem.is(ErrorCode::UnknownGroup) => {
-                correct(Mistake { field: "from", message: "From names a group that does not exist.".into() })
+                let message = "From names a group that does not exist.".into();
+                (query.toolbar(Some(&Mistake { field: "from", message })), None)
             }
             // The form stays, because another selection may work. The scripts read the message from the alert.
             Err(problem) => (
-                StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
                 html! { (query.toolbar(None)) div.card.state { p role="alert" { (problem.detail) } } },
+                Some(problem),
             ),
         },
     };
@@ -90,7 +90,12 @@ pub(super) async fn page(
         Some(_) => Html::default(),
         None => Box::pin(produce_dialog(&caller, &topic)).await,
     };
-    Ok((status, frame(&caller, &topic, "Records", produce, content)).into_response())
+    let view = frame(&caller, &topic, "Records", produce, content);
+    Ok(match failure {
+        // The response has the problem's status, and the view as its page.
+        Some(problem) => (Extension(view), problem).into_response(),
+        None => view.into_response(),
+    })
 }
 
 /// Opens a reader on those of `partitions` that are online. The topic has `count` partitions.
