@@ -47,7 +47,7 @@ const deploy = (name, from, more) => cluster.api(`PUT functions/default/${name}`
  */
 async function createTopic(name, count = 0, settings = {}) {
   await cluster.api("POST topics", { name, partitions: 1, replication_factor: 3, settings });
-  const records = Array.from({ length: count }, () => ({ key: "key", value: "1", timestamp_ms: Date.now() - 3_600_000 }));
+  const records = Array.from({ length: count }, () => ({ key: "key", value: "1" }));
   if (count > 0) await cluster.api(`POST topics/${name}/records`, { records });
 }
 
@@ -117,7 +117,7 @@ test("a setting that deletes records counts them and asks, and cancelling is no 
     assert.equal(await settingOf("clicks", name), previous);
   }
   await cluster.api("PATCH topics/clicks", { set: { "retention.ms": "-1" } });
-  await cluster.api("PATCH topic-defaults", { set: { "retention.ms": "30m" }, allow_data_loss: true });
+  await cluster.api("PATCH topic-defaults", { set: { "retention.ms": "1" }, allow_data_loss: true });
   await open("topics/clicks/settings");
   const reset = () => settingRow("retention.ms").getByRole("button", { name: "Reset" }).click();
   assert.match(await decline(reset), /5 records/);
