@@ -3,7 +3,7 @@
 
 mod files;
 
-pub(crate) use files::{FILE_BYTES_MAX, read, read_secret};
+pub(crate) use files::{FILE_BYTES_MAX, read, read_secret, read_token};
 
 use crate::support::failure::Failure;
 use cairn_client::Security;
@@ -109,9 +109,9 @@ impl CredentialArgs {
                 Ok(security.password(user, &read_secret_variable(PASSWORD_VARIABLE)?.ok_or_else(missing)?))
             }
             (None, Some(path)) => {
-                read_secret(&path)?;
+                read_token(&path)?;
                 Ok(security
-                    .token(move || read_secret(&path).map_err(|failure| io::Error::other(failure.message))))
+                    .token(move || read_token(&path).map_err(|failure| io::Error::other(failure.message))))
             }
             (None, None) if self.password_file.is_some() => {
                 Err(Failure::usage("--password-file needs --username"))

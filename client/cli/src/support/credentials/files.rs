@@ -97,3 +97,26 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
     cairn_values::secret_of_file(&read(path)?)
         .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
+
+/// Like [`read_secret`], for a token or a key. Those have no white space, so it is removed from both ends.
+pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
+    let first_line = |text: String| {
+        cairn_values::secret_of_file(text.split(['\r', '\n']).next().unwrap_or_default().trim().as_bytes())
+    };
+    cairn_values::file::text(&read(path)?)
+        .and_then(first_line)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spaces_are_removed_from_a_token_and_rejected_in_a_password() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        io::Write::write_all(&mut file, b"abc \r\n").unwrap();
+        assert_eq!(read_token(file.path()).unwrap(), "abc");
+        assert!(read_secret(file.path()).unwrap_err().message.contains("ends with white space"));
+    }
+}
