@@ -58,7 +58,7 @@ test("register versions, and see a conflict and the difference", async () => {
   await page.locator("select[name=version]").selectOption("1");
   await page.getByLabel("Compare with").selectOption("2");
   await follow("button", "Show");
-  assert.match(await page.locator("ins").textContent(), /"int"/);
+  assert.match(await page.locator("del").textContent(), /"int"/);
   await follow("link", "shop/customer, version 1");
   await see("orders-value, version 2");
 });
