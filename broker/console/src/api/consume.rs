@@ -42,7 +42,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReadQuery {
-    /// Where to start in each partition: `beginning` (the default), `end`, an offset, `-N` for the last N offsets, a time, an
+    /// Where to start in each partition: `beginning` (the default), `end`, an offset, `-N` for the last N records, a time, an
     /// age such as `2h`, or `group:NAME`.
     from: Option<String>,
     /// Continues after an earlier response. It replaces `from` and `partitions`.
