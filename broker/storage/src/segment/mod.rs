@@ -14,6 +14,7 @@ mod pages;
 mod recent;
 pub(crate) mod resync;
 pub(crate) mod scan;
+pub(crate) mod uncached;
 pub(crate) mod unsynced;
 pub(crate) mod write_buffer;
 

@@ -8,10 +8,14 @@
 use super::{
     files::OpenSegment,
     scan::{ByteRange, Paging, Walk, WalkError},
+    uncached::UncachedFile,
 };
 use cairn_base::ids::Offset;
 use cairn_disk::{DiskError, DiskErrorKind, DiskFile, DiskResult};
-use std::{ops::Range, sync::Weak};
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+};
 
 /// The operation that the errors of [`UnsyncedWrites::verify`] name.
 pub(crate) const VERIFY: &str = "verify";
@@ -80,9 +84,12 @@ impl UnsyncedWrites {
 
     /// Reads the batches whose loss a sync may have missed. Call it after the sync. `offsets` are those of the segment.
     ///
+    /// It needs no map. The open files' maps may have used up the address space, and appends stop without checkpoints.
+    ///
     /// # Errors
     /// `Failed` if a batch is not intact. An error of another kind proves no loss.
-    pub(crate) fn verify(&self, file: &(dyn DiskFile + 'static), offsets: &Range<Offset>) -> DiskResult<()> {
+    pub(crate) fn verify(&self, file: &Arc<dyn DiskFile>, offsets: &Range<Offset>) -> DiskResult<()> {
+        let pages = UncachedFile::new(Arc::clone(file));
         for write in self.0.iter().filter(|write| write.was_closed()) {
             let byte_range = ByteRange {
                 position: write.bytes.start,
@@ -93,8 +100,8 @@ impl UnsyncedWrites {
                 end: offsets.end,
                 paging: Paging::Read,
             };
-            let mut walk = Walk::new(file, byte_range);
-            while let Some(header) = walk.peek_verified().map_err(|error| disk_error(file, error))? {
+            let mut walk = Walk::new(&pages, byte_range);
+            while let Some(header) = walk.peek_verified().map_err(|error| disk_error(&**file, error))? {
                 walk.advance(&header);
             }
         }

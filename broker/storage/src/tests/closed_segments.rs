@@ -62,11 +62,11 @@ fn reopening_or_truncating_a_segment_does_not_hide_its_lost_write() {
 fn verification_without_memory_is_repeated_by_the_next_checkpoint() {
     struct ShortOfMemory(Arc<AtomicBool>);
     impl Interceptor for ShortOfMemory {
-        fn prefault(&self, file: &dyn DiskFile, position: u64, length: usize) -> DiskResult<()> {
+        fn read_at(&self, file: &dyn DiskFile, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
             if self.0.load(Ordering::Relaxed) {
-                return Err(DiskError::from_io("map", file.path(), &std::io::ErrorKind::OutOfMemory.into()));
+                return Err(DiskError::from_io("read", file.path(), &std::io::ErrorKind::OutOfMemory.into()));
             }
-            file.prefault(position, length)
+            file.read_at(position, buffer)
         }
     }
     let directory = tempfile::tempdir().unwrap();
@@ -79,6 +79,28 @@ fn verification_without_memory_is_repeated_by_the_next_checkpoint() {
     assert!(!store.engine().write_checkpoint().unwrap(), "the checkpoint is rejected");
     is_short.store(false, Ordering::Relaxed);
     assert_checkpoint_fences(&store);
+}
+
+#[test]
+fn checkpoint_verifies_writes_without_address_space() {
+    struct NoMaps;
+    impl Interceptor for NoMaps {
+        fn prefault(&self, file: &dyn DiskFile, _position: u64, _length: usize) -> DiskResult<()> {
+            Err(DiskError::from_io("map", file.path(), &std::io::ErrorKind::OutOfMemory.into()))
+        }
+    }
+    for is_lost in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = intercept(OsDisk::shared(), NoMaps);
+        let (store, _) = Store::open(setup_on(disk, directory.path(), small_options())).unwrap();
+        fill_and_sync(&store);
+        if is_lost {
+            lose_write(directory.path());
+            assert_checkpoint_fences(&store);
+        } else {
+            assert!(store.engine().write_checkpoint().unwrap(), "the checkpoint is written");
+        }
+    }
 }
 
 #[test]

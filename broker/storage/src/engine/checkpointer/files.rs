@@ -115,7 +115,7 @@ impl Engine {
             self.journal.monitor().record_transfer(dirty.unsynced_bytes.min(UNSTARTED_BYTES));
         }
         open.sync()?;
-        dirty.writes.verify(&*open.file, &(dirty.id.base..dirty.end)).or_else(|error| {
+        dirty.writes.verify(&open.file, &(dirty.id.base..dirty.end)).or_else(|error| {
             // A new segment may have taken the name of a deleted one.
             let state = plan.core.state.lock();
             if state.closed || dirty.end <= state.start { Ok(()) } else { Err(error) }
