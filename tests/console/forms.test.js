@@ -192,9 +192,8 @@ test("a tombstone is named, and never replaces a typed value", async () => {
   );
 });
 
-test("a reset applies only the preview that matches its fields", async () => {
-  const commit = (offset, expected) =>
-    cluster.api("PUT groups/billing/offsets", { offsets: [{ topic: "invoices", partition: 0, offset, expected }] });
+test("a reset applies only the preview that matches its fields and the group's offsets", async () => {
+  const commit = (offset) => cluster.api("PUT groups/billing/offsets", { offsets: [{ topic: "invoices", partition: 0, offset }] });
   await createTopic("invoices", 9);
   await commit(2);
   await open("group?name=billing&to=end");
@@ -202,8 +201,11 @@ test("a reset applies only the preview that matches its fields", async () => {
   await page.getByLabel("Reset to").fill("beginning");
   assert.equal(await button("Apply reset").count(), 0);
 
-  await commit(1, 2);
-  await assert.rejects(commit(9, 2), /offset in invoices\/0 has moved/);
+  await open("group?name=billing&to=end");
+  await commit(1);
+  await button("Apply reset").click();
+  await see("offset in invoices/0 has moved");
+  assert.equal((await cluster.api("GET groups/billing/offsets"))[0].committed, 1);
   await open("group?name=billing&to=1");
   await button("Apply reset").click();
   await see("Nothing changed.");
@@ -267,6 +269,34 @@ test("a request without an effect is not reported as a success", async () => {
   assert.equal(await outcomeOf("Add version", { Schema: '"long"' }), "The schema is registered.");
   outcomes.schema = await outcomeOf("Add version", { Schema: '"int"' });
   assert.deepEqual(outcomes, Object.fromEntries(Object.keys(outcomes).map((name) => [name, "Nothing changed."])));
+});
+
+test("deploying an unchanged function is a change if it creates a topic", async () => {
+  await createTopic("repaired");
+  await deploy("repair", "repaired");
+  await cluster.api("DELETE topics/repair-dead-letters?allow_data_loss=true");
+  await open("functions/default/repair");
+  assert.equal(await outcomeOf("Deploy version", {}), "The function is deployed.");
+  await cluster.api("GET topics/repair-dead-letters");
+});
+
+test("a slow request's error survives refreshes and the closing of its dialog", async (context) => {
+  const refreshed = () => page.waitForResponse("**/console/functions/default/slow");
+  const route = "**/api/v1/functions/default/slow{,/pause}";
+  context.after(() => page.unroute(route));
+  await createTopic("delays");
+  await deploy("slow", "delays");
+  await page.route(route, async (request) => {
+    // The first refresh has been applied once the second one arrives.
+    await refreshed().then(refreshed);
+    await request.fulfill({ status: 503, json: { detail: "the coordinator has moved" } });
+  });
+  const deployAndClose = () => fillDialog(page, "Deploy version", {}).then(() => button("Cancel").click());
+  for (const action of [() => button("Pause").click(), deployAndClose]) {
+    await open("functions/default/slow");
+    await action();
+    await see("the coordinator has moved");
+  }
 });
 
 test("a slip is explained in the user's terms, and the other fields keep their text", async () => {

@@ -176,6 +176,8 @@ async function snapshot(url) {
 function reportsNoEffect(result) {
   if (Array.isArray(result))
     return result.length > 0 && result.every(({ previous, offset }) => offset !== undefined && offset === previous);
+  // Deploying an unchanged function still creates its missing topics.
+  if (Array.isArray(result?.created_topics) && result.created_topics.length > 0) return false;
   return result?.result === "unchanged" || result?.unchanged === true || result?.redriven === 0 || result?.discarded === 0;
 }
 
@@ -316,6 +318,8 @@ export function startForms() {
       if (await send(form)) return;
     } catch (error) {
       [notice.textContent, notice.hidden] = [messageOf(error), false];
+      // Closing a dialog does not cancel its request.
+      form.closest("dialog")?.showModal();
       notice.scrollIntoView({ block: "nearest" });
     }
     form.ariaBusy = "false";

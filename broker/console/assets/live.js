@@ -71,7 +71,7 @@ function isInUse(region) {
   const selection = getSelection();
   const isSelected = selection !== null && !selection.isCollapsed && selection.containsNode(region, true);
   const hasError = [...region.querySelectorAll(".notice[role=alert]")].some((notice) => notice.checkVisibility());
-  return isSelected || hasError || region.querySelector("dialog[open], :focus-visible, :active") !== null;
+  return isSelected || hasError || region.querySelector("dialog[open], form[aria-busy=true], :focus-visible, :active") !== null;
 }
 
 /**

@@ -253,9 +253,12 @@ async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[Committed
     }
 }
 
-/// The button commits exactly the offsets that are shown.
+/// The button commits exactly the offsets that are shown, and only while the group is still where the preview shows it.
 fn preview_card(group: &str, changes: &[ChangedOffset]) -> Html {
-    let offset = |change: &ChangedOffset| json!({"topic": change.topic, "partition": change.partition, "offset": change.offset});
+    let offset = |change: &ChangedOffset| {
+        let expected = change.previous.unwrap_or(-1);
+        json!({"topic": change.topic, "partition": change.partition, "offset": change.offset, "expected": expected})
+    };
     let apply = Action::new("PUT", format!("groups/{}/offsets", escape(group)))
         .body(json!({"offsets": changes.iter().map(offset).collect::<Vec<_>>()}))
         .next(format!("/console/group?name={}", escape(group)))
