@@ -153,6 +153,11 @@ describe("three brokers", () => {
       assert.deepEqual(new Set(await page.locator("td[data-label=Broker]").allTextContents()), new Set(["3"]));
     });
     await inspectPage(page, "events-of-broker");
+    await cluster.api("POST topics", { name: "broker3", partitions: 1, replication_factor: 1 });
+    await eventually("a name that resembles a broker is found as text", async () => {
+      const texts = (await cluster.api("GET cluster/events?search=broker3")).items.map((event) => JSON.stringify(event));
+      assert.ok(texts.length > 0 && texts.every((text) => text.includes("broker3")), texts.join("\n"));
+    });
   });
 
   test("a page whose broker dies names it, links to the other consoles, and claims no health", async () => {
@@ -276,5 +281,15 @@ describe("users with few rights", () => {
     await logIn("auditor");
     await cluster.api("PATCH users/auditor", { password: "another long password" });
     await see("Your login is no longer valid: your password or user has changed");
+  });
+
+  test("a user who may move a partition but not describe its topic gets a question", async () => {
+    await cluster.api("POST acls", { principal: "User:operator", operation: "alter", resource_type: "cluster" });
+    await switchTo("operator");
+    await open("reassignments");
+    const asked = page.waitForEvent("dialog").then((question) => question.accept().then(() => question.message()));
+    const [question] = await Promise.all([asked, fillDialog(page, "Move partition", { Topic: "secrets", Partition: "0", Target: "1" })]);
+    assert.match(question, /^secrets has an unknown number of replicas.* keep 1 /);
+    await page.locator("#toast:not(:empty)").waitFor();
   });
 });

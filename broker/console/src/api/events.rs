@@ -53,9 +53,10 @@ impl Event {
     }
 }
 
-/// Returns the id in a search such as `broker 3` or `broker=3`. As a text, it would also match broker 30.
+/// Returns the id in a search such as `broker 3` or `broker=3`. As a text, it would also match broker 30. The word `broker3`
+/// stays a text, because it may be the name of a host or a user.
 fn searched_broker(search: &str) -> Option<u32> {
-    search.trim().to_lowercase().strip_prefix("broker")?.trim_start_matches([' ', '=']).parse().ok()
+    search.trim().to_lowercase().strip_prefix("broker")?.strip_prefix([' ', '='])?.trim_start().parse().ok()
 }
 
 /// Returns the events newest first, with only the first copy of a shared event.

@@ -40,7 +40,7 @@ pub(super) struct Placement {
     /// The target replicas, the preferred leader first. If the list is empty, the controller chooses them.
     #[serde(default)]
     replicas: Vec<u32>,
-    /// With `false`, the request fails with 409 if it would lower the number of replicas. The default is `true`.
+    /// With `false`, the request fails with 409 if it may lower the number of replicas. The default is `true`.
     allow_fewer_replicas: Option<bool>,
 }
 
@@ -55,20 +55,34 @@ pub(super) struct StartedReassignment {
 }
 
 /// Fails if `target` has fewer replicas than the partition had before any reassignment in progress. An empty target keeps the count.
-fn check_replica_count(topic: &str, current: &v1::PartitionDescription, target: &[u32]) -> Result<()> {
-    let original = current.replicas.iter().filter(|id| !current.adding.contains(id));
-    let original = Vec::from_iter(original.map(u32::to_string));
-    if target.is_empty() || target.len() >= original.len() {
+/// `current` is `None` if the caller may not describe the topic.
+fn check_replica_count(
+    topic: &str,
+    current: Option<&v1::PartitionDescription>,
+    target: &[u32],
+) -> Result<()> {
+    let reject = |detail: String| Err(Problem::of_status(StatusCode::CONFLICT, "FEWER_REPLICAS", detail));
+    if target.is_empty() {
         return Ok(());
     }
-    let detail = format!(
+    let Some(current) = current else {
+        return reject(format!(
+            "{topic} has an unknown number of replicas, because you may not describe it. The move would keep {} and delete any others",
+            target.len()
+        ));
+    };
+    let original = current.replicas.iter().filter(|id| !current.adding.contains(id));
+    let original = Vec::from_iter(original.map(u32::to_string));
+    if target.len() >= original.len() {
+        return Ok(());
+    }
+    reject(format!(
         "{topic}/{} has {} replicas, on brokers {}. The move would keep {} and delete the others",
         current.partition,
         original.len(),
         original.join(", "),
         target.len()
-    );
-    Err(Problem::of_status(StatusCode::CONFLICT, "FEWER_REPLICAS", detail))
+    ))
 }
 
 /// `replica` returns a broker's own view of the partition.
@@ -157,14 +171,13 @@ pub(super) async fn start_reassignment(
     JsonBody(placement, _memory): JsonBody<Placement>,
 ) -> Result<(StatusCode, Json<StartedReassignment>)> {
     let Placement { topic, partition, replicas, allow_fewer_replicas } = placement;
-    let keeps_count = allow_fewer_replicas == Some(false);
-    let mut before = None;
-    if keeps_count || caller.may(Need::topic(Operation::Describe, &topic)) {
-        let current = caller.describe_partition(&topic, partition).await?;
-        if keeps_count {
-            check_replica_count(&topic, &current, &replicas)?;
-        }
-        before = Some(current);
+    // A move needs only `alter` on the cluster.
+    let before = match caller.may(Need::topic(Operation::Describe, &topic)) {
+        true => Some(caller.describe_partition(&topic, partition).await?),
+        false => None,
+    };
+    if allow_fewer_replicas == Some(false) {
+        check_replica_count(&topic, before.as_ref(), &replicas)?;
     }
     let replicas = caller
         .reassign(v1::Reassignment { topic: topic.clone(), partition, replicas, cancel: false })
@@ -192,8 +205,9 @@ mod tests {
     fn replica_count_ignores_the_replicas_that_are_being_added() {
         let current =
             v1::PartitionDescription { replicas: vec![3, 1, 2], adding: vec![3], ..Default::default() };
-        let error =
-            |target: &[u32]| check_replica_count("t", &current, target).err().map(|problem| problem.error);
+        let error = |target: &[u32]| {
+            check_replica_count("t", Some(&current), target).err().map(|problem| problem.error)
+        };
         assert_eq!([error(&[]), error(&[4, 5]), error(&[1])], [None, None, Some("FEWER_REPLICAS")]);
     }
 
