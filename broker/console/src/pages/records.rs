@@ -125,8 +125,7 @@ async fn open(
         Reader::open(caller.clone(), topic.into(), from, chosen.as_deref()).await.map_err(|problem| {
             unavailable(problem, &format!("The leaders of {topic} cannot confirm its offsets"))
         })?;
-    let in_transaction =
-        if query.is_search() { caller.with_open_transaction(topic, &partitions).await? } else { Vec::new() };
+    let in_transaction = caller.with_open_transaction(topic, &partitions).await?;
     let has_more_partitions = !query.has_partitions() && count > PARTITIONS_MAX;
     Ok((reader, Unreached { offline, in_transaction, has_more_partitions }))
 }

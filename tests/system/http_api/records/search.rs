@@ -30,6 +30,8 @@ async fn search_resumes_on_any_broker_and_reports_what_it_could_not_compare() ->
         page.contains(r#"data-gap="an open transaction hides the newest records of partition 0""#),
         "{page}"
     );
+    let (_, page) = first.get("/console/topics/t/records").await?;
+    assert!(page.contains("an open transaction hid the newest records of partition 0."), "{page}");
     transaction.abort().await?;
 
     let page = first.ok("GET topics/t/search?key=ada&limit=1", "").await?;

@@ -46,6 +46,11 @@ impl Unreached {
             @if self.has_more_partitions {
                 p.notice.warning { "This list covers only the first " (PARTITIONS_MAX) " partitions. Set Partitions to see the others." }
             }
+            @if !self.in_transaction.is_empty() {
+                p.notice.neutral {
+                    "When this list was read, an open transaction hid the newest records of " (name_partitions(&self.in_transaction)) "."
+                }
+            }
         }
     }
 }
