@@ -5,10 +5,11 @@ use super::{ConfigError, Properties, Variable, endpoints};
 
 pub(super) const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 const ROLES: &str = "process.roles";
 const ZOOKEEPER: &str = "zookeeper.connect";
 
-/// Rejects variables that refer to another node. At most one node of a KRaft cluster passes.
+/// Rejects variables that imply another node.
 pub(super) fn require_single_node(properties: &Properties<'_>, host_name: &str) -> Result<(), ConfigError> {
     let Some((variable, evidence)) = other_node(properties, host_name) else { return Ok(()) };
     Err(variable.error(&format!(
@@ -34,17 +35,26 @@ fn other_node<'a>(properties: &Properties<'a>, host_name: &str) -> Option<(Varia
         applies(&Vec::from_iter(endpoints::items(variable.value))).then_some((variable, evidence))
     };
     let controllers = "Cairn cannot join Kafka's controllers";
+    let hint = hint_of_other_brokers(properties, id);
     check(VOTERS, controllers, &|voters| voters.len() > 1 || voters.iter().copied().any(is_other_voter))
-        .or_else(|| {
-            check(BOOTSTRAP_SERVERS, controllers, &|servers| {
-                servers.len() > 1 || servers.iter().copied().any(is_other_host)
-            })
-        })
+        .or_else(|| check(BOOTSTRAP_SERVERS, controllers, &|servers| servers.len() > 1))
         .or_else(|| check(ROLES, controllers, &|roles| !roles.contains(&"controller")))
-        // No variable lists the other brokers in ZooKeeper. A single broker conventionally has the id 0 or 1.
-        .or_else(|| {
-            check(ZOOKEEPER, "a broker id above 1 implies other brokers in ZooKeeper", &|_| {
-                id.is_some_and(|id| id > 1)
-            })
-        })
+        // An unknown host alone proves nothing: it may be this node's service name in Compose.
+        .or_else(|| check(BOOTSTRAP_SERVERS, hint?, &|servers| servers.iter().copied().any(is_other_host)))
+        // No variable lists the other brokers in ZooKeeper.
+        .or_else(|| check(ZOOKEEPER, hint?, &|_| true))
+}
+
+/// Returns the reason why a node whose variables name no other node is probably not alone.
+fn hint_of_other_brokers(properties: &Properties<'_>, id: Option<u32>) -> Option<&'static str> {
+    let offsets_factor = properties.get(OFFSETS_FACTOR).and_then(|factor| factor.value.parse::<u32>().ok());
+    // By convention, the first id is 0 or 1, or a number such as 101 or 1001.
+    if id.is_some_and(|id| id % 10 > 1) {
+        Some("a broker id that does not end in 0 or 1 implies other brokers")
+    } else if offsets_factor.is_some_and(|factor| factor > 1) {
+        // A single Kafka broker cannot serve groups with this setting.
+        Some("a replication factor above 1 for the offsets topic implies other brokers")
+    } else {
+        None
+    }
 }
