@@ -2,7 +2,7 @@
 
 use super::{create_replicated, eventually, fixture, kafka::connect, start_three};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::NewTopic;
+use cairn_client::{Change, NewTopic};
 use cairn_proto::{
     kafka::{
         ErrorCode,
@@ -31,6 +31,12 @@ async fn minimum_factor_raises_new_topics_and_rejects_shorter_broker_lists() -> 
     create_replicated(&client, "t", 1).await?;
     let native = client.admin().create_topic(NewTopic::named("native").replication_factor(1)).await?;
     ensure!(native.replication_factor == 2, "{native:?}");
+    // `cairn apply` must not create a topic that differs from its declaration.
+    let declared = [1, 2].map(|factor| {
+        Change::CreateTopic(NewTopic::named(format!("declared-{factor}")).replication_factor(factor))
+    });
+    let rejected = client.admin().validate_changes(&declared).await?.rejected;
+    ensure!(rejected.keys().eq([&0]) && rejected[&0].contains("replication-factor-min"), "{rejected:?}");
 
     let mut kafka = connect(&cluster, 1).await?;
     let counted = CreatableTopic {

@@ -11,7 +11,8 @@ use super::{
     },
 };
 use crate::{
-    Access, Admin, AdmissionError, ConfigChanges, Context, NewTopic, TopicChange, TopicError, with_timeout,
+    Access, Admin, AdmissionError, ConfigChanges, Context, NewTopic, TopicChange, TopicError,
+    topics::check_minimum, with_timeout,
 };
 use cairn_access::{Credential, Mechanism, Operation};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
@@ -135,6 +136,10 @@ impl Trial {
             ProposedChange::CreateTopic(new) => {
                 self.authorize(Access::CreateTopic(&new.name))?;
                 reject_internal(&new.name)?;
+                // The creation would raise a lower factor, and the topic could then never match its declaration.
+                if let Some(factor) = new.replication_factor {
+                    check_minimum(self.admin.base.limits().replication_factor_min, factor as usize)?;
+                }
                 Ok(self.admin.topics.creation_command(&self.image, new, false)?)
             }
             ProposedChange::AlterTopic(change) => {

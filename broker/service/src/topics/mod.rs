@@ -9,7 +9,7 @@ mod replica_count;
 pub(crate) use commands::normalized;
 pub use error::{ConfigChangeError, TopicError};
 pub use growth::PendingPartitions;
-pub(crate) use replica_count::{FactorRules, check_reassignment};
+pub(crate) use replica_count::{FactorRules, check_minimum, check_reassignment};
 
 use crate::{
     Maintenance,

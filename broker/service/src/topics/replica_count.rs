@@ -78,8 +78,8 @@ pub(crate) fn check_reassignment(min: u32, current: usize, wanted: usize) -> Res
     if wanted < current { check_minimum(min, wanted) } else { Ok(()) }
 }
 
-/// An empty list passes, because the state machine rejects it whatever the minimum is.
-fn check_minimum(min: u32, given: usize) -> Result<(), TopicError> {
+/// Rejects fewer replicas than `min`. An empty list passes, because the state machine rejects it whatever the minimum is.
+pub(crate) fn check_minimum(min: u32, given: usize) -> Result<(), TopicError> {
     match u32::try_from(given) {
         Ok(given) if (1..min).contains(&given) => Err(TopicError::TooFewReplicas { given, min }),
         _ => Ok(()),
