@@ -35,8 +35,8 @@ const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Starts the reason of a TCP handshake that timed out.
 const NO_CONNECTION: &str = "no connection within";
 /// Ends the reason why a connection to an advertised address failed.
-const ADVERTISED_ADVICE: &str =
-    "a broker advertises this address; if it is running, check its advertise-grpc";
+pub(crate) const ADVERTISED_ADVICE: &str =
+    " (a broker advertises this address; if it is running, check its advertise-grpc)";
 
 /// A connection in plain text or with TLS.
 #[cfg(feature = "tls")]
@@ -163,7 +163,7 @@ impl Service<Uri> for Connector {
         let is_advertised = self.is_advertised;
         Box::pin(self.clone().connect().map_err(move |error| {
             if is_advertised {
-                io::Error::new(error.kind(), format!("{error} ({ADVERTISED_ADVICE})"))
+                io::Error::new(error.kind(), format!("{error}{ADVERTISED_ADVICE}"))
             } else {
                 error
             }

@@ -4,6 +4,7 @@ use super::Admin;
 use crate::{
     AdminError, clock,
     connection::{cluster_client, describe, never_connected},
+    socket::ADVERTISED_ADVICE,
 };
 use cairn_proto::{identity::is_misrouted, v1::StatusRequest};
 use futures_util::future::join_all;
@@ -46,6 +47,7 @@ impl Admin {
             }
             let Some((leader, reason)) = failures.first() else { return Ok(()) };
             if clock::now() >= deadline {
+                let reason = reason.trim_end_matches(ADVERTISED_ADVICE);
                 return Err(AdminError::Unreachable(format!(
                     "broker {leader} is running, but its advertised address cannot be reached from here: {reason}. \
                      Set its advertise-grpc (CAIRN_ADVERTISE_GRPC) to an address that leads clients to it"

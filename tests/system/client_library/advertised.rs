@@ -102,6 +102,7 @@ async fn unreachable_leader_is_reported_only_while_it_runs() -> Result<()> {
             errors.contains("broker 3 is running") && errors.contains("CAIRN_ADVERTISE_GRPC"),
             "{errors}"
         );
+        ensure!(errors.matches("advertise-grpc").count() == 1, "{errors}");
     }
 
     let partitions = admin.describe_topic("t").await?.partitions;
@@ -111,6 +112,10 @@ async fn unreachable_leader_is_reported_only_while_it_runs() -> Result<()> {
     let impatient = client.producer().delivery_timeout(Duration::from_secs(2)).build().await?;
     let error = impatient.send(record()).await?.await.err().context("the leader is unreachable")?;
     ensure!(error.to_string().contains("advertise-grpc"), "{error}");
+
+    let arguments = ["produce", "t", "--partition", &hidden.to_string(), "--delivery-timeout", "2s"];
+    let errors = block_in_place(|| cairn.run_with_input(arguments, b"v\n"))?.errors;
+    ensure!(errors.contains("advertise-grpc") && !errors.contains("broker 3 is running"), "{errors}");
 
     let producer = client.producer().build().await?;
     let delivery = producer.send(record()).await?;

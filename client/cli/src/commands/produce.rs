@@ -119,7 +119,11 @@ async fn describe_or_create(args: &ProduceArgs, session: &Session) -> Result<Top
             Err(error) => return Err(error.into()),
         }
     }
-    session.describe_reachable(&args.topic, args.partition).await
+    match args.batching.delivery_timeout {
+        // The user has chosen how long to retry an unreachable leader.
+        Some(_) => session.describe(&args.topic, args.partition).await,
+        None => session.describe_reachable(&args.topic, args.partition).await,
+    }
 }
 
 /// The topic's limit bounds a whole batch, so a larger record can never be sent.
