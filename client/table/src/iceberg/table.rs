@@ -183,8 +183,10 @@ impl Table {
         }
         // Each call uploads the files, because another engine may have removed them as orphans during a long outage.
         staging::upload_data(warehouse, base.metadata(), append).await?;
+        let is_aws = self.source.catalog.is_aws();
         for _ in 0..ATTEMPTS_MAX {
-            let staged = staging::stage(warehouse, base.metadata(), &base.schema, append, now_ms).await?;
+            let staged =
+                staging::stage(warehouse, is_aws, base.metadata(), &base.schema, append, now_ms).await?;
             let submitted = self.source.catalog.submit(&base.version, &staged.change).await;
             let Some(loaded) = self.source.load(Listing::Versions).await? else { return Ok(None) };
             base = loaded;
