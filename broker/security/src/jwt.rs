@@ -114,6 +114,12 @@ impl KeySet {
         }
         let json = cairn_values::file::text(json).map_err(|error| error.to_string())?;
         let Document { keys } = serde_json::from_str(&json).map_err(|error| {
+            if !error.is_data() {
+                return format!(
+                    "it is not JSON: {}",
+                    cairn_values::text::syntax_problem(&json, error.line(), &error)
+                );
+            }
             // The parser's own message may quote a private key that was given by mistake.
             format!(
                 "it is not a JSON object with a list of keys; see line {}, column {}",

@@ -63,6 +63,13 @@ pub fn pasted_character_advice(text: &str, position: usize) -> Option<String> {
     })
 }
 
+/// Returns a parser's syntax error, with [`pasted_character_advice`] for its line, which counts from 1.
+#[must_use]
+pub fn syntax_problem(text: &str, line: usize, error: &dyn Display) -> String {
+    let advice = text.lines().nth(line.saturating_sub(1)).and_then(|line| pasted_character_advice(line, 0));
+    advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
+}
+
 /// Quotes one word for a POSIX shell, unless it has only harmless characters. Every name, path and host in a suggested command
 /// passes through here. Control characters become `$'\ooo'`, so the result is printable.
 pub fn shell_word(word: impl Display) -> String {

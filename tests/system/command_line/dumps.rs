@@ -59,3 +59,22 @@ async fn every_dump_loads_as_the_same_records() -> Result<()> {
     assert_eq!(text(&cairn, "consume tested -e")?, "[1]\n");
     stop_cleanly(broker)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn line_that_would_lose_data_or_order_is_rejected() -> Result<()> {
+    let (_fixture, broker, cairn) = start_broker()?;
+    run_with_input(&cairn, "produce t --create -K =", "k=old\nk=new\n")?.expect_code(0)?;
+    let (_, search) = Http::new(broker.http_address(), None).get("/api/v1/topics/t/search?key=k").await?;
+    for (line, cause) in [
+        (search.as_str(), "newest record first"),
+        (r#"{"records":[],"value":"v"}"#, "unknown field `value`"),
+        (r#"{"value":"21.5","origin":"cellar"}"#, "unknown field `origin`"),
+        (r#"{"value":"9.99","receipt":"A-17"}"#, "unknown field `receipt`"),
+        (r#"{"value":"late","line":4}"#, "unknown field `line`"),
+    ] {
+        let errors =
+            run_with_input(&cairn, "produce t --input json --encoding text", line)?.expect_code(1)?.errors;
+        assert!(errors.contains(cause) && errors.contains("records acknowledged 0"), "{line}: {errors}");
+    }
+    stop_cleanly(broker)
+}

@@ -108,3 +108,18 @@ async fn broker_rejects_a_new_password_with_an_invisible_ending() -> Result<()> 
     assert!(rejected[&0].contains("line break") && rejected[&1].contains("white space"), "{rejected:?}");
     Ok(())
 }
+
+#[tokio::test]
+async fn login_tries_a_password_with_an_invisible_ending_and_warns() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let password = secured.files.admin_password()?;
+    let errors = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+        .with_variable("CAIRN_USERNAME", "admin")
+        .with_variable("CAIRN_PASSWORD", format!("{password} "))
+        .run(["topic", "list"])?
+        .errors;
+    assert!(errors.starts_with("warning: ") && errors.contains("U+0020"), "{errors}");
+    assert!(errors.contains("\nerror: ") && !errors.contains(&password), "{errors}");
+    Ok(())
+}

@@ -49,16 +49,16 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
             "warning: the reachable brokers have no quorum, so other brokers may have later records; see: cairn cluster status",
         );
     }
+    // Each push from a broker updates the consumer's end offsets, but both positions must refer to the same ones.
+    let readable = readable_ends(&consumer);
     let mut limit = ReadLimit::records(args.count);
     if let Some(until) = args.until.or(args.exit_at_end.then_some(Position::End)) {
-        let ends = ends(until, args.isolation(), &selection, &consumer, session);
+        let ends = ends(until, args.isolation(), &selection, &readable, &consumer, session);
         limit = limit.ends(session.unless_interrupted(ends).await?);
     }
-    // A seek updates the consumer's end offsets, so it must follow the limit.
     if let Position::Last(count) = args.from {
-        session
-            .unless_interrupted(Box::pin(seek_to_last(count, args.isolation(), &mut consumer, session)))
-            .await?;
+        let seek = seek_to_last(count, args.isolation(), readable, &mut consumer, session);
+        session.unless_interrupted(Box::pin(seek)).await?;
     }
     if args.until.is_some() || args.exit_at_end {
         for (topic, partition) in consumer.assignment() {
@@ -105,11 +105,20 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
     Ok(selection)
 }
 
+fn readable_ends(consumer: &Consumer) -> BTreeMap<limit::Partition, i64> {
+    let with_end = |(topic, partition): limit::Partition| {
+        let end = consumer.end_offset(&topic, partition).unwrap_or_default();
+        ((topic, partition), end)
+    };
+    consumer.assignment().into_iter().map(with_end).collect()
+}
+
 /// Resolves the stop position to an exclusive end offset for each partition, at most its readable end at startup.
 async fn ends(
     until: Position,
     isolation: Isolation,
     selection: &Selection,
+    readable: &BTreeMap<limit::Partition, i64>,
     consumer: &Consumer,
     session: &Session,
 ) -> Result<Vec<(limit::Partition, i64)>, Failure> {
@@ -122,7 +131,7 @@ async fn ends(
             _ => Vec::new(),
         };
         for (index, partition) in partitions.iter().enumerate() {
-            let readable = consumer.end_offset(topic, *partition).unwrap_or_default();
+            let readable = readable.get(&(Arc::clone(topic), *partition)).copied().unwrap_or_default();
             let end = match until {
                 Position::Beginning => 0,
                 Position::End | Position::Last(_) => readable,
@@ -130,8 +139,9 @@ async fn ends(
                 Position::Time(_) => found.get(index).and_then(|found| found.offset).unwrap_or(readable),
             };
             ends.push(((Arc::clone(topic), *partition), end.min(readable)));
-            let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
-            if until == Position::End && readable < high_watermark {
+            if until == Position::End
+                && consumer.end_offset(topic, *partition) < consumer.high_watermark(topic, *partition)
+            {
                 note_open_transaction(session, topic, *partition, readable);
             }
         }
@@ -153,14 +163,11 @@ async fn ends(
 async fn seek_to_last(
     count: u64,
     isolation: Isolation,
+    readable: BTreeMap<limit::Partition, i64>,
     consumer: &mut Consumer,
     session: &Session,
 ) -> Result<(), Failure> {
-    let mut ends = Vec::new();
-    for (topic, partition) in consumer.assignment() {
-        let end = consumer.end_offset(&topic, partition).unwrap_or_default();
-        ends.push(((topic, partition), end));
-    }
+    let ends = Vec::from_iter(readable);
     let starts = last_records::offsets(count, &ends, isolation, session).await?;
     for (((topic, partition), _), start) in ends.iter().zip(starts) {
         if consumer.position(topic, *partition) != Some(start) {

@@ -5,7 +5,10 @@ mod files;
 
 pub(crate) use files::{FILE_BYTES_MAX, read, read_secret, read_token};
 
-use crate::support::failure::Failure;
+use crate::support::{
+    failure::Failure,
+    output::{Output, OutputFormat},
+};
 use cairn_client::Security;
 use clap::Args;
 use std::{fmt::Display, io, path::PathBuf};
@@ -52,6 +55,14 @@ pub(crate) fn read_secret_variable(name: &str) -> Result<Option<String>, Failure
     Ok((!secret.is_empty()).then(|| secret.to_owned()))
 }
 
+/// A login only warns of what is rejected in a new password, because the stored one may have it too.
+fn warn_of_pasted_characters(password: &str, source: &dyn Display, format: OutputFormat) {
+    if let Err(error) = cairn_values::secret(password) {
+        Output::new(format)
+            .print_note(&format!("warning: the login may fail, because the password in {source} {error}"));
+    }
+}
+
 impl CredentialArgs {
     /// Takes the options that no flag sets from the environment.
     pub(crate) fn fill_from_environment(&mut self) -> Result<(), Failure> {
@@ -92,7 +103,7 @@ impl CredentialArgs {
     }
 
     /// Reads the files. The client reads them again as it needs them.
-    pub(crate) fn load(&self) -> Result<Security, Failure> {
+    pub(crate) fn load(&self, format: OutputFormat) -> Result<Security, Failure> {
         let mut security = Security::default();
         if self.uses_tls() {
             let tls =
@@ -102,11 +113,14 @@ impl CredentialArgs {
         match (&self.username, self.token_file.clone()) {
             (Some(user), _) => {
                 if let Some(path) = self.password_file.clone() {
-                    return Ok(security.password_from(user, files::password(path)?));
+                    return Ok(security.password_from(user, files::password(path, format)?));
                 }
                 let missing =
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
-                Ok(security.password(user, &read_secret_variable(PASSWORD_VARIABLE)?.ok_or_else(missing)?))
+                let value = variable(PASSWORD_VARIABLE).ok_or_else(missing)?;
+                let password = value.trim_end_matches(['\r', '\n']);
+                warn_of_pasted_characters(password, &PASSWORD_VARIABLE, format);
+                Ok(security.password(user, password))
             }
             (None, Some(path)) => {
                 read_token(&path)?;

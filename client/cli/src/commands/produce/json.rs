@@ -9,12 +9,13 @@ use cairn_values::text::pasted_character_advice;
 use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::value::RawValue;
 
+const EXPECTED: &str = r#"expected an object such as {"key":"k","value":"v"} on one line, optionally with headers, timestamp and encoding"#;
+
 /// Unknown fields are rejected and `value` is required, so that an arbitrary JSON document does not become a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRecord<'a> {
-    #[serde(rename = "topic")]
-    _topic: Option<IgnoredAny>,
+    topic: Option<IgnoredAny>,
     partition: Option<u32>,
     #[serde(rename = "offset")]
     _offset: Option<i64>,
@@ -32,22 +33,32 @@ struct JsonRecord<'a> {
     #[serde(default, deserialize_with = "present")]
     timestamp_ms: Option<HttpTimestamp>,
     // What a queue adds.
-    #[serde(rename = "delivery_count")]
-    _delivery_count: Option<IgnoredAny>,
-    #[serde(rename = "receipt")]
-    _receipt: Option<IgnoredAny>,
-    #[serde(rename = "lock_ms")]
-    _lock_ms: Option<IgnoredAny>,
+    delivery_count: Option<IgnoredAny>,
+    receipt: Option<IgnoredAny>,
+    lock_ms: Option<IgnoredAny>,
     // What `function test` adds.
-    #[serde(rename = "line")]
-    _line: Option<IgnoredAny>,
+    line: Option<IgnoredAny>,
     // What `seal check` adds.
-    #[serde(rename = "origin")]
-    _origin: Option<IgnoredAny>,
-    #[serde(rename = "tree_size")]
-    _tree_size: Option<IgnoredAny>,
-    #[serde(rename = "cosignatures")]
-    _cosignatures: Option<IgnoredAny>,
+    origin: Option<IgnoredAny>,
+    tree_size: Option<IgnoredAny>,
+    cosignatures: Option<IgnoredAny>,
+}
+
+impl JsonRecord<'_> {
+    /// Returns a field that is ignored in a dump, if the line is not from that dump. There it is probably the user's data.
+    fn stray_field(&self) -> Option<&'static str> {
+        let fields = [
+            ("receipt", self.receipt, self.delivery_count),
+            ("lock_ms", self.lock_ms, self.delivery_count),
+            ("line", self.line, self.topic),
+            ("origin", self.origin, self.tree_size),
+            ("cosignatures", self.cosignatures, self.tree_size),
+        ];
+        fields
+            .into_iter()
+            .find(|(_, field, companion)| field.is_some() && companion.is_none())
+            .map(|(name, ..)| name)
+    }
 }
 
 #[derive(Deserialize)]
@@ -96,14 +107,29 @@ struct JsonHeader<'a> {
 
 /// Returns the JSON of each record, if the line is a response of the HTTP API.
 pub(super) fn page(line: &[u8]) -> Option<Result<Vec<&RawValue>, String>> {
+    /// Unknown fields are rejected, so that a user's own document with a list called `records` is not dropped.
     #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
     struct Page<'a> {
         #[serde(borrow)]
         records: Vec<&'a RawValue>,
+        #[serde(rename = "cursor")]
+        _cursor: Option<IgnoredAny>,
+        // What a search by key adds.
+        remaining: Option<IgnoredAny>,
+        #[serde(rename = "complete")]
+        _complete: Option<IgnoredAny>,
+        #[serde(rename = "undecoded")]
+        _undecoded: Option<IgnoredAny>,
     }
     let is_page = line.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start().starts_with(br#""records""#);
-    is_page.then(|| {
-        serde_json::from_slice(line).map(|Page { records }| records).map_err(|error| explain(&error, line))
+    is_page.then(|| match serde_json::from_slice(line) {
+        Ok(Page { records, remaining: None, .. }) => Ok(records),
+        // In this order, the key's oldest value would become its latest.
+        Ok(_) => {
+            Err("a search lists the newest record first; reverse it with: jq -c '.records[]' | tac".into())
+        }
+        Err(error) => Err(explain(&error, line)),
     })
 }
 
@@ -113,10 +139,7 @@ fn explain(error: &serde_json::Error, line: &[u8]) -> String {
     let reason = reason.split(", expected one of").next().unwrap_or_default();
     let pasted =
         error.is_syntax().then(|| pasted_character_advice(&String::from_utf8_lossy(line), 0)).flatten();
-    let advice = pasted.as_deref().unwrap_or(
-        r#"expected an object such as {"key":"k","value":"v"} on one line, optionally with headers, timestamp and encoding"#,
-    );
-    format!("{reason}; {advice}")
+    format!("{reason}; {}", pasted.as_deref().unwrap_or(EXPECTED))
 }
 
 /// The options of `--input json`.
@@ -132,6 +155,9 @@ impl JsonInput {
     /// Sets the fields of `record` from the line.
     pub(super) fn fill(self, mut record: Record, line: &[u8], encoders: &Encoders) -> Result<Record, String> {
         let json: JsonRecord<'_> = serde_json::from_slice(line).map_err(|error| explain(&error, line))?;
+        if let Some(name) = json.stray_field() {
+            return Err(format!("unknown field `{name}`; {EXPECTED}"));
+        }
         let (form, timestamp_ms) = match json.timestamp_ms {
             Some(_) if json.encoding.is_some() || json.timestamp.is_some() => {
                 return Err(

@@ -1,6 +1,7 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use crate::support::failure::Failure;
+use super::warn_of_pasted_characters;
+use crate::support::{failure::Failure, output::OutputFormat};
 use cairn_client::{ConnectError, Tls};
 use parking_lot::Mutex;
 use std::{
@@ -17,12 +18,17 @@ fn is_rereadable(path: &Path) -> bool {
 }
 
 /// Returns a function that gives the file's current password, or the previous one while the file is missing or empty.
-pub(super) fn password(path: PathBuf) -> Result<impl Fn() -> String + Send + Sync, Failure> {
-    let last = Mutex::new(read_secret(&path)?);
+pub(super) fn password(
+    path: PathBuf,
+    format: OutputFormat,
+) -> Result<impl Fn() -> String + Send + Sync, Failure> {
+    let first = read_password(&path)?;
+    warn_of_pasted_characters(&first, &path.display(), format);
+    let last = Mutex::new(first);
     Ok(move || {
         let mut last = last.lock();
         if is_rereadable(&path)
-            && let Ok(current) = read_secret(&path)
+            && let Ok(current) = read_password(&path)
         {
             *last = current;
         }
@@ -98,6 +104,18 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
         .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
+/// Like [`read_secret`], for a login. The line may start or end with any character that a stored password can have.
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let file = read(path)?;
+    let text = cairn_values::file::text(&file).unwrap_or_default();
+    match text.split(['\r', '\n']).next() {
+        Some(line) if !line.is_empty() && !line.contains('\0') => Ok(line.to_owned()),
+        // This names the fault.
+        _ => cairn_values::secret_of_file(&file)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display()))),
+    }
+}
+
 /// Like [`read_secret`], for a token or a key. Those have no white space, so it is removed from both ends.
 pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     let first_line = |text: String| {
@@ -113,10 +131,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spaces_are_removed_from_a_token_and_rejected_in_a_password() {
+    fn spaces_are_removed_from_a_token_kept_in_a_login_and_rejected_in_a_new_password() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut file, b"abc \r\n").unwrap();
         assert_eq!(read_token(file.path()).unwrap(), "abc");
+        assert_eq!(read_password(file.path()).unwrap(), "abc ");
         assert!(read_secret(file.path()).unwrap_err().message.contains("ends with white space"));
     }
 }

@@ -42,11 +42,16 @@ impl Credentials {
             return values.is_empty().then(|| Self::Token(token.to_owned())).ok_or_else(|| FORM.to_owned());
         }
         let credential = values.remove("credential").ok_or(FORM)?;
-        let (id, secret) = credential.split_once(':').unwrap_or(("", credential));
+        let (id, client_secret) = credential.split_once(':').unwrap_or(("", credential));
+        let client_secret =
+            secret(client_secret.trim()).map_err(|error| format!("the secret in credential {error}"))?;
+        if client_secret.is_empty() {
+            return Err("the secret in credential is empty".to_owned());
+        }
         let fields = [
             ("grant_type", Some("client_credentials")),
-            ("client_id", Some(id).filter(|id| !id.is_empty())),
-            ("client_secret", Some(secret)),
+            ("client_id", Some(id.trim()).filter(|id| !id.is_empty())),
+            ("client_secret", Some(client_secret)),
             ("scope", values.remove("scope").or(Some("catalog"))),
             ("audience", values.remove("audience")),
             ("resource", values.remove("resource")),
@@ -106,6 +111,7 @@ mod tests {
         assert!(matches!(parsed, Ok(Credentials::Token(token)) if token == "abc=="));
         for (text, expected) in [
             ("credential=id:a:b", "client_id=id client_secret=a:b scope=catalog"),
+            ("credential=id : a", "client_id=id client_secret=a scope=catalog"),
             ("credential=a", "client_secret=a scope=catalog"),
             ("credential=:a:b\rscope=s", "client_secret=a:b scope=s"),
             ("resource=r\naudience=x\ncredential=a", "client_secret=a scope=catalog audience=x resource=r"),
@@ -122,6 +128,8 @@ mod tests {
             ("", "token=TOKEN"),
             ("\nhunter2=a", "line 2"),
             ("credential=", "is empty"),
+            ("credential=id:", "is empty"),
+            ("credential=id:“hunter2”", "typographic quotes"),
             ("token=a\ntoken=hunter2", "repeats token"),
             ("token=a\ncredential=hunter2", "either"),
             ("credential=hunter2 # new", "comment"),
