@@ -177,9 +177,17 @@ async fn position_from_the_end_counts_the_records_that_compaction_kept() -> Resu
     let http = Http::new(server.broker.http_address(), None);
     for (count, expected) in [(3, "filleryz"), (4, "bfilleryz"), (5, "abfilleryz"), (6, "abfilleryz")] {
         assert_eq!(consume(&format!("--from -{count}"))?, expected, "{count}");
-        let page = http.ok(&format!("GET topics/{TOPIC}/records?from=-{count}"), "").await?;
-        let records = page["records"].as_array().into_iter().flatten();
-        let keys: String = records.filter_map(|record| record["key"]["text"].as_str()).collect();
+        let mut keys = String::new();
+        let mut start = format!("from=-{count}");
+        // A page can end with its segment.
+        loop {
+            let page = http.ok(&format!("GET topics/{TOPIC}/records?{start}"), "").await?;
+            let Some(records) = page["records"].as_array().filter(|records| !records.is_empty()) else {
+                break;
+            };
+            keys.extend(records.iter().filter_map(|record| record["key"]["text"].as_str()));
+            start = format!("cursor={}", page["cursor"].as_str().unwrap_or_default());
+        }
         assert_eq!(keys, expected, "{count}");
     }
     server.stop().await
