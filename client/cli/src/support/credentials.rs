@@ -5,10 +5,7 @@ mod files;
 
 pub(crate) use files::{FILE_BYTES_MAX, read, read_secret, read_token};
 
-use crate::support::{
-    failure::Failure,
-    output::{Output, OutputFormat},
-};
+use crate::support::{failure::Failure, output::OutputFormat};
 use cairn_client::Security;
 use clap::Args;
 use std::{fmt::Display, io, path::PathBuf};
@@ -53,14 +50,6 @@ pub(crate) fn read_secret_variable(name: &str) -> Result<Option<String>, Failure
     let text = value.to_str().ok_or_else(|| invalid(&"is not UTF-8"))?;
     let secret = cairn_values::secret(text).map_err(|error| invalid(&error))?;
     Ok((!secret.is_empty()).then(|| secret.to_owned()))
-}
-
-/// A login only warns of what is rejected in a new password, because the stored one may have it too.
-fn warn_of_pasted_characters(password: &str, source: &dyn Display, format: OutputFormat) {
-    if let Err(error) = cairn_values::secret(password) {
-        Output::new(format)
-            .print_note(&format!("warning: the login may fail, because the password in {source} {error}"));
-    }
 }
 
 impl CredentialArgs {
@@ -119,7 +108,7 @@ impl CredentialArgs {
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
                 let value = variable(PASSWORD_VARIABLE).ok_or_else(missing)?;
                 let password = value.trim_end_matches(['\r', '\n']);
-                warn_of_pasted_characters(password, &PASSWORD_VARIABLE, format);
+                files::warn_of_pasted_characters(password, &PASSWORD_VARIABLE, format);
                 Ok(security.password(user, password))
             }
             (None, Some(path)) => {

@@ -1,10 +1,13 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use super::warn_of_pasted_characters;
-use crate::support::{failure::Failure, output::OutputFormat};
+use crate::support::{
+    failure::Failure,
+    output::{Output, OutputFormat},
+};
 use cairn_client::{ConnectError, Tls};
 use parking_lot::Mutex;
 use std::{
+    fmt::Display,
     fs::File,
     io::{self, Read as _},
     path::{Path, PathBuf},
@@ -15,6 +18,14 @@ pub(crate) const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Standard input and pipes can be read only once.
 fn is_rereadable(path: &Path) -> bool {
     path != Path::new("-") && path.is_file()
+}
+
+/// A login only warns of what is rejected in a new password, because the stored one may have it too.
+pub(super) fn warn_of_pasted_characters(password: &str, source: &dyn Display, format: OutputFormat) {
+    if let Err(error) = cairn_values::secret(password) {
+        Output::new(format)
+            .print_note(&format!("warning: the login may fail, because the password in {source} {error}"));
+    }
 }
 
 /// Returns a function that gives the file's current password, or the previous one while the file is missing or empty.
