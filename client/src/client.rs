@@ -15,10 +15,7 @@ use crate::{
 use cairn_proto::v1::{ErrorCode, StatusRequest};
 use futures_util::TryFutureExt as _;
 use parking_lot::Mutex;
-use std::{
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::runtime;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Code, Status};
@@ -229,11 +226,9 @@ impl ClientBuilder {
                 self.security.clone(),
                 runtime.clone(),
             )
-            .with_software(self.software.clone())
-            .with_bootstrap(self.addresses.0.clone()),
+            .with_software(self.software.clone()),
             responsiveness: Responsiveness::default(),
             routing: Routing::new(),
-            has_one_broker: AtomicBool::new(false),
             aborts: Arc::default(),
             tasks: TaskTracker::new(),
             runtime,
@@ -244,7 +239,7 @@ impl ClientBuilder {
         let mut backoff = CONNECT_BACKOFF;
         // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
-        let shared = &*core;
+        let connections = &core.connections;
         let probe = |channel| async move {
             let response = match cluster_client(channel).status(StatusRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -257,8 +252,7 @@ impl ClientBuilder {
                     "the broker is waiting for the metadata quorum or for a restore",
                 ));
             }
-            shared.connections.expect_cluster(&response.get_ref().cluster_id);
-            shared.observe_brokers(response.get_ref().brokers.len());
+            connections.expect_cluster(&response.get_ref().cluster_id);
             Ok(response)
         };
         let cause = &Mutex::new(UnreachableCause::NoResponse);

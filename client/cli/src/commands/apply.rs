@@ -305,8 +305,7 @@ fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, 
             credentials::read_secret(&directory.join(path)).map_err(|failure| failure.message)
         }
         PasswordSource::Variable(name) => {
-            let secret = credentials::read_secret_variable(name).map_err(|failure| failure.message)?;
-            secret.ok_or_else(|| format!("the variable {name} is not set, or is empty"))
+            std::env::var(name).map_err(|_secret| format!("the variable {name} is not set, or is not UTF-8"))
         }
     }
 }

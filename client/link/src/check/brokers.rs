@@ -27,7 +27,7 @@ const LIMITS: [(&str, u64, &str); 3] = [
     (
         "transaction.max.timeout.ms",
         3_600_000,
-        "raise Cairn's transaction-timeout-max-ms, which is one hour by default",
+        "Cairn rejects a producer whose transaction.timeout.ms is above one hour",
     ),
     (
         "offset.metadata.max.bytes",

@@ -1,6 +1,7 @@
 //! Rereads one segment, or one corrupt range of it, as it was when the read began. Published bytes never change, and a
 //! segment that is replaced or truncated concurrently is ignored.
 
+use super::uncached::UncachedFile;
 use crate::{
     DamagedRange,
     engine::{Engine, LogCore},
@@ -8,7 +9,6 @@ use crate::{
     segment::{
         Segment,
         scan::{BadBatch, ByteRange, Pacing, Paging, Walk, WalkError},
-        uncached::UncachedFile,
     },
     state::{LogState, epochs::EpochCache},
 };

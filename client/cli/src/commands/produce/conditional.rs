@@ -102,14 +102,7 @@ impl Reader {
     }
 
     fn push(&mut self, line: Bytes) -> Result<(), Failure> {
-        for record in self.parser.records(line).map_err(|error| self.failure(error))? {
-            self.push_record(record)?;
-        }
-        self.lines += 1;
-        Ok(())
-    }
-
-    fn push_record(&mut self, record: Record) -> Result<(), Failure> {
+        let record = self.parser.record(line).map_err(|error| self.failure(error))?;
         let bytes_left =
             self.bytes_left.checked_sub(record.payload_bytes()).filter(|_| self.records.len() < RECORDS_MAX);
         self.bytes_left = bytes_left.ok_or_else(|| {
@@ -117,7 +110,8 @@ impl Reader {
                 "--expect-offset writes one batch, which is limited to {RECORDS_MAX} records and the topic's max.message.bytes"
             ))
         })?;
-        self.records.push((self.lines + 1, record));
+        self.lines += 1;
+        self.records.push((self.lines, record));
         Ok(())
     }
 

@@ -1,20 +1,20 @@
 //! Reads a file once without keeping it cached. Uses a buffer instead of a map, so that pages that were not in memory
 //! can be evicted again.
 
-use super::scan::Pages;
+use crate::segment::scan::Pages;
 use bytes::Bytes;
 use cairn_disk::{DiskFile, DiskResult};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// A file and the chunk of it that was read last.
-pub(crate) struct UncachedFile {
+pub(super) struct UncachedFile {
     file: Arc<dyn DiskFile>,
     chunk: Mutex<(u64, Bytes)>,
 }
 
 impl UncachedFile {
-    pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
+    pub(super) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self { file, chunk: Mutex::default() }
     }
 
