@@ -15,7 +15,10 @@ use crate::{
 use cairn_proto::v1::{ErrorCode, StatusRequest};
 use futures_util::TryFutureExt as _;
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::runtime;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Code, Status};
@@ -226,9 +229,11 @@ impl ClientBuilder {
                 self.security.clone(),
                 runtime.clone(),
             )
-            .with_software(self.software.clone()),
+            .with_software(self.software.clone())
+            .with_bootstrap(self.addresses.0.clone()),
             responsiveness: Responsiveness::default(),
             routing: Routing::new(),
+            has_one_broker: AtomicBool::new(false),
             aborts: Arc::default(),
             tasks: TaskTracker::new(),
             runtime,
@@ -239,7 +244,7 @@ impl ClientBuilder {
         let mut backoff = CONNECT_BACKOFF;
         // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
-        let connections = &core.connections;
+        let shared = &*core;
         let probe = |channel| async move {
             let response = match cluster_client(channel).status(StatusRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -252,7 +257,8 @@ impl ClientBuilder {
                     "the broker is waiting for the metadata quorum or for a restore",
                 ));
             }
-            connections.expect_cluster(&response.get_ref().cluster_id);
+            shared.connections.expect_cluster(&response.get_ref().cluster_id);
+            shared.observe_brokers(response.get_ref().brokers.len());
             Ok(response)
         };
         let cause = &Mutex::new(UnreachableCause::NoResponse);

@@ -11,7 +11,13 @@ use crate::{
 };
 use cairn_proto::v1::{ErrorCode, FailureCause, StatusRequest};
 use futures_util::TryFutureExt as _;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{runtime, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Response, Status};
@@ -54,6 +60,8 @@ pub(crate) struct Core {
     pub(crate) connections: Connections,
     pub(crate) responsiveness: Responsiveness,
     pub(crate) routing: Routing,
+    /// The latest status or routing update listed exactly one broker.
+    pub(crate) has_one_broker: AtomicBool,
     /// The aborts of its transactional producers.
     pub(crate) aborts: Arc<ClientAborts>,
     pub(crate) tasks: TaskTracker,
@@ -101,6 +109,20 @@ impl Core {
         addresses
     }
 
+    /// Records how many brokers a response listed.
+    pub(crate) fn observe_brokers(&self, count: usize) {
+        self.has_one_broker.store(count == 1, Ordering::Relaxed);
+    }
+
+    /// Returns the address at which to reach a broker that a response has just named. Every address that responds leads to a
+    /// cluster's only broker, so the client keeps using it. [`RoutingTable::address`](crate::routing::RoutingTable::address)
+    /// applies the same rule to partition leaders.
+    pub(crate) fn broker_address(&self, advertised: &str) -> String {
+        let working =
+            self.has_one_broker.load(Ordering::Relaxed).then(|| self.addresses().into_iter().next());
+        working.flatten().unwrap_or_else(|| advertised.to_owned())
+    }
+
     /// Moves to a cluster that has replaced the known one, and returns whether it did. `failures` holds the errors of a request
     /// that failed at every address. At least half of the bootstrap addresses must lead to another cluster, so that one stale
     /// name during an outage does not move the client.
@@ -125,6 +147,7 @@ impl Core {
             status.cluster_id
         );
         self.connections.expect_cluster(&status.cluster_id);
+        self.observe_brokers(status.brokers.len());
         true
     }
 

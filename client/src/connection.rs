@@ -12,8 +12,9 @@ use crate::{
 };
 use cairn_proto::identity::is_misrouted;
 use cairn_proto::v1::{
-    ErrorCode, admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
-    log_client::LogClient, queues_client::QueuesClient, transactions_client::TransactionsClient,
+    ErrorCode, FailureCause, admin_client::AdminClient, cluster_client::ClusterClient,
+    groups_client::GroupsClient, log_client::LogClient, queues_client::QueuesClient,
+    transactions_client::TransactionsClient,
 };
 use parking_lot::Mutex;
 use std::{
@@ -70,6 +71,8 @@ pub(crate) struct Connections {
     client_id: String,
     /// The `User-Agent`.
     software: String,
+    /// The addresses that the application gave. Every other address is one that a broker advertises.
+    bootstrap: Option<Vec<String>>,
     pub(crate) timeouts: Timeouts,
     security: Security,
     /// The runtime for the connections' tasks.
@@ -84,6 +87,7 @@ impl Connections {
         Self {
             client_id,
             software: SOFTWARE.to_owned(),
+            bootstrap: None,
             timeouts,
             security,
             runtime,
@@ -94,6 +98,10 @@ impl Connections {
 
     pub(crate) fn with_software(self, software: String) -> Self {
         Self { software, ..self }
+    }
+
+    pub(crate) fn with_bootstrap(self, addresses: Vec<String>) -> Self {
+        Self { bootstrap: Some(addresses), ..self }
     }
 
     /// Returns the id of the cluster that calls expect.
@@ -192,11 +200,10 @@ impl Connections {
             .keep_alive_timeout(FOREVER)
             .keep_alive_while_idle(true);
         let _entered = self.runtime.enter();
-        let transport = endpoint.connect_with_connector_lazy(Connector::new(
-            address,
-            self.timeouts,
-            self.security.clone(),
-        ));
+        let mut connector = Connector::new(address, self.timeouts, self.security.clone());
+        connector.is_advertised =
+            self.bootstrap.as_ref().is_some_and(|given| given.iter().all(|other| other != address));
+        let transport = endpoint.connect_with_connector_lazy(connector);
         Ok(Channel { transport, credentials: self.security.credentials.clone(), client_id })
     }
 
@@ -321,7 +328,7 @@ pub(crate) fn classify(address: &str, status: &Status) -> CallError {
     }
 }
 
-fn never_connected(status: &Status) -> bool {
+pub(crate) fn never_connected(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {
         if error.is::<tonic::ConnectError>() {
@@ -330,6 +337,11 @@ fn never_connected(status: &Status) -> bool {
         source = error.source();
     }
     false
+}
+
+/// Whether the call reached another broker of the expected cluster.
+pub(crate) fn reached_other_broker(status: &Status) -> bool {
+    is_misrouted(status) && FailureCause::of(status) != FailureCause::OtherCluster
 }
 
 /// Formats a status using its root cause, which is the informative one (such as "Connection refused").
@@ -348,72 +360,9 @@ pub(crate) fn describe(address: &str, status: &Status) -> String {
         }
         .to_owned();
     }
-    format!("{address}: {root_cause}")
+    let setting = if reached_other_broker(status) { " (advertise-grpc)" } else { "" };
+    format!("{address}: {root_cause}{setting}")
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_address_error_shows_expected_format() {
-        for address in ["localhost", ":9095", "localhost:", "localhost:99999", "localhost:0", "a b:1"] {
-            let error = check_address(address).unwrap_err();
-            assert!(error.to_string().contains("HOST:PORT"), "{error}");
-        }
-        for address in ["localhost:9095", "127.0.0.1:1", "[::1]:9095"] {
-            check_address(address).unwrap();
-        }
-    }
-
-    #[test]
-    fn rejection_gets_its_code_from_the_status_and_not_from_the_message() {
-        for (status, expected) in [
-            (Status::permission_denied("no"), ErrorCode::NotAuthorized),
-            (Status::unauthenticated("no"), ErrorCode::Unauthenticated),
-            (Status::invalid_argument("not authorized: no"), ErrorCode::InvalidRequest),
-        ] {
-            assert!(
-                matches!(classify("host:1", &status), CallError::Rejected(code, _) if code == expected),
-                "{status}"
-            );
-        }
-    }
-
-    #[tokio::test]
-    async fn streams_share_a_connection_up_to_the_limit() {
-        let connections =
-            Connections::new("test".to_owned(), Timeouts::default(), Security::default(), Handle::current());
-        let open = || connections.channel_for_stream("127.0.0.1:1", Traffic::Control).unwrap();
-        let mut streams: Vec<Arc<BrokerChannel>> =
-            (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
-        let sharing =
-            |channel: &Arc<BrokerChannel>| streams.iter().filter(|other| Arc::ptr_eq(channel, other)).count();
-        assert!(streams.iter().all(|stream| sharing(stream) <= STREAMS_PER_CONNECTION_MAX));
-        assert!(sharing(&streams[0]) > STREAMS_PER_CONNECTION_MAX / 2);
-        let first = Arc::downgrade(&streams[0]);
-        let last = Arc::downgrade(&streams[streams.len() - 1]);
-        streams.clear();
-        assert!(first.upgrade().is_some(), "the first connection stays open for unary calls");
-        assert!(last.upgrade().is_none(), "an overflow connection closes with its last stream");
-        assert!(Arc::ptr_eq(&open(), &first.upgrade().unwrap()));
-    }
-
-    #[tokio::test]
-    async fn refused_connection_is_classified_as_not_sent() {
-        // A socket that does not listen refuses connections, and keeps other tests from taking its port.
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let address = socket.local_addr().unwrap().to_string();
-        let channel =
-            Connections::new("test".to_owned(), Timeouts::default(), Security::default(), Handle::current())
-                .channel(&address)
-                .unwrap();
-        let mut client = cluster_client(channel);
-        let status = client.status(cairn_proto::v1::StatusRequest {});
-        match call(&address, Duration::from_secs(5), status).await {
-            Err(CallError::NotSent(reason)) => assert!(reason.contains("refused"), "{reason}"),
-            other => panic!("{other:?}"),
-        }
-    }
-}
+mod tests;

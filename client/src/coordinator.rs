@@ -6,7 +6,9 @@ use crate::{
     BrokerChannel, GroupError,
     client_core::Core,
     clock,
-    connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
+    connection::{
+        CallError, StreamSlot, Traffic, call, groups_client, reached_other_broker, transactions_client,
+    },
     response::Answer,
     retry::{RETRY_BACKOFF, is_retryable},
 };
@@ -15,6 +17,7 @@ use cairn_proto::v1::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, TransactionalIdRequest,
     groups_client::GroupsClient,
 };
+use futures_util::TryFutureExt as _;
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -101,8 +104,14 @@ impl Coordinator {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let (address, slot) = self.find().await?;
+        let response = request(slot.channel.clone()).inspect_err(|status| {
+            // The cluster has grown, which a client without a routing watch learns in no other way.
+            if reached_other_broker(status) {
+                self.core.has_one_broker.store(false, Ordering::Relaxed);
+            }
+        });
         let result = tokio::select! {
-            result = call(&address, timeout, request(slot.channel.clone())) => result,
+            result = call(&address, timeout, response) => result,
             () = self.wait_for_move(&address), if follows_moves => {
                 Err(CallError::OutcomeUnknown(format!("{address} did not respond and is no longer the coordinator")))
             }
@@ -246,7 +255,7 @@ impl Coordinator {
             );
             return Err(AttemptError::Retry(text));
         }
-        Ok((found.broker_id, found.grpc_address))
+        Ok((found.broker_id, self.core.broker_address(&found.grpc_address)))
     }
 }
 

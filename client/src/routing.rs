@@ -201,8 +201,9 @@ impl Routing {
         self.table.send_modify(|table| change(Arc::make_mut(table)));
     }
 
-    /// Publishes an image that covers the wishes up to `version`. `all_topics` means that it includes all topics.
-    fn publish_image(&self, image: WatchResponse, version: u64, all_topics: bool) {
+    /// Publishes an image from the address `source` that covers the wishes up to `version`. `all_topics` means that it
+    /// includes all topics.
+    fn publish_image(&self, image: WatchResponse, source: &str, version: u64, all_topics: bool) {
         if self.table().is_other_cluster(&image) {
             // A new cluster restarts its metadata index, so its brokers would not reach the old cluster's.
             self.spec.lock().seen_index = 0;
@@ -216,6 +217,7 @@ impl Routing {
         self.publish(|table| {
             table.apply(image, Some(version));
             table.has_all_topics = all_topics;
+            table.source = Some(source.into());
         });
     }
 
@@ -259,7 +261,12 @@ mod tests {
         let publish = |brokers: u32| {
             let broker = |broker_id| BrokerEndpoint { broker_id, ..BrokerEndpoint::default() };
             let brokers = (0..brokers).map(broker).collect();
-            routing.publish_image(WatchResponse { brokers, ..WatchResponse::default() }, version, false);
+            routing.publish_image(
+                WatchResponse { brokers, ..WatchResponse::default() },
+                "a:1",
+                version,
+                false,
+            );
         };
         let wait = |longest| {
             let started = clock::now().into();
@@ -278,7 +285,7 @@ mod tests {
         let publish = |cluster_id: &str, metadata_index| {
             let cluster_id = cluster_id.to_owned();
             let image = WatchResponse { cluster_id, metadata_index, ..WatchResponse::default() };
-            routing.publish_image(image, 1, false);
+            routing.publish_image(image, "a:1", 1, false);
             routing.spec().seen_index
         };
         // Another broker responded with newer metadata before the first image arrived.

@@ -8,6 +8,7 @@ use crate::{
     config::Timeouts,
     hedge::{HEDGE_DELAY, first_success},
 };
+use futures_util::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use std::{
@@ -33,6 +34,9 @@ const EXTENDED_SILENCE_MAX: Duration = Duration::from_secs(30);
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Starts the reason of a TCP handshake that timed out.
 const NO_CONNECTION: &str = "no connection within";
+/// Ends the reason why a connection to an advertised address failed.
+pub(crate) const ADVERTISED_ADVICE: &str =
+    " (a broker advertises this address; if it is running, check its advertise-grpc)";
 
 /// A connection in plain text or with TLS.
 #[cfg(feature = "tls")]
@@ -44,6 +48,8 @@ type Stream = Socket;
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
     address: Arc<str>,
+    /// The address comes from a broker, so errors name the broker's setting.
+    pub(crate) is_advertised: bool,
     timeouts: Timeouts,
     #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only its TLS settings concern a socket"))]
     security: Security,
@@ -53,7 +59,13 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(address: &str, timeouts: Timeouts, security: Security) -> Self {
-        Self { address: address.into(), timeouts, security, round_trip: Arc::new(Mutex::new(Duration::MAX)) }
+        Self {
+            address: address.into(),
+            is_advertised: false,
+            timeouts,
+            security,
+            round_trip: Arc::new(Mutex::new(Duration::MAX)),
+        }
     }
 
     async fn connect(self) -> io::Result<TokioIo<Stream>> {
@@ -148,7 +160,14 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
-        Box::pin(self.clone().connect())
+        let is_advertised = self.is_advertised;
+        Box::pin(self.clone().connect().map_err(move |error| {
+            if is_advertised {
+                io::Error::new(error.kind(), format!("{error}{ADVERTISED_ADVICE}"))
+            } else {
+                error
+            }
+        }))
     }
 }
 

@@ -280,7 +280,7 @@ test("a stuck partition is named on the pages of its group and topic, and links 
   await row("stuck").waitFor();
   await inspect("group-stuck");
   await row("stuck").getByRole("link", { name: "offset 0" }).click();
-  assert.equal(await page.locator("pre.key").first().textContent(), "first");
+  assert.equal(await page.locator(".record[open][aria-current] pre.key").textContent(), "first");
   await callAll(cluster, "Groups/Leave", { 1: "shipping", 2: "packer" });
   await cluster.api("DELETE groups/shipping");
 });

@@ -261,5 +261,5 @@ test("a page notices that its own broker has died", async () => {
   cluster.start(3);
   await row(/^orders.*healthy/).waitFor();
   await cluster.kill(1);
-  await see("This page is out of date: the broker does not respond.");
+  await see("This page is out of date: broker 1, which serves this console, does not respond.");
 });

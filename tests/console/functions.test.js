@@ -148,9 +148,9 @@ test("a mistake stays in its dialog, and an existing name needs confirmation", a
 
   const fields = { Name: "sum", Input: "carts", Output: "totals", Code: ".total + 1" };
   await open("functions");
-  page.once("dialog", (question) => question.dismiss());
+  const dismissed = page.waitForEvent("dialog").then((question) => question.dismiss());
   await fillDialog(page, "Deploy function", fields);
-  await see("already has a function sum");
+  await dismissed;
   assert.equal(await code(), ".total // 0");
   await open("functions");
   page.once("dialog", (question) => question.accept());

@@ -58,7 +58,7 @@ test("register versions, and see a conflict and the difference", async () => {
   await page.locator("select[name=version]").selectOption("1");
   await page.getByLabel("Compare with").selectOption("2");
   await follow("button", "Show");
-  assert.match(await page.locator("ins").textContent(), /"int"/);
+  assert.match(await page.locator("del").textContent(), /"int"/);
   await follow("link", "shop/customer, version 1");
   await see("orders-value, version 2");
 });
@@ -84,7 +84,7 @@ test("configure and delete a subject whose name is markup", async () => {
   await submit("Register schema", { Subject: MARKUP, Format: "PROTOBUF", Schema: 'syntax = "proto3"; message Click { string url = 1; }' });
   await submit("Change", { Level: "NONE" });
   await submit("Add version", { Format: "JSON", Schema: JSON.stringify({ title: MARKUP }) });
-  await follow("button", "Reset");
+  await submit("Reset", {});
   await see("Compatibility: BACKWARD");
   await submit("Delete version", { Type: "2" });
   await see("message Click");

@@ -2,6 +2,7 @@
 //! producers whose broker pauses or restarts with batches in flight. The library's own tests cover misbehaving brokers,
 //! with a fake one.
 
+mod advertised;
 mod dropped_transactions;
 mod finished_records;
 mod process;

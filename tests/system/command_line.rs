@@ -5,6 +5,7 @@ mod apply;
 mod consent;
 mod daily_use;
 mod demo;
+mod dumps;
 mod help;
 mod input_forms;
 mod keys;

@@ -18,6 +18,7 @@ mod probes;
 mod rebuild;
 mod recovery;
 mod repair;
+mod replica_counts;
 mod slow_quorum;
 mod snapshot;
 mod stalled_partition;

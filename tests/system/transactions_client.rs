@@ -5,6 +5,7 @@ mod deletion;
 #[path = "../../client/examples/exactly_once.rs"]
 mod exactly_once;
 mod failover;
+mod last_records;
 mod offsets;
 mod producer;
 

@@ -8,6 +8,10 @@ startForms();
 startLiveUpdates();
 startRecords();
 
+// The login page explains why this tab has lost its login.
+if (sessionStorage.getItem("login")) document.getElementById("ended")?.removeAttribute("hidden");
+sessionStorage.setItem("login", document.querySelector(".account form") ? "true" : "");
+
 // The last step of single sign-on. Replacing the page keeps the Back button from repeating it.
 const link = document.querySelector("[data-follow]");
 if (link instanceof HTMLAnchorElement) location.replace(link.href);

@@ -15,13 +15,32 @@ let isDenied = false;
 /**
  * Shows why the page is out of date, or hides the notice.
  * @param {string} problem
+ * @param {boolean} [isBrokerFault] Whether another broker's console may work.
  */
-function reportConnection(problem) {
-  const notice = document.getElementById("connection");
-  if (!notice) return;
+function reportConnection(problem, isBrokerFault = true) {
+  const [notice, line, consoles] = ["connection", "problem", "consoles"].map((id) => document.getElementById(id));
+  if (!notice || !line || !consoles) return;
   notice.hidden = !problem;
+  consoles.hidden = !isBrokerFault;
   const text = problem && `This page is out of date: ${problem}`;
-  if (notice.textContent !== text) notice.textContent = text;
+  if (line.textContent !== text) line.textContent = text;
+}
+
+/** @returns {string} */
+function ownBroker() {
+  const id = document.getElementById("connection")?.dataset.broker;
+  return id ? `broker ${id}, which serves this console,` : "the broker";
+}
+
+/**
+ * Loads the links to the other brokers' consoles, while this one still responds.
+ * @returns {Promise<void>}
+ */
+async function loadConsoles() {
+  const consoles = document.getElementById("consoles");
+  const page = await fetchPage(consoles?.dataset.source ?? "", AbortSignal.timeout(30_000)).catch(() => null);
+  const others = page?.getElementById("others");
+  if (others) consoles?.replaceChildren(...others.childNodes);
 }
 
 /**
@@ -32,13 +51,15 @@ function reportConnection(problem) {
  */
 export async function fetchPage(url, signal) {
   const response = await fetch(url, { signal }).catch(() => {
-    throw new Error("the broker does not respond.");
+    throw new Error(`${ownBroker()} does not respond.`);
   });
   // The login has ended.
   if (response.redirected) location.reload();
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   if (response.ok) return page;
-  throw new Error(page.querySelector(".state [role=alert]")?.textContent ?? response.statusText, { cause: response.status });
+  // A response without the console's message is from a proxy.
+  const problem = page.querySelector(".state [role=alert]")?.textContent ?? `${ownBroker()} is unavailable (status ${response.status}).`;
+  throw new Error(problem, { cause: response.status });
 }
 
 /**
@@ -49,7 +70,8 @@ export async function fetchPage(url, signal) {
 function isInUse(region) {
   const selection = getSelection();
   const isSelected = selection !== null && !selection.isCollapsed && selection.containsNode(region, true);
-  return isSelected || region.querySelector("dialog[open], :focus-visible, :active, .notice[role=alert]:not([hidden])") !== null;
+  const hasError = [...region.querySelectorAll(".notice[role=alert]")].some((notice) => notice.checkVisibility());
+  return isSelected || hasError || region.querySelector("dialog[open], form[aria-busy=true], :focus-visible, :active") !== null;
 }
 
 /**
@@ -81,18 +103,19 @@ function source() {
 /** @returns {Promise<void>} */
 async function refresh() {
   const number = ++latest;
-  const slow = setTimeout(() => number === latest && reportConnection("the broker is slow to respond."), SLOW_MS);
+  const slow = setTimeout(() => number === latest && reportConnection(`${ownBroker()} is slow to respond.`), SLOW_MS);
   try {
     const page = await fetchPage(source(), AbortSignal.timeout(30_000));
     if (number !== latest) return;
-    for (const region of document.querySelectorAll("[data-live], #stale")) {
+    // A title has the state of its subject, which must not wait while the buttons beside it are in use.
+    for (const region of document.querySelectorAll("[data-live], [data-live] #title, #stale")) {
       const fresh = page.getElementById(region.id);
       if (fresh && !region.toggleAttribute("data-paused", isInUse(region))) replace(region, fresh);
     }
     reportConnection("");
   } catch (error) {
     if (number !== latest || !(error instanceof Error)) return;
-    reportConnection(error.message);
+    reportConnection(error.message, error.cause !== 403 && error.cause !== 404);
     isDenied = error.cause === 403;
   } finally {
     clearTimeout(slow);
@@ -135,6 +158,7 @@ export async function startLiveUpdates() {
   for (const form of document.forms) if (form.hasAttribute("data-filter")) startSearch(form);
   const findings = document.getElementById("findings")?.dataset.source;
   if (findings) followFindings(findings);
+  loadConsoles();
   if (document.querySelector("[data-pending]")) await refresh();
   while (!isDenied) {
     await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));

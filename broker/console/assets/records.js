@@ -34,18 +34,21 @@ function report(text, isProblem = false) {
 /**
  * @param {HTMLElement} list
  * @param {boolean} isRunning
+ * @param {string} [prefix]
  */
-function showProgress(list, isRunning) {
-  const [rows, passed, remaining] = [list.childElementCount, Number(list.dataset.passed), Number(list.dataset.remaining)];
-  const extent = remaining > 0 ? `${digits(passed)} of ${digits(passed + remaining)}` : `all ${digits(passed)}`;
-  const searched = "search" in list.dataset ? ` Searched ${extent} offsets.` : "";
-  const { order, undecoded } = list.dataset;
-  const gaps = undecoded ? ` The list may be incomplete, because some keys cannot be decoded: ${undecoded}.` : "";
-  report(`${digits(rows)} ${rows === 1 ? "record" : "records"}, ${order}.${searched}${gaps}`, Boolean(undecoded));
+function showProgress(list, isRunning, prefix = "") {
+  const rows = list.childElementCount;
+  const passed = Number(list.dataset.passed);
+  const remaining = Number(list.dataset.remaining);
+  const { order, search, gap } = list.dataset;
+  const extent = remaining > 0 ? `${digits(passed)} of ${digits(passed + remaining)}` : `${gap ? "" : "all "}${digits(passed)}`;
+  const searched = search ? ` Searched ${extent} ${search}.` : "";
+  const warning = search && gap ? ` The list may be incomplete, because ${gap}.` : "";
+  report(`${prefix}${digits(rows)} ${rows === 1 ? "record" : "records"}, ${order}.${searched}${warning}`, Boolean(warning));
   element("searched").setAttribute("value", String(passed / Math.max(passed + remaining, 1)));
   for (const id of ["searched", "stop"]) element(id).hidden = !isRunning;
   element("more").hidden = isRunning || remaining === 0;
-  element("no-records").hidden = remaining > 0 || Boolean(undecoded);
+  element("no-records").hidden = remaining > 0 || Boolean(gap);
 }
 
 /**
@@ -58,10 +61,12 @@ async function fill(list, rows) {
   try {
     while (list.childElementCount < rows && Number(list.dataset.remaining) > 0) {
       showProgress(list, true);
-      const fresh = (await fetchPage(list.dataset.next ?? "", signal)).getElementById("records");
+      const page = await fetchPage(list.dataset.next ?? "", signal);
+      const fresh = page.getElementById("records");
       if (!fresh || signal.aborted) return;
-      const { next, remaining, passed, undecoded } = fresh.dataset;
-      if (undecoded) list.dataset.undecoded ??= undecoded;
+      const { next, remaining, passed, gap } = fresh.dataset;
+      if (gap) list.dataset.gap ??= gap;
+      element("notices").append(...(page.getElementById("notices")?.children ?? []));
       list.append(...fresh.children);
       Object.assign(list.dataset, { next, remaining, passed: Number(list.dataset.passed) + Number(passed) });
       if (passed === "0") break;
@@ -79,23 +84,31 @@ async function toggleTail(list) {
   const [button, signal] = [element("tail"), nextTask()];
   const wasOn = button.ariaPressed === "true";
   button.ariaPressed = String(!wasOn);
-  if (wasOn) return report("The live tail is off.");
+  if (wasOn) return showProgress(list, false, "The live tail is off. ");
   for (const id of ["searched", "stop", "more", "no-records"]) element(id).hidden = true;
   for (const record of list.querySelectorAll("details")) record.open = false;
   scrollTo(0, 0);
-  await follow(list, signal, report);
-  if (!signal.aborted) button.ariaPressed = "false";
+  const problem = await follow(list, signal, report);
+  if (signal.aborted) return;
+  button.ariaPressed = "false";
+  showProgress(list, false);
+  report(`The live tail has stopped: ${problem}`, true);
 }
 
-/** @param {Element} text */
+/** @param {string} text */
 async function copy(text) {
   try {
-    await navigator.clipboard.writeText(text.textContent ?? "");
+    await navigator.clipboard.writeText(text);
     toast("Copied.");
   } catch {
     // Browsers offer the clipboard API only over HTTPS and on loopback.
-    getSelection()?.selectAllChildren(text);
-    toast(document.execCommand("copy") ? "Copied." : "The text is selected. Copy it with the keyboard.");
+    const supply = (/** @type {ClipboardEvent} */ event) => {
+      event.clipboardData?.setData("text/plain", text);
+      event.preventDefault();
+    };
+    document.addEventListener("copy", supply);
+    toast(document.execCommand("copy") ? "Copied." : "The browser does not allow copying. Use Download.");
+    document.removeEventListener("copy", supply);
   }
 }
 
@@ -106,8 +119,9 @@ export function startRecords() {
   element("stop").addEventListener("click", () => fill(list, 0));
   element("more").firstElementChild?.addEventListener("click", () => fill(list, list.childElementCount + PAGE_ROWS));
   list.addEventListener("click", ({ target }) => {
-    const text = target instanceof Element && target.closest("[data-copy]")?.parentElement?.nextElementSibling;
-    if (text) copy(text);
+    const text = target instanceof Element && target.getAttribute("data-copy");
+    if (text) copy(JSON.parse(text));
   });
+  list.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest" });
   fill(list, PAGE_ROWS);
 }

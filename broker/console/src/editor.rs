@@ -13,7 +13,10 @@ use crate::{
 use bytes::Bytes;
 use cairn_access::{Operation, ResourceType};
 use cairn_doctor::PoolReader;
-use cairn_pool::{BARRIER_KEY, DEFINITIONS_PARTITION, Definition, Pool, definitions_topic, deployer_id};
+use cairn_pool::{
+    BARRIER_KEY, DEFINITIONS_PARTITION, Definition, MODULES_PARTITION, Pool, chunk_key, definitions_topic,
+    deployer_id,
+};
 use cairn_proto::{
     record::{BatchBuilder, BatchOptions},
     v1::{self, ErrorCode, read_records_request::Start},
@@ -44,7 +47,7 @@ pub(crate) struct Editor {
     caller: Caller,
     topic: String,
     transactional_id: String,
-    /// The identity for the next transaction, which has one batch.
+    /// The identity for the next transaction, which has at most one batch in each partition.
     producer: v1::ProducerIdentity,
 }
 
@@ -62,7 +65,7 @@ impl Editor {
         let producer = call_coordinator(caller, &transactional_id, INIT_PRODUCER, init).await?;
         let mut editor =
             Self { caller: caller.clone(), topic: definitions_topic(pool), transactional_id, producer };
-        let end = editor.append(BARRIER_KEY, None).await?;
+        let end = editor.append(DEFINITIONS_PARTITION, &[BARRIER_KEY.into()], None).await?;
         editor.end(false).await.map_err(explain)?;
         let read = timeout(STEP_TIMEOUT, editor.read_before(pool, end)).await;
         let state = read.map_err(|_elapsed| timed_out())??;
@@ -71,7 +74,16 @@ impl Editor {
 
     /// Writes a definition, and returns its offset. Success shows that no other change had started by then.
     pub(crate) async fn write(&mut self, name: &str, definition: &Definition) -> Result<i64> {
-        self.append(name, Some(definition.encode())).await
+        self.append(DEFINITIONS_PARTITION, &[name.into()], Some(definition.encode())).await
+    }
+
+    /// Like [`Self::write`], with tombstones for a definition and for this many chunks of its module.
+    pub(crate) async fn delete(&mut self, name: &str, chunks: u64) -> Result<i64> {
+        if chunks > 0 {
+            let keys = Vec::from_iter((0..chunks).map(|index| chunk_key(name, index)));
+            self.append(MODULES_PARTITION, &keys, None).await?;
+        }
+        self.append(DEFINITIONS_PARTITION, &[name.into()], None).await
     }
 
     /// Commits the definition at `offset`, and waits until readers see it.
@@ -101,8 +113,8 @@ impl Editor {
         Ok(())
     }
 
-    /// Opens a transaction with one record. The leader recognizes a repeated batch by its sequence.
-    async fn append(&mut self, key: &str, value: Option<Vec<u8>>) -> Result<i64> {
+    /// Adds a batch with one record for each key to the transaction. The leader recognizes a repeated batch by its sequence.
+    async fn append(&mut self, partition: u32, keys: &[String], value: Option<Vec<u8>>) -> Result<i64> {
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: self.producer.producer_id,
             producer_epoch: i16::try_from(self.producer.producer_epoch).map_err(Problem::internal)?,
@@ -110,25 +122,27 @@ impl Editor {
             transactional: true,
             ..BatchOptions::default()
         });
-        builder
-            .append(self.caller.backend.now_ms(), Some(key.as_bytes()), value.as_deref(), &[])
-            .map_err(Problem::internal)?;
+        for key in keys {
+            builder
+                .append(self.caller.backend.now_ms(), Some(key.as_bytes()), value.as_deref(), &[])
+                .map_err(Problem::internal)?;
+        }
         let batch = builder.finish().map_err(Problem::internal)?;
         let editor = &*self;
-        let appended = editor.caller.retry_for(STEP_TIMEOUT, || editor.send(batch.clone())).await;
+        let appended = editor.caller.retry_for(STEP_TIMEOUT, || editor.send(partition, batch.clone())).await;
         if appended.is_err() {
             self.abort().await;
         }
         appended.map_err(explain)
     }
 
-    async fn send(&self, batch: Bytes) -> Result<i64> {
+    async fn send(&self, partition: u32, batch: Bytes) -> Result<i64> {
         let routing = self.caller.routing(&self.topic).await?;
-        let broker = Some(leader(&routing, DEFINITIONS_PARTITION)?);
+        let broker = Some(leader(&routing, partition)?);
         let request = v1::ProduceRequest {
             request_id: REQUEST_ID,
             topic_id: routing.topic_id,
-            partition: DEFINITIONS_PARTITION,
+            partition,
             acks: v1::Acks::All.into(),
             leader_epoch: -1,
             batch,

@@ -11,7 +11,8 @@ use axum::{
 
 const PREFIX_BYTES_MAX: usize = 128;
 /// The attributes in which the templates put absolute paths.
-const URL_ATTRIBUTES: [&str; 6] = ["href", "src", "action", "data-api", "data-next", "data-source"];
+const URL_ATTRIBUTES: [&str; 7] =
+    ["href", "src", "action", "data-api", "data-next", "data-source", "data-compare"];
 
 /// Returns a request's prefix without a trailing slash, or an empty text. A valid prefix needs no escaping in HTML or in a
 /// cookie, and cannot name another host.

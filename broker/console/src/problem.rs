@@ -208,6 +208,26 @@ impl IntoResponse for Problem {
     }
 }
 
+/// Rewords an extractor's rejection of a URL, which names Rust's types and parser errors.
+fn explain_rejection(text: &str) -> String {
+    if let Some(rest) = text.strip_prefix("Invalid URL: Cannot parse ")
+        && let Some((subject, _type)) = rest.rsplit_once("` to a `")
+    {
+        let value = subject.split_once("with value `").map_or(subject, |(_, value)| value);
+        return format!("the URL has {:?} where it needs a number", value.trim_start_matches('`'));
+    }
+    let Some(rest) = text.strip_prefix("Failed to deserialize query string: ") else { return text.into() };
+    match rest.split_once(": ") {
+        Some((name, "invalid digit found in string" | "cannot parse integer from empty string")) => {
+            format!("the parameter {name} must be a whole number in its range")
+        }
+        Some((name, cause)) if cause.ends_with("to fit in target type") => {
+            format!("the parameter {name} is out of range")
+        }
+        _ => format!("invalid query: {rest}"),
+    }
+}
+
 /// Converts the plain-text rejections of the router and its extractors to problems.
 pub(crate) async fn from_router(response: Response) -> Response {
     let status = response.status();
@@ -221,9 +241,33 @@ pub(crate) async fn from_router(response: Response) -> Response {
         StatusCode::METHOD_NOT_ALLOWED => {
             Problem::of_status(status, "INVALID_REQUEST", "this path does not support the method")
         }
-        _ => Problem::of_status(status, "INVALID_REQUEST", String::from_utf8_lossy(&text)),
+        _ => {
+            Problem::of_status(status, "INVALID_REQUEST", explain_rejection(&String::from_utf8_lossy(&text)))
+        }
     }
     .into_response();
     response.headers_mut().extend(head.headers.remove(header::ALLOW).map(|allow| (header::ALLOW, allow)));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_url_is_explained_without_rust_types() {
+        for (text, expected) in [
+            ("Invalid URL: Cannot parse `x` to a `u32`", r#"the URL has "x" where it needs a number"#),
+            (
+                "Invalid URL: Cannot parse value at index 1 with value `x` to a `u32`",
+                r#"the URL has "x" where it needs a number"#,
+            ),
+            (
+                "Failed to deserialize query string: limit: number too large to fit in target type",
+                "the parameter limit is out of range",
+            ),
+        ] {
+            assert_eq!(explain_rejection(text), expected);
+        }
+    }
 }

@@ -172,4 +172,7 @@ impl DiskFile for InterceptedFile {
     fn release(&self, position: u64, length: u64) {
         self.inner.release(position, length);
     }
+    fn trim_map(&self) {
+        self.inner.trim_map();
+    }
 }

@@ -196,6 +196,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Advises that this range can leave the page cache, so that data read only once frees its memory. Gives no
     /// guarantee, and mapped pages stay.
     fn release(&self, _position: u64, _length: u64) {}
+    /// Drops the file's map if reads have covered much of it, which frees its page tables. Slices stay valid, and the last one
+    /// unmaps the file. The next read maps it again.
+    fn trim_map(&self) {}
 }
 
 /// The file in a directory through which its lock is taken.

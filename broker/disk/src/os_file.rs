@@ -32,13 +32,21 @@ const PARTS_MAX: usize = 1024;
 /// Parts that are gathered without an allocation.
 const INLINE_PARTS_MAX: usize = 16;
 /// A map of a file that may still grow covers at least this much address space (no memory); it doubles from there, so that
-/// a segment of 256 MiB needs at most three maps in its life.
+/// a segment of 256 MiB outgrows few maps.
 const MAP_BYTES_MIN: u64 = 64 << 20;
 /// Linux silently shortens `POSIX_FADV_WILLNEED` to the device's largest request or its read-ahead, whichever is greater. So each
 /// request of one of these sizes is repeated in smaller ones, in which the kernel skips the pages that it already has or is reading.
 const READ_REQUEST_BYTES: [usize; 3] = [1 << 20, 256 << 10, 64 << 10];
 /// A prefault waits for a missing page by reading this many bytes from it on.
 const WAIT_BYTES: usize = 64 << 10;
+/// The range of one page table with 4 KiB pages. A trim keeps a map whose reads lie within this many bytes.
+const KEPT_SPAN_BYTES: usize = 2 << 20;
+
+/// A map, and the smallest range that includes all reads of it.
+struct UsedMap {
+    map: Arc<FileMap>,
+    span: Range<usize>,
+}
 
 /// A file, its current map, and its known length.
 pub(crate) struct OsFile {
@@ -49,7 +57,7 @@ pub(crate) struct OsFile {
     /// Whether the kernel has accepted `O_DIRECT` so far.
     direct: AtomicBool,
     block_bytes: usize,
-    map: Mutex<Option<Arc<FileMap>>>,
+    map: Mutex<Option<UsedMap>>,
     /// A lower bound for the file length. Raised by querying the kernel, and lowered before a truncation.
     known_length: AtomicU64,
 }
@@ -97,13 +105,14 @@ impl OsFile {
         let Ok(end_in_memory) = usize::try_from(end) else { return Err(out_of_range()) };
         let range = end_in_memory - length..end_in_memory;
         let mut slot = self.map.lock();
-        if let Some(map) = slot.as_ref().filter(|map| range.end <= map.len()) {
-            return Ok((Arc::clone(map), range));
+        if let Some(used) = slot.as_mut().filter(|used| range.end <= used.map.len()) {
+            used.span = used.span.start.min(range.start)..used.span.end.max(range.end);
+            return Ok((Arc::clone(&used.map), range));
         }
         let covered = map_bytes(known_length, self.writable);
         let Ok(covered) = usize::try_from(covered) else { return Err(out_of_range()) };
         let map = FileMap::new(&self.file, &self.path, covered)?;
-        *slot = Some(Arc::clone(&map));
+        *slot = Some(UsedMap { map: Arc::clone(&map), span: range.clone() });
         Ok((map, range))
     }
 
@@ -304,6 +313,11 @@ impl DiskFile for OsFile {
         // This is only advice, so a failure is harmless.
         let _ =
             rustix::fs::fadvise(&self.file, position, NonZeroU64::new(length), rustix::fs::Advice::DontNeed);
+    }
+
+    fn trim_map(&self) {
+        // Unmapping is slow, so it happens after the lock is released.
+        let _trimmed = self.map.lock().take_if(|used| used.span.len() > KEPT_SPAN_BYTES);
     }
 
     fn start_read(&self, position: u64, length: usize) {

@@ -162,7 +162,9 @@ impl ToErrorCode for TopicError {
             Self::Internal { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
             Self::Partitions { .. } => ErrorCode::INVALID_PARTITIONS,
             Self::Throttled { .. } => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-            Self::FactorChange { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
+            Self::FactorChange { .. } | Self::TooFewReplicas { .. } | Self::TooFewBrokers { .. } => {
+                ErrorCode::INVALID_REPLICATION_FACTOR
+            }
             Self::Config(ConfigChangeError::Duplicate { .. }) | Self::NothingToChange => {
                 ErrorCode::INVALID_REQUEST
             }

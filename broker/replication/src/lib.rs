@@ -66,7 +66,7 @@ pub use error::{
 pub use manager::remote_copy::{RemoteBatches, RemoteCopies, RemoteCopy, RemoteCopyError};
 pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::schemas::SchemaLookup;
-pub use manager::stats::{FetchMeter, Unread, UnreadQuery};
+pub use manager::stats::{FetchMeter, Unread, UnreadQuery, first_unread_timestamp};
 pub use manager::{Replicas, erasure::Eraser, feature_level::record_level};
 pub use partition::proof::{OnCutOff, QuorumProof};
 pub use partition::ranges::Range;

@@ -113,8 +113,20 @@ impl KeySet {
             keys: Vec<Value>,
         }
         let json = cairn_values::file::text(json).map_err(|error| error.to_string())?;
-        let Document { keys } =
-            serde_json::from_str(&json).or(Err("it is not a JSON object with a list of keys"))?;
+        let Document { keys } = serde_json::from_str(&json).map_err(|error| {
+            if !error.is_data() {
+                return format!(
+                    "it is not JSON: {}",
+                    cairn_values::text::syntax_problem(&json, error.line(), &error)
+                );
+            }
+            // The parser's own message may quote a private key that was given by mistake.
+            format!(
+                "it is not a JSON object with a list of keys; see line {}, column {}",
+                error.line(),
+                error.column()
+            )
+        })?;
         let keys: Vec<Key> = keys.iter().filter_map(Key::parse).take(KEYS_MAX).collect();
         if keys.is_empty() {
             Err("it has no public key for RSA, ECDSA or Ed25519 signatures".into())

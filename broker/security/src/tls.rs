@@ -1,6 +1,8 @@
 //! Builds rustls configurations from the contents of PEM files, and explains handshake failures. Sessions are never resumed, so
 //! every connection is checked against the current authorities.
 
+pub use cairn_tls::pem::plain as plain_pem;
+
 use crate::validity;
 use cairn_tls::{
     Authorities, certificate_problem,

@@ -2,8 +2,8 @@
 
 use crate::{
     Admin, Admission, AdmissionError, Balancer, Base, BrokerParts, ClusterView, Context, Groups, Limits,
-    Partitions, PeerRouter, Planted, Queues, Readiness, Schemas, Security, Status, TierSlot,
-    TopicAccessError, Topics, Transactions, admin,
+    Partitions, PeerRouter, PendingPartitions, Planted, Queues, Readiness, Schemas, Security, Status,
+    TierSlot, TopicAccessError, Topics, Transactions, admin,
     host::BrokerHost,
     leaders::Leaders,
     part::part,
@@ -62,8 +62,13 @@ impl Broker {
         let host = Arc::new(BrokerHost { metadata: metadata.clone(), runtime: None });
         let base = Base { id, clock, admission, images, host, planted: Planted::default() };
         let tier = TierSlot::default();
-        let topics =
-            Topics { base: base.clone(), replicas: replicas.clone(), maintenance, tier: Arc::clone(&tier) };
+        let topics = Topics {
+            base: base.clone(),
+            replicas: replicas.clone(),
+            maintenance,
+            tier: Arc::clone(&tier),
+            pending_partitions: PendingPartitions::default(),
+        };
         let partitions = Partitions::new(topics.clone(), metrics.clone(), parts.tracer);
         let groups = Groups::new(topics.clone(), parts.coordinator.clone());
         let transactions =

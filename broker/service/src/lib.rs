@@ -120,7 +120,7 @@ pub use tasks::repair::Repair;
 pub use tasks::self_fencing::{SelfFencing, StallDetector};
 pub use tasks::topic_defaults::DefaultsReporter;
 pub use tiering::restore;
-pub use topics::{ConfigChangeError, CreatedTopic, NewTopic, TopicError, Topics};
+pub use topics::{ConfigChangeError, CreatedTopic, NewTopic, PendingPartitions, TopicError, Topics};
 pub use transactions::{Exchanged, TransactionCallError, TransactionPeers};
 pub use transactions::{TransactionRef, Transactions};
 pub use view::{ClusterView, TopicAccessError};

@@ -122,6 +122,7 @@ settings! {
 
     default_partitions: u32 = "default-partitions", Kind::Number(1, 10_000), "1", "Partitions of a topic that does not specify a number";
     default_replication_factor: u32 = "default-replication-factor", Kind::Number(0, 9), "0", "Replicas of a topic that does not specify a number; 0: three in a cluster of three or more brokers, otherwise one";
+    replication_factor_min: u32 = "replication-factor-min", Kind::Number(1, 9), "1", "A new topic that requests fewer replicas gets this many; shorter broker lists and reassignments to fewer are rejected";
     topic_defaults: String = "topic-defaults", Kind::Text, "", "Cluster-wide defaults of topic settings, such as retention.ms=30d,message.max.bytes=10MiB; a value applies once all brokers have it";
     partitions_per_topic_max: u32 = "partitions-per-topic-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of partitions in one topic";
     partitions_max: u32 = "partitions-max", Kind::Number(1, 10_000_000), "200000", "Maximum number of partitions in all topics together";
@@ -147,6 +148,7 @@ settings! {
     group_session_timeout_min_ms: u64 = "group-session-timeout-min-ms", Kind::Number(1, 86_400_000), "6000", "Shortest session timeout that a group member may request";
     group_session_timeout_max_ms: u64 = "group-session-timeout-max-ms", Kind::Number(1, 86_400_000), "1800000", "Longest session timeout that a group member may request";
     group_members_max: usize = "group-members-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of members in one group";
+    transaction_timeout_max_ms: u64 = "transaction-timeout-max-ms", Kind::Number(1, i32::MAX as u64), "3600000", "Longest transaction timeout that a producer may request";
 
     connections_max: usize = "connections-max", Kind::Number(1, 1_000_000), "10000", "Maximum connections on each client listener, fewer under a low limit of open files; further ones are closed immediately";
     state_memory_bytes_max: usize = "state-memory-bytes-max", Kind::Number(MIB, 64 * GIB), "268435456", "Memory for the producers, groups, queues, transactional ids and sessions that clients create; near it, the broker rejects new ones from the clients that hold the most. The default is a quarter of the memory";
@@ -221,7 +223,7 @@ const SECTIONS: &[Section] = &[
     Section { title: "Process and logging", first_key: "stop-with-stdin" },
     Section { title: "Topics", first_key: "default-partitions" },
     Section { title: "Tiered storage", first_key: "remote-store" },
-    Section { title: "Tuning: consumer groups", first_key: "offsets-topic-partitions" },
+    Section { title: "Tuning: groups and transactions", first_key: "offsets-topic-partitions" },
     Section { title: "Tuning: connections and requests", first_key: "connections-max" },
     Section { title: "Tuning: failover and replication", first_key: "election-timeout-ms" },
     Section { title: "Tuning: threads", first_key: "async-threads" },

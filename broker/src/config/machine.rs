@@ -74,18 +74,30 @@ pub(super) fn compaction_memory_per_directory(derived: usize, directories: usize
 }
 
 /// Returns the lowest memory limit of the process's cgroup and its ancestors, in either version of cgroups.
+///
+/// A container's mount hides the ancestors of its cgroup, such as that of an ECS task. Version 1 reports their limit in
+/// `memory.stat`. Version 2 reports it nowhere.
 fn cgroup_memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        // Each file, with the text that precedes the limit on its line.
+        let files: &[(&str, &str)] = match controllers {
+            "" => &[("memory.max", "")],
+            _ if controllers.split(',').any(|controller| controller == "memory") => {
+                &[("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")]
+            }
             _ => return None,
         };
-        let limits =
-            Path::new(group).ancestors().filter_map(|group| read(&Path::new(root).join(group).join(file)));
-        limits.filter_map(|text| text.trim().parse().ok()).min()
+        let root = Path::new("/sys/fs/cgroup").join(controllers);
+        let limit_of = |group: &Path| {
+            let limits = files.iter().filter_map(|(file, label)| {
+                let text = read(&root.join(group).join(file))?;
+                text.lines().find_map(|line| line.strip_prefix(*label)?.parse::<u64>().ok())
+            });
+            limits.min()
+        };
+        Path::new(group).ancestors().filter_map(limit_of).min()
     };
     groups.lines().filter_map(limit).min().unwrap_or(u64::MAX)
 }
@@ -163,5 +175,14 @@ mod tests {
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "99\n"),
         ];
         assert_eq!((limit(&version_1), limit(&[])), (99, u64::MAX));
+        let hidden_parent = [
+            ("/proc/self/cgroup", "4:memory:/ecs/task/container\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "cache 1\nhierarchical_memory_limit 512\nhierarchical_memsw_limit 7\n",
+            ),
+        ];
+        assert_eq!(limit(&hidden_parent), 512);
     }
 }

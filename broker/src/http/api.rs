@@ -231,7 +231,13 @@ impl Backend for Caller {
 
     fn allows(&self, need: Need<'_>) -> bool {
         let permissions = self.services.local.broker.security().permissions(&self.context.principal);
+        let is_internal = |name| {
+            let view = self.services.local.broker.view(&self.context);
+            view.is_ok_and(|view| view.visible_topic(name).is_some_and(|topic| topic.internal))
+        };
         match need {
+            // Only brokers write to an internal topic, whatever the ACLs allow.
+            Need::Resource(Operation::Write, ResourceType::Topic, name) if is_internal(name) => false,
             Need::Resource(operation, kind, name) => {
                 permissions.allows(Access::Resource(operation, kind, name))
             }

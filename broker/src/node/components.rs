@@ -201,10 +201,12 @@ fn limits(config: &Config) -> Limits {
         cold_reads_max: config.cold_reads_max,
         default_partitions: config.default_partitions,
         default_replication_factor: config.default_replication_factor,
+        replication_factor_min: config.replication_factor_min,
         offsets_topic_partitions: config.offsets_topic_partitions,
         partitions_per_topic_max: config.partitions_per_topic_max,
         partitions_max: config.partitions_max,
         request_timeout: Duration::from_millis(config.request_timeout_ms),
+        transaction_timeout_max: Duration::from_millis(config.transaction_timeout_max_ms),
     }
 }
 

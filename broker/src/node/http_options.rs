@@ -3,8 +3,13 @@
 use super::descriptors::FileBudget;
 use crate::{config::Config, http::HttpOptions};
 use cairn_console::Site;
+use cairn_metadata::Endpoints;
 use cairn_service::{Certificates, ListenerPolicy};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 /// A listener accepts one connection for this many bytes of `connection-memory-bytes-max`.
 const BUDGET_BYTES_PER_CONNECTION: usize = 1 << 20;
@@ -42,6 +47,24 @@ pub(super) fn http_options(
     HttpOptions { policy, certificates, connections_max, handshake_timeout, site }
 }
 
+/// The URL at which the broker's clients reach the console of a listener that is bound to `address`. Returns `None` if they are
+/// on other machines and the listener is on loopback.
+pub(super) fn advertised_console_url(
+    tls: bool,
+    address: SocketAddr,
+    endpoints: &Endpoints,
+) -> Option<String> {
+    let (advertised, _port) = endpoints.grpc.as_ref().or(endpoints.kafka.as_ref())?.rsplit_once(':')?;
+    let is_local = advertised == "localhost"
+        || advertised.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let authority = match address.ip() {
+        ip if ip.is_loopback() && !is_local => return None,
+        ip if ip.is_loopback() || ip.is_unspecified() => format!("{advertised}:{}", address.port()),
+        _ => address.to_string(),
+    };
+    Some(format!("{}://{authority}/console/", if tls { "https" } else { "http" }))
+}
+
 fn list(text: &str) -> impl Iterator<Item = String> {
     text.split([',', ' ']).filter(|item| !item.is_empty()).map(str::to_owned)
 }
@@ -57,6 +80,18 @@ fn own_addresses(config: &Config) -> impl Iterator<Item = String> {
 mod tests {
     use super::*;
     use cairn_service::{AuthMethods, ListenerKind};
+
+    #[test]
+    fn console_is_advertised_where_the_clients_can_reach_it() {
+        let url = |bound: &str, advertised: &str| {
+            let endpoints = Endpoints { kafka: Some(advertised.into()), ..Endpoints::default() };
+            advertised_console_url(true, bound.parse().unwrap(), &endpoints)
+        };
+        assert_eq!(url("0.0.0.0:9644", "b1.example:9092").unwrap(), "https://b1.example:9644/console/");
+        assert_eq!(url("10.0.0.1:9644", "b1.example:9092").unwrap(), "https://10.0.0.1:9644/console/");
+        assert_eq!(url("[::1]:9644", "[::1]:9092").unwrap(), "https://[::1]:9644/console/");
+        assert_eq!(url("127.0.0.1:9644", "b1.example:9092"), None);
+    }
 
     #[test]
     fn open_listener_serves_the_api_only_on_request() {

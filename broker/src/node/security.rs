@@ -198,9 +198,20 @@ fn bootstrap(config: &Config) -> Result<Option<Bootstrap>, String> {
     let path = config.security_dir.join("bootstrap.json");
     let advice = "security-dir must be one broker's folder from `cairn security init`, such as DIR/broker-1";
     let read = std::fs::read(&path).and_then(|json| {
-        // The parser's own message may quote a verifier.
-        serde_json::from_slice(&json)
-            .map_err(|error| io::Error::other(format!("line {} is invalid", error.line())))
+        let json = cairn_values::file::text(&json).map_err(io::Error::other)?;
+        serde_json::from_str(&json).map_err(|error| {
+            // For valid JSON, the parser's own message may quote a verifier.
+            let problem = if error.is_data() {
+                format!(
+                    "a field is unknown, missing or invalid at line {} column {}",
+                    error.line(),
+                    error.column()
+                )
+            } else {
+                cairn_values::text::syntax_problem(&json, error.line(), &error)
+            };
+            io::Error::other(problem)
+        })
     });
     read.map(Some).map_err(|error| format!("cannot read {}: {error}; {advice}", path.display()))
 }

@@ -7,7 +7,7 @@ use super::{
     descriptors::FileBudget,
     error::unless_metadata_fails,
     events, feature_level,
-    http_options::http_options,
+    http_options::{advertised_console_url, http_options},
     quorum_flag,
     registration::{self, Registered, RegistrationSetup},
     restore,
@@ -94,6 +94,8 @@ struct Startup {
     bound: Bound,
     state: HttpState,
     console_url: Option<String>,
+    /// The console's URL for browsers on other machines.
+    advertised_console_url: Option<Arc<str>>,
     cluster_tasks: ClusterTasks,
     stop: CancellationToken,
     listeners: JoinSet<Result<(), String>>,
@@ -140,6 +142,7 @@ impl Startup {
             bound,
             state: HttpState::default(),
             console_url: None,
+            advertised_console_url: None,
             stop: CancellationToken::new(),
             listeners: JoinSet::new(),
             peers: JoinSet::new(),
@@ -167,6 +170,10 @@ impl Startup {
                 );
                 if self.console_url.is_none() {
                     self.console_url = options.site.as_ref().map(|site| site.console_url(address));
+                }
+                if options.site.is_some() && self.advertised_console_url.is_none() {
+                    let url = advertised_console_url(options.policy.tls, address, &self.bound.endpoints);
+                    self.advertised_console_url = url.map(Arc::from);
                 }
                 self.listeners.spawn(http::serve(socket, options, self.state.clone(), self.stop.clone()));
             }
@@ -382,7 +389,8 @@ impl Startup {
         let stop = &self.stop;
         let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(self.config.api != "off"));
         self.tasks.spawn(async { sampling.await.unwrap_or_default() });
-        let services = grpc::ClientServices::new(broker.clone(), &self.grpc_options, monitor);
+        let console_url = self.advertised_console_url.take();
+        let services = grpc::ClientServices::new(broker.clone(), &self.grpc_options, monitor, console_url);
         let delegated = grpc::DelegatedServices::from(services.clone());
         self.cluster_tasks.set_services(delegated.clone(), &self.config);
         if !self.bound.grpc.is_empty() {

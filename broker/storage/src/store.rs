@@ -175,6 +175,12 @@ impl Store {
         self.engine.work.set_waker(wake);
     }
 
+    /// Unmaps the segments of which more than 2 MiB were read. Call it periodically: Linux keeps 2 MiB of page tables for each
+    /// GiB that was read through a map, even after it has reclaimed the pages. May block briefly.
+    pub fn trim_maps(&self) {
+        self.engine.files.trim_maps();
+    }
+
     /// Writes a checkpoint now, if anything changed since the last one.
     ///
     /// # Errors

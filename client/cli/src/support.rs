@@ -19,6 +19,7 @@ pub(crate) mod in_flight;
 pub(crate) mod interrupt;
 pub(crate) mod kafka_port;
 pub(crate) mod key_search;
+pub(crate) mod last_records;
 pub(crate) mod lines;
 pub(crate) mod metrics_server;
 pub(crate) mod output;

@@ -8,11 +8,9 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_client::{Client, GroupError};
+use cairn_pool::LEAVE_TIMEOUT;
 use std::{future::ready, time::Duration};
 use tokio::time::{Instant, sleep};
-
-/// How long to wait for the workers to leave a group. A dead worker leaves when its session expires.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Pauses or resumes a function. Resuming also restarts a function that has stopped or is backing off.
 ///

@@ -11,8 +11,8 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use cairn_client::{Client, ConsumeError, Record, StartAt};
 use cairn_pool::{
-    CHUNK_BYTES, Definition, MODULE_BYTES_MAX, MODULES_PARTITION, Module, Unreadable, chunk_key,
-    definitions_topic,
+    CHUNK_BYTES, Definition, MODULES_PARTITION, Module, Unreadable, chunk_key, definitions_topic,
+    stored_chunks,
 };
 use data_encoding::HEXLOWER;
 
@@ -79,11 +79,7 @@ pub(crate) fn chunk_records(
     old: Option<&Result<Definition, Unreadable>>,
     new: &Bytes,
 ) -> Vec<Record> {
-    let old_chunks = match old {
-        None => 0,
-        Some(Ok(definition)) => definition.spec.module().map_or(0, Module::chunks),
-        Some(Err(_)) => MODULE_BYTES_MAX.div_ceil(CHUNK_BYTES as u64),
-    };
+    let old_chunks = old.map_or(0, stored_chunks);
     let topic = definitions_topic(pool);
     let record = |index| Record::to(&*topic).partition(MODULES_PARTITION).key(chunk_key(name, index));
     let chunks = (0..).zip(new.chunks(CHUNK_BYTES));

@@ -1,7 +1,8 @@
 //! Checkpoints (c2sp.org/tlog-checkpoint): a tree's origin, size and root hash, as the text of a signed note.
 
 use crate::{
-    Cosignature, FormatError, Hash, Origin, PublicKey, SigningKey, WitnessKey, note::Note,
+    Cosignature, FormatError, Hash, Origin, PublicKey, SigningKey, WitnessKey,
+    note::{Note, check_line_ends, normalized},
     syntax::parse_count,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -63,6 +64,7 @@ impl SignedCheckpoint {
     /// Fails if `bytes` is malformed or too large.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormatError> {
         let text = cairn_values::file::text(bytes).map_err(|error| FormatError::new(error.to_string()))?;
+        check_line_ends(&normalized(&text))?;
         let note: Note = text.parse()?;
         Ok(Self { checkpoint: Checkpoint::parse(note.unverified_text())?, note })
     }
@@ -116,6 +118,14 @@ pub(crate) fn parse_hash(text: &str) -> Option<Hash> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn changed_line_ends_are_named() {
+        for text in ["a\nb \n", "a\nb\rc\r"] {
+            let error = SignedCheckpoint::parse(text.as_bytes()).err().unwrap();
+            assert!(error.to_string().contains("line 2 ends in white space"), "{text:?}");
+        }
+    }
 
     #[test]
     fn checkpoint_verifies_only_with_its_key_and_name() {

@@ -136,6 +136,17 @@ pub(crate) fn normalized(text: &str) -> Cow<'_, str> {
     if text.contains('\r') { text.replace("\r\n", "\n").into() } else { text.into() }
 }
 
+/// Names the changes that an editor or a terminal makes invisibly. `text` is [`normalized`].
+pub(crate) fn check_line_ends(text: &str) -> Result<(), FormatError> {
+    let Some(index) = text.split('\n').position(|line| line.contains('\r') || line != line.trim_end()) else {
+        return Ok(());
+    };
+    Err(FormatError::new(format!(
+        "line {} ends in white space or a lone CR; signed text must stay as it was written",
+        index + 1
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

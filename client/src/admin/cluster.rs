@@ -74,6 +74,7 @@ impl Admin {
             reply = request => reply.map_err(|error| call_error(&error))?,
         };
         check_code("", status.error, status.message.clone())?;
+        core.observe_brokers(status.brokers.len());
         Ok(status)
     }
 
@@ -86,12 +87,17 @@ impl Admin {
     /// Returns the newest metadata index among the reachable brokers that have a quorum, or `None` if there is no such broker.
     pub(super) async fn current_metadata_index(&self) -> Result<Option<u64>, AdminError> {
         let status = self.merged_status().await?;
-        let has_leader = match denial(&status) {
-            // This caller sees a missing leader as a quorum loss. Without an index, the response confirms nothing.
-            Some(_) => status.metadata_index > 0,
-            None => status.quorum.as_ref().is_none_or(|quorum| quorum.leader >= 0),
-        };
-        Ok((has_leader && status.quorum_loss.is_none()).then_some(status.metadata_index))
+        Ok(has_quorum(&status).then_some(status.metadata_index))
+    }
+
+    /// Returns the brokers that are neither fenced nor shutting down. Returns none if the responding broker has no quorum,
+    /// because its metadata may then list dead brokers as running.
+    pub(super) async fn running_brokers(&self) -> Result<Vec<u32>, AdminError> {
+        let status = self.any_status(quorum_check_request).await?;
+        let is_current = has_quorum(&status) && !status.is_waiting;
+        let running =
+            status.brokers.iter().filter(|broker| is_current && !broker.fenced && !broker.shutting_down);
+        Ok(running.map(|broker| broker.broker_id).collect())
     }
 
     /// A caller that may not describe the cluster gets only the brokers' addresses, the metadata index, the feature level and an
@@ -124,9 +130,10 @@ impl Admin {
     }
 
     async fn fetch_status(&self, broker: &v1::BrokerStatus) -> Result<v1::StatusResponse, String> {
-        let channel = self.handle.core.connections.channel_to(broker.broker_id, &broker.grpc_address);
+        let address = self.handle.core.broker_address(&broker.grpc_address);
+        let channel = self.handle.core.connections.channel_to(broker.broker_id, &address);
         let mut client = cluster_client(channel.map_err(|error| error.to_string())?);
-        let status = call(&broker.grpc_address, STATUS_TIMEOUT, client.status(quorum_check_request())).await;
+        let status = call(&address, STATUS_TIMEOUT, client.status(quorum_check_request())).await;
         status.map_err(|error| error.reason().to_owned())
     }
 
@@ -217,7 +224,9 @@ impl Admin {
     /// Returns the controller's id and gRPC address, or `None` if there is no controller.
     async fn controller_address(&self) -> Result<Option<(u32, String)>, AdminError> {
         let request = |channel| async move { cluster_client(channel).status(StatusRequest {}).await };
-        let status = self.handle.core.request_any(true, request).await.map_err(|error| call_error(&error))?;
+        let core = &self.handle.core;
+        let status = core.request_any(true, request).await.map_err(|error| call_error(&error))?;
+        core.observe_brokers(status.brokers.len());
         let controller = u32::try_from(status.controller).ok();
         let known = status.brokers.into_iter().find(|broker| Some(broker.broker_id) == controller);
         match known {
@@ -225,9 +234,18 @@ impl Admin {
                 let subject = format!("broker {} is the controller", broker.broker_id);
                 Err(AdminError::Unreachable(no_grpc_message(&subject)))
             }
-            known => Ok(known.map(|broker| (broker.broker_id, broker.grpc_address))),
+            known => Ok(known.map(|broker| (broker.broker_id, core.broker_address(&broker.grpc_address)))),
         }
     }
+}
+
+fn has_quorum(status: &v1::StatusResponse) -> bool {
+    let has_leader = match denial(status) {
+        // This caller sees a missing leader as a quorum loss. Without an index, the response confirms nothing.
+        Some(_) => status.metadata_index > 0,
+        None => status.quorum.as_ref().is_none_or(|quorum| quorum.leader >= 0),
+    };
+    has_leader && status.quorum_loss.is_none()
 }
 
 /// The error message for a request that only a broker without a gRPC address could serve.

@@ -62,7 +62,8 @@ pub struct ThrottleRates {
 
 impl Admin {
     /// Checks whether the cluster would accept these changes from this client, in this order. Changes nothing. Only a
-    /// broker that reaches the quorum responds, and later requests try that broker first.
+    /// broker that reaches the quorum responds, and later requests try that broker first. Also rejects a replication
+    /// factor below `replication-factor-min`, which a creation would raise.
     ///
     /// # Errors
     /// A topic appears twice, the changes exceed 1 MiB, or see [`AdminError`].

@@ -123,7 +123,8 @@ impl Admin {
                 let subject = format!("broker {} may coordinate groups", broker.broker_id);
                 return Err(GroupError::Unreachable(no_grpc_message(&subject)));
             }
-            lists.push(self.list_at(broker.broker_id, &broker.grpc_address, request).await?);
+            let address = self.handle.core.broker_address(&broker.grpc_address);
+            lists.push(self.list_at(broker.broker_id, &address, request).await?);
         }
         Ok(lists)
     }

@@ -21,6 +21,7 @@ mod lineage;
 mod offsets;
 mod private_texts;
 mod queues;
+mod reachability;
 mod reassignments;
 mod routes;
 mod schemas;

@@ -243,7 +243,7 @@ impl Admin {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let core = &self.handle.core;
-        let address = &broker.grpc_address;
+        let address = &core.broker_address(&broker.grpc_address);
         let timeout =
             if broker.fenced { FENCED_TIMEOUT } else { LIVE_TIMEOUT }.min(core.options.request_timeout);
         let result = match core.connections.channel_to(broker.broker_id, address) {

@@ -182,7 +182,8 @@ impl Admin {
                 let subject = format!("broker {} may have transactions", broker.broker_id);
                 return Err(AdminError::Unreachable(no_grpc_message(&subject)));
             }
-            calls.push(self.call(Subject::Broker(broker.broker_id), &broker.grpc_address, request));
+            let address = self.handle.core.broker_address(&broker.grpc_address);
+            calls.push(async move { self.call(Subject::Broker(broker.broker_id), &address, request).await });
         }
         try_join_all(calls).await.map_err(admin_error)
     }

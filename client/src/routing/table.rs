@@ -61,6 +61,8 @@ pub(crate) struct RoutingTable {
     pub(crate) metadata_index: u64,
     pub(super) cluster_id: String,
     brokers: BTreeMap<u32, BrokerRoute>,
+    /// The address at which the watch received this table.
+    pub(super) source: Option<Arc<str>>,
     topics: HashMap<Arc<str>, Arc<TopicRoute>>,
     missing: BTreeSet<String>,
     /// The topics that this client may not describe, with the reason. One that was known keeps its last route, so that its
@@ -85,11 +87,20 @@ impl RoutingTable {
         self.missing.contains(name) || (self.has_all_topics && !self.topics.contains_key(name))
     }
 
+    /// Returns the address at which to reach a broker. A cluster's only broker is the one that sent this table, so the address
+    /// of the watch replaces its advertised one, which may not work through a mapped port or in another container.
     pub(crate) fn address(&self, broker: u32) -> Option<&Arc<str>> {
-        self.brokers.get(&broker).map(|broker| &broker.address).filter(|address| !address.is_empty())
+        let advertised = &self.brokers.get(&broker)?.address;
+        let source = self.source.as_ref().filter(|_| self.broker_count() == 1);
+        source.or((!advertised.is_empty()).then_some(advertised))
     }
 
-    /// Returns all brokers' addresses, with fenced and stopping brokers last.
+    /// Returns the number of registered brokers, including fenced ones.
+    pub(crate) fn broker_count(&self) -> usize {
+        self.brokers.len()
+    }
+
+    /// Returns all brokers' advertised addresses, with fenced and stopping brokers last.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Arc<str>> {
         let alive = self.brokers.values().filter(|broker| !broker.is_down);
         let down = self.brokers.values().filter(|broker| broker.is_down);

@@ -101,6 +101,7 @@ async fn follow(core: &Core, watch: &mut Option<Watch>) {
             Ok(update) => {
                 core.routing.observe_index(update.metadata_index);
                 core.routing.publish(|table| table.apply(update, None));
+                core.observe_brokers(core.routing.table().broker_count());
             }
             Err(reason) => {
                 tracing::warn!("metadata stream failed, reconnecting: {reason}");
@@ -144,7 +145,8 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
         // This image would discard updates from the old watch, even whole topics, which would reset their producers.
         return Err(format!("{} has older metadata than another broker", watch.address));
     }
-    core.routing.publish_image(image, watch.version, watch.all_topics);
+    core.observe_brokers(image.brokers.len());
+    core.routing.publish_image(image, &watch.address, watch.version, watch.all_topics);
     Ok(watch)
 }
 

@@ -52,7 +52,7 @@ impl TransactionalProducerBuilder {
     }
 
     /// Sets how long a transaction may stay open, from its first record or offset, before the coordinator aborts it.
-    /// Default 1 minute, at most 1 hour.
+    /// Default 1 minute, at most the broker's `transaction-timeout-max-ms` (1 hour by default).
     ///
     /// If the application crashes and does not restart, its open transaction blocks consumers for this long.
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {

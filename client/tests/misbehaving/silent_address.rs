@@ -75,7 +75,9 @@ async fn stalled_address_is_tried_last() {
 
 #[tokio::test]
 async fn request_follows_a_coordinator_that_moved() {
-    let broker = FakeBroker::start(&[("t", 1)]);
+    // With one broker, the client would ignore the coordinator's address.
+    let brokers = FakeBroker::cluster(2, &[("t", 1)]);
+    let broker = &brokers[0];
     let (_listener, silent) = silent_address();
     broker.state.lock().groups.addresses.push_back(silent);
     let admin = patient_client(vec![broker.address()]).await.admin();

@@ -1,6 +1,7 @@
-//! The definitions that a deployment, a pause and a resume store. The command line and the HTTP API share them.
+//! What a deployment, a pause, a resume and a deletion store. The command line and the HTTP API share them.
 
-use crate::{Code, Definition, Spec};
+use crate::{CHUNK_BYTES, Code, Definition, MODULE_BYTES_MAX, Module, Spec, Unreadable};
+use std::time::Duration;
 
 /// The key of the record that a change writes and aborts, to learn how far it must read. No function has this name, so readers
 /// would ignore the record even if it were committed.
@@ -9,6 +10,9 @@ pub const BARRIER_KEY: &str = "/barrier";
 /// The first feature level at which a function may have bare unions. Below it, the cluster can return to a release that cannot
 /// read such a definition.
 pub const BARE_UNIONS_LEVEL: u32 = 6;
+
+/// How long a pause or a deletion waits for the workers to leave a group. A dead worker leaves when its session expires.
+pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a deployment did to the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -27,6 +31,16 @@ pub enum Effect {
 #[must_use]
 pub fn keeps_group_offsets(has_start: bool, has_restored_input: bool) -> bool {
     !has_start || has_restored_input
+}
+
+/// Returns the number of chunks that a replacement or a deletion of `stored` must overwrite. An unreadable definition may have
+/// the largest module.
+#[must_use]
+pub fn stored_chunks(stored: &Result<Definition, Unreadable>) -> u64 {
+    match stored {
+        Ok(definition) => definition.spec.module().map_or(0, Module::chunks),
+        Err(_) => MODULE_BYTES_MAX.div_ceil(CHUNK_BYTES as u64),
+    }
 }
 
 impl Spec {

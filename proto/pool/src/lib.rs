@@ -34,7 +34,7 @@ mod topics;
 mod validate;
 mod view;
 
-pub use change::{BARE_UNIONS_LEVEL, BARRIER_KEY, Effect, keeps_group_offsets};
+pub use change::{BARE_UNIONS_LEVEL, BARRIER_KEY, Effect, LEAVE_TIMEOUT, keeps_group_offsets, stored_chunks};
 pub use conflict::Conflict;
 pub use cycle::Cycle;
 pub use definition::{Code, Definition, Jq, Limits, Module, OnError, Spec};

@@ -64,6 +64,27 @@ pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     Err(error)
 }
 
+/// Rewrites the certificates and unencrypted keys of a file as plain PEM, for a library with a stricter reader.
+///
+/// # Errors
+/// The file has a block that cannot be read.
+pub fn plain(file: &[u8]) -> Result<String, PemError> {
+    let mut lines = Vec::new();
+    for block in blocks(file)? {
+        let (label, der) = match &block {
+            Block::Certificate(der) => ("CERTIFICATE", &der[..]),
+            Block::Key(key @ PrivateKeyDer::Pkcs1(_)) => ("RSA PRIVATE KEY", key.secret_der()),
+            Block::Key(key @ PrivateKeyDer::Sec1(_)) => ("EC PRIVATE KEY", key.secret_der()),
+            Block::Key(key) => ("PRIVATE KEY", key.secret_der()),
+            Block::EncryptedKey | Block::Unused => continue,
+        };
+        lines.push(format!("{BEGIN}{label}{DASHES}\n"));
+        lines.extend(der.chunks(48).map(|chunk| STANDARD.encode(chunk) + "\n"));
+        lines.push(format!("-----END {label}{DASHES}\n"));
+    }
+    Ok(lines.concat())
+}
+
 fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     if matches!(file, [SEQUENCE, 0x80..=0x84, ..]) || is_one_sequence(file) {
         return Err(PemError::Binary);
@@ -176,6 +197,15 @@ mod tests {
 
     fn utf16(text: &str) -> Vec<u8> {
         text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
+    #[test]
+    fn plain_form_has_only_the_blocks() {
+        for label in ["CERTIFICATE", "PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"] {
+            let block = ONE.replace("CERTIFICATE", label);
+            let file = utf16(&format!("\u{feff}title\n  {}", block.replace('\n', "\r\n  ")));
+            assert_eq!(plain(&file).unwrap(), block.replace("MAQB\n", "MAQB"));
+        }
     }
 
     #[test]

@@ -7,9 +7,11 @@
 mod address;
 pub mod file;
 pub mod format;
+mod last_records;
 mod position;
 pub mod quorum;
 pub mod reset;
+mod secret;
 pub mod setting;
 mod size;
 pub mod text;
@@ -17,7 +19,9 @@ mod time;
 mod words;
 
 pub use address::address;
+pub use last_records::LastRecords;
 pub use position::{Position, ProbableTime};
+pub use secret::{secret, secret_of_file};
 pub use size::size;
 pub use time::{duration, seconds_warning, strict_timestamp_ms, timestamp_ms};
 pub use words::{boolean, misspelled, nearest};

@@ -8,6 +8,13 @@ pub fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Whether a character is white space or has no glyph.
+pub(crate) fn is_invisible(character: char) -> bool {
+    character.is_whitespace()
+        || is_control(character)
+        || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+}
+
 /// Replaces each control character with U+FFFD. The result is one line.
 #[must_use]
 pub fn printable(text: &str) -> String {
@@ -54,6 +61,13 @@ pub fn pasted_character_advice(text: &str, position: usize) -> Option<String> {
         };
         Some(format!("{action} (U+{:04X}){replacement}", u32::from(character)))
     })
+}
+
+/// Returns a parser's syntax error, with [`pasted_character_advice`] for its line, which counts from 1.
+#[must_use]
+pub fn syntax_problem(text: &str, line: usize, error: &dyn Display) -> String {
+    let advice = text.lines().nth(line.saturating_sub(1)).and_then(|line| pasted_character_advice(line, 0));
+    advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
 }
 
 /// Quotes one word for a POSIX shell, unless it has only harmless characters. Every name, path and host in a suggested command

@@ -6,6 +6,7 @@ use cairn_client::{Client, OffsetAt, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
+    http::Http,
     reading::read_all,
     waiting::eventually,
 };
@@ -70,6 +71,18 @@ async fn concurrent_deployments_make_no_cycle_and_keep_modules_intact() -> Resul
     expect(cairn, &small, 0, "unchanged")?;
     expect_chunks(&client, &["copy/0"]).await?;
     run(cairn, "cairn function delete copy")?;
+    expect_chunks(&client, &[]).await?;
+
+    // The HTTP API deletes the same things, while a worker runs the function.
+    run(cairn, &format!("cairn function deploy {} --start beginning", deployments[0]))?;
+    wait_for(cairn, "cairn function describe copy", "1 in, 1 out").await?;
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
+    let stale = http.error("DELETE functions/default/copy?expected_version_id=0.1", "").await?;
+    assert_eq!(stale, "409 FUNCTION_CHANGED");
+    expect_chunks(&client, &["copy/0", "copy/1", "copy/2"]).await?;
+    http.ok("DELETE functions/default/copy", "").await?;
+    assert_eq!(http.error("DELETE functions/default/copy", "").await?, "404 NOT_FOUND");
+    assert_eq!(http.error("GET groups/cairn-function-copy", "").await?, "404 UNKNOWN_GROUP");
     expect_chunks(&client, &[]).await
 }
 

@@ -9,6 +9,7 @@ use cairn_proto::{
     record::{Batch, BatchBuilder, BatchOptions, Compression, DecompressLimit},
 };
 use cairn_tests::{
+    http::Http,
     kafka::{Fetch, KafkaConnection, expect_code},
     process::BrokerProcess,
 };
@@ -144,6 +145,50 @@ async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() 
     let again = read_all(&mut server.kafka).await?;
     for (key, (offset, value)) in &newest {
         ensure!(again.get(offset) == Some(&(key.clone(), Some(value.clone()))), "{key} at {offset}");
+    }
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn position_from_the_end_counts_the_records_that_compaction_kept() -> Result<()> {
+    let mut server = TestServer::start_with(FAST_COMPACTION).await?;
+    create_topic(&server.broker, &[]).await?;
+    // Only `a`, `b` and the last `filler` survive, with a gap before the second and the third.
+    let mut pairs = Vec::new();
+    for key in ["a", "b"] {
+        pairs.push((Some(key), Some("")));
+        pairs.extend([(Some("filler"), Some("")); 99]);
+    }
+    // Each of these needs a new segment, and so closes the one before it.
+    let padding = "x".repeat(65_000);
+    for pairs in [pairs, vec![(Some("y"), Some(padding.as_str()))], vec![(Some("z"), Some(padding.as_str()))]]
+    {
+        let produced = server.kafka.produce(9, TOPIC, keyed_batch(Compression::None, &pairs)?).await?;
+        expect_code(produced.error_code, ErrorCode::NONE, "Produce")?;
+    }
+    await_compaction(&mut server.kafka, |found| found.len() == 5).await?;
+    let cairn = server.fixture.cairn(&server.broker);
+    let consume = |options: &str| -> Result<String> {
+        let command = format!("consume {TOPIC} -e -f %k {options}");
+        let printed = tokio::task::block_in_place(|| cairn.run(command.split(' ')))?;
+        Ok(printed.expect_code(0)?.text()?.to_owned())
+    };
+    assert_eq!(consume("--from -5 --until -3")?, "ab");
+    let http = Http::new(server.broker.http_address(), None);
+    for (count, expected) in [(3, "filleryz"), (4, "bfilleryz"), (5, "abfilleryz"), (6, "abfilleryz")] {
+        assert_eq!(consume(&format!("--from -{count}"))?, expected, "{count}");
+        let mut keys = String::new();
+        let mut start = format!("from=-{count}");
+        // A page can end with its segment.
+        loop {
+            let page = http.ok(&format!("GET topics/{TOPIC}/records?{start}"), "").await?;
+            let Some(records) = page["records"].as_array().filter(|records| !records.is_empty()) else {
+                break;
+            };
+            keys.extend(records.iter().filter_map(|record| record["key"]["text"].as_str()));
+            start = format!("cursor={}", page["cursor"].as_str().unwrap_or_default());
+        }
+        assert_eq!(keys, expected, "{count}");
     }
     server.stop().await
 }

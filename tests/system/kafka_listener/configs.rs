@@ -200,6 +200,9 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
             ("log.retention.ms", "604800000", DEFAULT_SOURCE),
             ("message.max.bytes", "1048588", DEFAULT_SOURCE),
             ("broker.id", "1", DEFAULT_SOURCE),
+            ("inter.broker.protocol.version", "4.4", DEFAULT_SOURCE),
+            ("connections.max.reauth.ms", "0", DEFAULT_SOURCE),
+            ("transaction.max.timeout.ms", "3600000", DEFAULT_SOURCE),
             ("journal-ring-bytes-max", "8388608", BROKER_SOURCE),
         ] {
             let found = config(&result, name)?;

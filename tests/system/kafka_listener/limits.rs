@@ -15,10 +15,14 @@ use cairn_proto::kafka::{
     describe_producers::{DescribeProducersRequest, PartitionResponse, TopicRequest},
     fetch::{FetchPartition, FetchRequest, FetchTopic},
     incremental_alter_configs::{AlterConfigsResource, IncrementalAlterConfigsRequest},
+    init_producer_id::InitProducerIdRequest,
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
     offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics},
 };
-use cairn_tests::{kafka::metadata_request, process_status::peak_bytes};
+use cairn_tests::{
+    kafka::{expect_code, metadata_request},
+    process_status::peak_bytes,
+};
 use std::time::Duration;
 
 const TOPIC: &str = "named";
@@ -187,5 +191,37 @@ async fn deleting_or_extending_too_many_topics_changes_nothing() -> Result<()> {
     ensure!(deleted.iter().map(|topic| topic.error_code).eq([ErrorCode::INVALID_REQUEST; 2]), "{deleted:?}");
     let kept = server.kafka.call(9, &metadata_request(TOPIC, false)).await?.topics;
     ensure!(kept[0].partitions.len() == 1, "{kept:?}");
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_creations_stay_within_the_partition_limit() -> Result<()> {
+    let mut server = TestServer::start_with(&["--partitions-max", "10"]).await?;
+    let topic = |number| CreatableTopic {
+        name: format!("topic-{number}"),
+        num_partitions: 3,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    // The broker creates the topics of one request concurrently.
+    let request = CreateTopicsRequest { topics: (0..8).map(topic).collect(), ..Default::default() };
+    let results = server.kafka.call(7, &request).await?.topics;
+    let count = |code| results.iter().filter(|result| result.error_code == code).count();
+    ensure!(count(ErrorCode::NONE) == 3 && count(ErrorCode::INVALID_PARTITIONS) == 5, "{results:?}");
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transaction_timeout_limit_can_be_raised() -> Result<()> {
+    let arguments = ["--transaction-timeout-max-ms", "2h", "--offsets-topic-partitions", "1"];
+    let mut server = TestServer::start_with(&arguments).await?;
+    for (transaction_timeout_ms, expected) in
+        [(7_200_001, ErrorCode::INVALID_TRANSACTION_TIMEOUT), (7_200_000, ErrorCode::NONE)]
+    {
+        let transactional_id = Some("sink".to_owned());
+        let request =
+            InitProducerIdRequest { transactional_id, transaction_timeout_ms, ..Default::default() };
+        expect_code(server.kafka.call(5, &request).await?.error_code, expected, "InitProducerId")?;
+    }
     server.stop().await
 }

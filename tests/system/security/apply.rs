@@ -69,3 +69,57 @@ async fn partial_view_is_neither_pruned_nor_exported() -> Result<()> {
     assert!(user.run(["export", "--only=topics", "--allow-incomplete"])?.text()?.contains("own"));
     Ok(())
 }
+
+#[tokio::test]
+async fn password_loses_its_line_end_and_other_invisible_endings_are_named() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let file = secured.fixture.path().join("users.toml");
+    let path = file.to_str().context("UTF-8")?;
+    let apply = |source: &str, password: &str| {
+        std::fs::write(&file, format!("users = [{{name = '{USER}', {source}}}]"))?;
+        std::fs::write(file.with_file_name("password"), password)?;
+        cairn(secured.broker.grpc_address())
+            .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+            .with_variable("CAIRN_USERNAME", "admin")
+            .with_variable("CAIRN_PASSWORD", secured.files.admin_password()? + "\n")
+            .with_variable("NEW_PASSWORD", password)
+            .run(["apply", "-f", path, "--update-passwords"])
+    };
+    for (source, password) in
+        [("password-env = 'NEW_PASSWORD'", "first"), ("password-file = 'password'", "second")]
+    {
+        for ending in ["\n", "\r\n", "\r"] {
+            apply(source, &format!("{password}{ending}"))?.expect_code(0)?;
+            secured.connect(secured.files.login(USER, password)?).await?;
+        }
+        let errors = apply(source, "third\u{a0}\n")?.expect_code(1)?.errors;
+        assert!(errors.contains("U+00A0") && !errors.contains("third"), "{errors}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn broker_rejects_a_new_password_with_an_invisible_ending() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let changes =
+        ["secret\n", "secret ", "a secret"].map(|text| Change::SetPassword(USER.into(), text.into()));
+    let rejected = secured.admin.validate_changes(&changes).await?.rejected;
+    assert_eq!(rejected.len(), 2, "{rejected:?}");
+    assert!(rejected[&0].contains("line break") && rejected[&1].contains("white space"), "{rejected:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn login_tries_a_password_with_an_invisible_ending_and_warns() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let password = secured.files.admin_password()?;
+    let errors = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+        .with_variable("CAIRN_USERNAME", "admin")
+        .with_variable("CAIRN_PASSWORD", format!("{password} "))
+        .run(["topic", "list"])?
+        .errors;
+    assert!(errors.starts_with("warning: ") && errors.contains("U+0020"), "{errors}");
+    assert!(errors.contains("\nerror: ") && !errors.contains(&password), "{errors}");
+    Ok(())
+}

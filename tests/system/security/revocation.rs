@@ -92,6 +92,19 @@ async fn only_replacing_or_deleting_a_mechanism_revokes_the_password_for_all() -
 }
 
 #[tokio::test]
+async fn new_user_name_with_an_invisible_edge_is_rejected_by_kafka_and_grpc() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    for name in ["bob ", " bob", "bob\u{a0}", "\u{feff}bob"] {
+        let mut request = upsertion(ScramSha512, PASSWORD);
+        request.upsertions[0].name = name.into();
+        assert_eq!(alter_credentials(&secured, request).await?, [ErrorCode::INVALID_REQUEST], "{name:?}");
+        let created = as_admin(&secured.files, secured.broker.grpc_address(), &["user", "create", name])?;
+        assert!(created.expect_code(1)?.errors.contains("starts or ends with a space"), "{name:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn deleting_one_mechanism_keeps_the_other() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     assert_eq!(alter_credentials(&secured, deletion(&[USER], &[ScramSha256])).await?, [ErrorCode::NONE]);

@@ -126,7 +126,7 @@ impl Grant {
 }
 
 /// A successful change, with one note on each line. The notes become headers, because status 204 has no body.
-pub(super) struct Changed(String);
+pub(super) struct Changed(pub(super) String);
 
 impl IntoResponse for Changed {
     fn into_response(self) -> Response {

@@ -1,4 +1,4 @@
-//! Reads records: by long poll, as server-sent events, or one key or value as a file.
+//! Reads records: by long poll, as server-sent events, or one part of a record as a file.
 
 use super::{
     payload::{DecodedPayload, Payload},
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     caller::{Caller, off_thread},
-    codec::{DecodedRecord, Decoder},
+    codec::{Decoded, DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
     reader::{Cursor, Found, Reader},
@@ -17,10 +17,11 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse as _, Response},
 };
-use cairn_proto::v1::{self, read_records_request::Start};
+use bytes::Bytes;
+use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
 use futures_util::{StreamExt as _, stream as streams};
 use prost::Message as _;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
@@ -41,7 +42,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReadQuery {
-    /// Where to start in each partition: `beginning` (the default), `end`, an offset, `-N` for the last N offsets, a time, an
+    /// Where to start in each partition: `beginning` (the default), `end`, an offset, `-N` for the last N records, a time, an
     /// age such as `2h`, or `group:NAME`.
     from: Option<String>,
     /// Continues after an earlier response. It replaces `from` and `partitions`.
@@ -109,10 +110,20 @@ struct Header {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub(super) enum Field {
     Key,
     Value,
+    DecodedKey,
+    DecodedValue,
+    Headers,
+}
+
+impl From<v1::RecordHeader> for Header {
+    fn from(header: v1::RecordHeader) -> Self {
+        let v1::RecordHeader { key, value, raw_key } = header;
+        Self { key, raw_key: (!raw_key.is_empty()).then_some(Payload(raw_key)), value: value.map(Payload) }
+    }
 }
 
 impl Record {
@@ -123,11 +134,6 @@ impl Record {
         decodes: bool,
     ) -> Self {
         let without_id = || (decodes && record.value.is_some()).then(DecodedPayload::without_id);
-        let header = |v1::RecordHeader { key, value, raw_key }| Header {
-            key,
-            raw_key: (!raw_key.is_empty()).then_some(Payload(raw_key)),
-            value: value.map(Payload),
-        };
         Self {
             partition,
             offset: record.offset,
@@ -136,7 +142,7 @@ impl Record {
             decoded_value: value.map(Into::into).or_else(without_id).map(Box::new),
             key: record.key.map(Payload),
             value: record.value.map(Payload),
-            headers: record.headers.into_iter().map(header).collect(),
+            headers: record.headers.into_iter().map(Header::from).collect(),
         }
     }
 }
@@ -265,22 +271,72 @@ pub(super) async fn stream(
     Ok(([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], body).into_response())
 }
 
-/// Download a record's key or value
+/// Download a part of a record
+///
+/// `key` and `value` are the stored bytes. `decoded_key`, `decoded_value` and `headers` are JSON.
 #[utoipa::path(get, path = "/topics/{topic}/partitions/{partition}/records/{offset}/{field}",
-    responses((status = 200, description = "The stored bytes.", content_type = "application/octet-stream")))]
+    responses((status = 200, description = "The file.", content_type = "application/octet-stream")))]
 pub(super) async fn download(
     caller: Caller,
     Path((topic, partition, offset, field)): Path<(String, u32, i64, Field)>,
 ) -> Result<Response> {
     let start = Some(Start::Offset(offset));
-    let request = v1::ReadRecordsRequest { topic, partition, start, max_records: 1, ..Default::default() };
-    let record = caller.call(READ, request).await?.records.pop().filter(|record| record.offset == offset);
-    let record = record.ok_or_else(|| Problem::not_found("there is no committed record at this offset"))?;
+    let request = v1::ReadRecordsRequest {
+        topic: topic.clone(),
+        partition,
+        start,
+        max_records: 1,
+        ..Default::default()
+    };
+    let absent = format!("partition {partition} of {topic} has no committed record at offset {offset}");
+    let mut page = caller.call(READ, request).await.map_err(|problem| {
+        match problem.is(ErrorCode::OffsetOutOfRange) {
+            true => Problem { detail: format!("{absent}: {}", problem.detail), ..problem },
+            false => problem,
+        }
+    })?;
+    let record = page.records.pop().filter(|record| record.offset == offset);
+    let record = record.ok_or_else(|| Problem::not_found(absent))?;
     let (name, bytes) = match field {
         Field::Key => ("key", record.key),
         Field::Value => ("value", record.value),
+        Field::DecodedKey => {
+            let [key, _] = decode(caller, &topic, &record).await?;
+            ("decoded-key", Some(decoded_json(key, "key")?))
+        }
+        Field::DecodedValue => {
+            let [_, value] = decode(caller, &topic, &record).await?;
+            ("decoded-value", Some(decoded_json(value, "value")?))
+        }
+        Field::Headers => {
+            let headers: Vec<_> = record.headers.into_iter().map(Header::from).collect();
+            let json = off_thread(move || serde_json::to_vec(&headers)).await?;
+            ("headers", Some(json.map_err(Problem::internal)?.into()))
+        }
     };
-    let disposition = format!("attachment; filename=\"{partition}-{offset}-{name}.bin\"");
     let bytes = bytes.ok_or_else(|| Problem::not_found(format!("the record's {name} is null")))?;
+    let (extension, bytes) = off_thread(move || (extension(&bytes), bytes)).await?;
+    let disposition = format!("attachment; filename=\"{partition}-{offset}-{name}.{extension}\"");
     Ok(([(header::CONTENT_DISPOSITION, disposition)], bytes).into_response())
+}
+
+async fn decode(caller: Caller, topic: &str, record: &v1::StoredRecord) -> Result<DecodedRecord> {
+    let decoder = Decoder::new(caller, topic);
+    // A single record fits any budget.
+    let decoded = decoder.decode(vec![record], 0).await?.and_then(|mut records| records.pop());
+    decoder.outage().map_or(Ok(decoded.unwrap_or_default()), Err)
+}
+
+fn decoded_json(decoded: Option<Decoded>, name: &str) -> Result<Bytes> {
+    let decoded =
+        decoded.ok_or_else(|| Problem::not_found(format!("the record's {name} names no schema")))?;
+    match decoded.result {
+        Ok(document) => Ok(document.json.into()),
+        Err(reason) => Err(Problem::conflict(format!("the record's {name} cannot be decoded: {reason}"))),
+    }
+}
+
+fn extension(bytes: &[u8]) -> &'static str {
+    let is_json = str::from_utf8(bytes).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+    if is_json { "json" } else { "bin" }
 }

@@ -44,7 +44,9 @@ fn complete(operation: &mut Value, path: &str) {
         let schema = match name {
             "broker" | "partition" => json!({"type": "integer", "minimum": 0, "maximum": u32::MAX}),
             "offset" => json!({"type": "integer", "format": "int64", "minimum": 0}),
-            "field" => json!({"type": "string", "enum": ["key", "value"]}),
+            "field" => {
+                json!({"type": "string", "enum": ["key", "value", "decoded_key", "decoded_value", "headers"]})
+            }
             _ => json!({"type": "string", "minLength": 1}),
         };
         json!({"name": name, "in": "path", "required": true, "schema": schema})

@@ -38,7 +38,28 @@ pub(crate) struct Event {
     pub(crate) fields: BTreeMap<String, String>,
 }
 
-/// Returns the events newest first. Every broker records an event that has a metadata index or a term; the first copy is kept.
+impl Event {
+    /// Whether every broker records this event.
+    fn is_shared(&self) -> bool {
+        self.fields.contains_key("metadata_index") || self.fields.contains_key("term")
+    }
+
+    /// The broker that the event is about: the one that it names, or else the only one that recorded it.
+    pub(crate) fn concerned_broker(&self) -> Option<u32> {
+        match self.fields.get("broker") {
+            Some(id) => id.parse().ok(),
+            None => (!self.is_shared()).then_some(self.broker),
+        }
+    }
+}
+
+/// Returns the id in a search such as `broker 3` or `broker=3`. As a text, it would also match broker 30. The word `broker3`
+/// stays a text, because it may be the name of a host or a user.
+fn searched_broker(search: &str) -> Option<u32> {
+    search.trim().to_lowercase().strip_prefix("broker")?.strip_prefix([' ', '='])?.trim_start().parse().ok()
+}
+
+/// Returns the events newest first, with only the first copy of a shared event.
 fn merge(responses: Vec<(u32, v1::ListEventsResponse)>) -> Vec<Event> {
     let mut events = Vec::new();
     for (broker, response) in responses {
@@ -57,8 +78,7 @@ fn merge(responses: Vec<(u32, v1::ListEventsResponse)>) -> Vec<Event> {
     let mut seen = HashSet::new();
     let is_first = |event| {
         let Event { kind, fields, .. }: &Event = event;
-        let is_shared = fields.contains_key("metadata_index") || fields.contains_key("term");
-        !is_shared
+        !event.is_shared()
             || seen
                 .insert((kind, fields.iter().filter(|(name, _)| *name != "suppressed").collect::<Vec<_>>()))
     };
@@ -89,7 +109,7 @@ pub(crate) async fn newest_events(
 }
 
 /// Selects a page from the newest `limit` events of each broker, or from all if it is 0.
-async fn select(caller: Caller, list: ListQuery, query: EventsQuery, limit: u32) -> Result<Page<Event>> {
+async fn select(caller: Caller, mut list: ListQuery, query: EventsQuery, limit: u32) -> Result<Page<Event>> {
     let since = query.since.as_deref().filter(|since| !since.is_empty());
     let since_ms = since.map(|since| cairn_values::timestamp_ms(since, caller.backend.now_ms())).transpose();
     let since_ms = since_ms.map_err(|error| Problem::invalid(format!("since: {error}")))?.unwrap_or(0);
@@ -100,6 +120,10 @@ async fn select(caller: Caller, list: ListQuery, query: EventsQuery, limit: u32)
     let select = move || {
         let mut events = merge(gathered.responses);
         events.retain(|event| query.problems_only != Some(true) || event.level != "INFO");
+        if let Some(broker) = list.search.as_deref().and_then(searched_broker) {
+            events.retain(|event| event.concerned_broker() == Some(broker));
+            list.search = None;
+        }
         let text = |event: &Event| {
             let fields = event.fields.iter().map(|(name, value)| format!(" {name}={value}"));
             format!("{} {}{}", event.kind, event.message, fields.collect::<String>())

@@ -35,7 +35,7 @@ pub(crate) fn redrive_needs(
     needs
 }
 
-fn unknown(pool: &str, name: &str) -> Problem {
+pub(super) fn unknown(pool: &str, name: &str) -> Problem {
     Problem::not_found(format!("pool {pool} has no function {name:?}"))
 }
 
@@ -43,7 +43,7 @@ fn unreadable() -> Problem {
     Problem::conflict("the function's definition is unreadable: deploy it again with cairn function deploy")
 }
 
-async fn find(caller: &Caller, pool: &str, name: &str) -> Result<FunctionView> {
+pub(super) async fn find(caller: &Caller, pool: &str, name: &str) -> Result<FunctionView> {
     check_pool_name(pool).map_err(Problem::invalid)?;
     let now_ms = caller.backend.now_ms();
     let owned = name.to_owned();

@@ -8,10 +8,11 @@ use crate::{
 use axum::{
     Json,
     extract::{Path, Query},
+    http::StatusCode,
 };
 use cairn_pool::{
-    Code, FunctionState, FunctionView, LogLine, Pool, RedriveState, RedriveView, WorkerView, check_pool_name,
-    pool_of_topic,
+    Code, Definition, FunctionState, FunctionView, LogLine, Pool, RedriveState, RedriveView, WorkerView,
+    check_pool_name, pool_of_topic,
 };
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -86,6 +87,8 @@ pub(crate) struct FunctionError {
 pub(crate) struct Function {
     #[serde(flatten)]
     pub(crate) summary: FunctionSummary,
+    /// Differs for each version, also from those of a deleted function of this name. Null if the definition is unreadable.
+    pub(crate) version_id: Option<String>,
     pub(crate) code: FunctionCode,
     /// The names of the environment variables.
     pub(crate) env_names: Vec<String>,
@@ -233,6 +236,7 @@ impl Function {
         };
         Self {
             summary: FunctionSummary::new(pool, view),
+            version_id: view.definition.as_ref().map(version_id),
             code: spec.map(|spec| spec.code.clone().into()).unwrap_or_default(),
             env_names: spec.into_iter().flat_map(|spec| spec.env.keys().cloned()).collect(),
             on_error: spec.map(|spec| spec.on_error.name()),
@@ -242,6 +246,20 @@ impl Function {
             redrive: state.requested_redrive(view).map(Into::into),
         }
     }
+}
+
+fn version_id(definition: &Definition) -> String {
+    format!("{}.{}", definition.incarnation, definition.version)
+}
+
+/// Fails if a request expects another version than the current one.
+pub(super) fn check_version(expected: Option<&str>, current: Option<&Definition>) -> Result<()> {
+    if expected.is_none() || expected == current.map(version_id).as_deref() {
+        return Ok(());
+    }
+    let detail =
+        "the function has changed or was deleted, so this request changed nothing: describe it again";
+    Err(Problem::of_status(StatusCode::CONFLICT, "FUNCTION_CHANGED", detail))
 }
 
 /// The functions or tables of all pools.

@@ -2,6 +2,7 @@
 
 use super::{history::float, non_empty};
 use crate::{
+    Need,
     caller::Caller,
     methods::{DELETE_GROUP, DESCRIBE_GROUP, GET_LAG, LIST_GROUPS, LIST_TOPIC_GROUPS},
     paging::{ListQuery, Page, SortKey, sort, sorts_by},
@@ -14,6 +15,7 @@ use axum::{
     http::StatusCode,
     response::{AppendHeaders, IntoResponse as _, Response},
 };
+use cairn_access::Operation;
 use cairn_doctor::GroupRole;
 use cairn_proto::{internal_v1 as internal, v1};
 use serde::{Deserialize, Serialize};
@@ -159,7 +161,9 @@ impl Caller {
             lags.entry(lag.group).or_default().push(lag.measured.filter(has_lag));
         }
         for group in groups {
-            if measured.missing.iter().all(|missing| missing.broker != group.coordinator) {
+            // A coordinator omits a group that the caller may only list, which would look like no lag.
+            let is_allowed = self.may(Need::group(Operation::Describe, &group.name));
+            if is_allowed && measured.missing.iter().all(|missing| missing.broker != group.coordinator) {
                 let lags = lags.remove(&group.name).unwrap_or_default();
                 group.lag =
                     lags.iter().try_fold(0, |sum, lag| Some(lag.as_ref()?.records.saturating_add(sum)));

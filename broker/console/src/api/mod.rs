@@ -10,9 +10,11 @@ pub(crate) mod dead_jobs;
 pub(crate) mod deliveries;
 mod deploy;
 mod deploy_check;
+mod deploy_request;
 mod document;
 pub(crate) mod events;
 pub(crate) mod function_actions;
+mod function_delete;
 pub(crate) mod functions;
 pub(crate) mod groups;
 pub(crate) mod history;
@@ -69,7 +71,11 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(history::get_group_history))
         .routes(routes!(mirrors::list_mirrors))
         .routes(routes!(functions::list_functions))
-        .routes(routes!(functions::describe_function, deploy::deploy_function))
+        .routes(routes!(
+            functions::describe_function,
+            deploy::deploy_function,
+            function_delete::delete_function
+        ))
         .routes(routes!(function_actions::pause_function, function_actions::resume_function))
         .routes(routes!(function_actions::redrive_function))
         .routes(routes!(tables::list_tables))

@@ -62,6 +62,8 @@ pub(crate) struct NewOffset {
     /// The next offset to read.
     #[schema(minimum = 0)]
     pub(super) offset: i64,
+    /// The request fails with 409 unless the group has committed this offset, or none for -1.
+    pub(super) expected: Option<i64>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -130,6 +132,7 @@ impl Caller {
             topic: change.topic.into(),
             partition: change.partition,
             offset: change.to,
+            expected: None,
         });
         Ok(offsets.collect())
     }
@@ -137,7 +140,7 @@ impl Caller {
     /// Checks what a commit would, so that a dry run fails in the same way.
     async fn check_offsets(&self, offsets: &[NewOffset]) -> Result<()> {
         let mut last_partitions = BTreeMap::new();
-        for NewOffset { topic, partition, offset } in offsets {
+        for NewOffset { topic, partition, offset, .. } in offsets {
             if *offset < 0 {
                 return Err(Problem::invalid("an offset must be 0 or greater"));
             }
@@ -181,6 +184,14 @@ impl Caller {
         if offsets.is_empty() {
             return Err(Problem::invalid("there is nothing to change: name at least one topic"));
         }
+        let previous = |new: &NewOffset| committed.get(&new.topic)?.get(&new.partition).copied();
+        let has_moved =
+            |new: &&NewOffset| new.expected.is_some_and(|expected| expected != previous(new).unwrap_or(-1));
+        if let Some(NewOffset { topic, partition, .. }) = offsets.iter().find(has_moved) {
+            return Err(Problem::conflict(format!(
+                "the group's offset in {topic}/{partition} has moved, so nothing was changed: preview the reset again"
+            )));
+        }
         if !change.dry_run {
             let to_commit = |new: &NewOffset| v1::OffsetToCommit {
                 topic: new.topic.clone(),
@@ -195,9 +206,11 @@ impl Caller {
                 Problem::check(rejected.error, &rejected.message)?;
             }
         }
-        let changed = |NewOffset { topic, partition, offset }| {
-            let previous = committed.get(&topic).and_then(|offsets| offsets.get(&partition)).copied();
-            ChangedOffset { topic, partition, previous, offset }
+        let changed = |new: NewOffset| ChangedOffset {
+            previous: previous(&new),
+            topic: new.topic,
+            partition: new.partition,
+            offset: new.offset,
         };
         Ok(offsets.into_iter().map(changed).collect())
     }

@@ -6,6 +6,7 @@ use super::{
     settings::plain_values,
 };
 use crate::{
+    Need,
     body::JsonBody,
     caller::Caller,
     methods::{
@@ -20,6 +21,7 @@ use axum::{
     extract::{Path, Query},
     http::StatusCode,
 };
+use cairn_access::Operation;
 use cairn_proto::{internal_v1 as internal, v1};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
@@ -131,9 +133,10 @@ impl Caller {
         let request = |queue: &QueueSummary| {
             (queue.coordinator, v1::DescribeQueueRequest { group: queue.name.clone() })
         };
-        for (_, described) in
-            self.gather(DESCRIBE_QUEUE, queues.iter().map(request).collect()).await?.responses
-        {
+        // Describe on the cluster reveals the names of all queues, but not their records.
+        let allowed = queues.iter().filter(|queue| self.may(Need::group(Operation::Describe, &queue.name)));
+        let requests = allowed.map(request).collect();
+        for (_, described) in self.gather(DESCRIBE_QUEUE, requests).await?.responses {
             let name = described.summary.unwrap_or_default().group;
             if let Some(queue) = queues.iter_mut().find(|queue| queue.name == name) {
                 let chosen = described

@@ -2,8 +2,9 @@
 
 use super::history::float;
 use crate::{
+    Need,
     body::JsonBody,
-    caller::Caller,
+    caller::{Caller, topic_id_text},
     methods::{ALTER_REASSIGNMENTS, DESCRIBE_TOPIC, LIST_REASSIGNMENTS},
     paging::{ListQuery, Page},
     problem::{Problem, Result},
@@ -13,7 +14,8 @@ use axum::{
     extract::{Path, Query},
     http::StatusCode,
 };
-use cairn_proto::v1;
+use cairn_access::Operation;
+use cairn_proto::v1::{self, ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -30,7 +32,7 @@ pub(crate) struct Reassignment {
     pub(crate) progress: Option<f64>,
 }
 
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Placement {
     topic: String,
@@ -38,6 +40,49 @@ pub(super) struct Placement {
     /// The target replicas, the preferred leader first. If the list is empty, the controller chooses them.
     #[serde(default)]
     replicas: Vec<u32>,
+    /// With `false`, the request fails with 409 if it may lower the number of replicas. The default is `true`.
+    allow_fewer_replicas: Option<bool>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct StartedReassignment {
+    topic: String,
+    partition: u32,
+    /// The target replicas, the preferred leader first.
+    replicas: Vec<u32>,
+    /// Whether the partition already had these replicas. Null if the caller may not describe the topic.
+    unchanged: Option<bool>,
+}
+
+/// Fails if `target` has fewer replicas than the partition had before any reassignment in progress. An empty target keeps the count.
+/// `current` is `None` if the caller may not describe the topic.
+fn check_replica_count(
+    topic: &str,
+    current: Option<&v1::PartitionDescription>,
+    target: &[u32],
+) -> Result<()> {
+    let reject = |detail: String| Err(Problem::of_status(StatusCode::CONFLICT, "FEWER_REPLICAS", detail));
+    if target.is_empty() {
+        return Ok(());
+    }
+    let Some(current) = current else {
+        return reject(format!(
+            "{topic} has an unknown number of replicas, because you may not describe it. The move would keep {} and delete any others",
+            target.len()
+        ));
+    };
+    let original = current.replicas.iter().filter(|id| !current.adding.contains(id));
+    let original = Vec::from_iter(original.map(u32::to_string));
+    if target.len() >= original.len() {
+        return Ok(());
+    }
+    reject(format!(
+        "{topic}/{} has {} replicas, on brokers {}. The move would keep {} and delete the others",
+        current.partition,
+        original.len(),
+        original.join(", "),
+        target.len()
+    ))
 }
 
 /// `replica` returns a broker's own view of the partition.
@@ -57,11 +102,34 @@ fn progress<'a>(
 }
 
 impl Caller {
+    pub(crate) async fn describe_partition(
+        &self,
+        topic: &str,
+        partition: u32,
+    ) -> Result<v1::PartitionDescription> {
+        let all =
+            self.call(DESCRIBE_TOPIC, v1::DescribeTopicRequest { name: topic.into() }).await?.partitions;
+        let count = all.len();
+        all.into_iter().nth(partition as usize).ok_or_else(|| {
+            let detail =
+                format!("topic {topic} has no partition {partition}: it has {count}, numbered from 0");
+            Problem::new(ErrorCode::UnknownTopicOrPartition, detail)
+        })
+    }
+
     /// Returns the target replicas.
     async fn reassign(&self, reassignment: v1::Reassignment) -> Result<Vec<u32>> {
+        let topic = reassignment.topic.clone();
         let request =
             v1::AlterReassignmentsRequest { reassignments: vec![reassignment], ..Default::default() };
-        let outcome = self.call(ALTER_REASSIGNMENTS, request).await?.outcomes.pop().unwrap_or_default();
+        let mut outcome = self.call(ALTER_REASSIGNMENTS, request).await?.outcomes.pop().unwrap_or_default();
+        // The metadata's rejections name a partition by its topic's id.
+        if !outcome.message.is_empty()
+            && let Ok(Some(routing)) = self.backend.routing(&topic)
+        {
+            let id = format!("{}-", topic_id_text(&routing.topic_id));
+            outcome.message = outcome.message.replace(&id, &format!("{topic}/"));
+        }
         Problem::check(outcome.error, &outcome.message).map(|()| outcome.replicas)
     }
 }
@@ -97,15 +165,25 @@ pub(crate) async fn list_reassignments(
 
 /// Move a partition's replicas
 #[utoipa::path(post, path = "/reassignments", request_body = Placement,
-    responses((status = 202, description = "The reassignment has started.", body = Placement)))]
+    responses((status = 202, description = "The reassignment has started, or was not needed.", body = StartedReassignment)))]
 pub(super) async fn start_reassignment(
     caller: Caller,
-    JsonBody(Placement { topic, partition, replicas }, _memory): JsonBody<Placement>,
-) -> Result<(StatusCode, Json<Placement>)> {
+    JsonBody(placement, _memory): JsonBody<Placement>,
+) -> Result<(StatusCode, Json<StartedReassignment>)> {
+    let Placement { topic, partition, replicas, allow_fewer_replicas } = placement;
+    // A move needs only `alter` on the cluster.
+    let before = match caller.may(Need::topic(Operation::Describe, &topic)) {
+        true => Some(caller.describe_partition(&topic, partition).await?),
+        false => None,
+    };
+    if allow_fewer_replicas == Some(false) {
+        check_replica_count(&topic, before.as_ref(), &replicas)?;
+    }
     let replicas = caller
         .reassign(v1::Reassignment { topic: topic.clone(), partition, replicas, cancel: false })
         .await?;
-    Ok((StatusCode::ACCEPTED, Json(Placement { topic, partition, replicas })))
+    let unchanged = before.map(|before| before.replicas == replicas && before.removing.is_empty());
+    Ok((StatusCode::ACCEPTED, Json(StartedReassignment { topic, partition, replicas, unchanged })))
 }
 
 /// Cancel a reassignment
@@ -122,6 +200,16 @@ pub(super) async fn cancel_reassignment(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replica_count_ignores_the_replicas_that_are_being_added() {
+        let current =
+            v1::PartitionDescription { replicas: vec![3, 1, 2], adding: vec![3], ..Default::default() };
+        let error = |target: &[u32]| {
+            check_replica_count("t", Some(&current), target).err().map(|problem| problem.error)
+        };
+        assert_eq!([error(&[]), error(&[4, 5]), error(&[1])], [None, None, Some("FEWER_REPLICAS")]);
+    }
 
     #[test]
     fn progress_is_that_of_the_slowest_new_replica() {

@@ -5,7 +5,7 @@ use crate::{
     caller::Caller,
     codec::Decoder,
     problem::{Problem, Result},
-    reader::{BackwardReader, KeyFilter, Reader, SEARCH_RECORDS, Select},
+    reader::{KeyFilter, MergeReader, Reader, SEARCH_RECORDS, Select},
 };
 use axum::{
     Json,
@@ -110,7 +110,7 @@ pub(super) async fn find_key(
         Some(to_raw_value(&Record::new(partition, record.clone(), decoded.clone(), decodes)))
     });
     let mut reader =
-        BackwardReader::new(reader.only(Some(Arc::clone(&filter))), select, SEARCH_RECORDS).await?;
+        MergeReader::backward(reader.only(Some(Arc::clone(&filter))), select, SEARCH_RECORDS).await?;
     let deadline = caller.backend.elapsed() + SEARCH_TIME;
     let mut records = Vec::new();
     let mut bytes = 0;

@@ -27,6 +27,8 @@ use serde_json::json;
 pub(super) const ACL_COLUMNS: [Column; 6] =
     [Text("Principal"), Text("Permission"), Text("Operation"), Text("Resource"), Text("From"), Actions];
 
+pub(super) const ALL_ACLS: &str = "/api/v1/acls?limit=1000";
+
 /// Whether the caller may change users and ACLs.
 pub(super) fn may_administer(caller: &Caller) -> bool {
     caller.may(Need::cluster(Operation::Alter))
@@ -91,11 +93,11 @@ pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
     };
     let modes = AclMode::ALL.iter().map(|mode| mode.name()).filter(|name| *name != mode.mode);
     let actions = html! {
-        (Action::new("PUT", "acls/mode").only_if(may_change).done("The mode was changed.").dialog("Change mode", "Change the ACL mode", html! {
+        (Action::new("PUT", "acls/mode").only_if(may_change).compare("/api/v1/acls/mode").done("The mode was changed.").dialog("Change mode", "Change the ACL mode", html! {
             p { "With enforce, only superusers and what an ACL allows pass. With audit, denials are only recorded." }
             (choice("Mode", "mode", [mode.mode.as_str()].into_iter().chain(modes)))
         }))
-        (Action::new("POST", "acls").only_if(may_change).done("The ACL was created.").dialog("Create ACL", "Create an ACL", fields))
+        (Action::new("POST", "acls").only_if(may_change).compare(ALL_ACLS).done("The ACL was created.").dialog("Create ACL", "Create an ACL", fields))
     };
     let tone = if mode.mode == "enforce" { Tone::Good } else { Tone::Warning };
     let body = html! {
@@ -144,7 +146,11 @@ pub(super) async fn quotas(caller: Caller, listing: Listing) -> Result<View> {
             label { span { "Value" } input name="value" type="number" min="0" step="any" required; }
         }
     };
-    let set = Action::new("PATCH", "quotas").only_if(may_change).builder("quota").done("The quota was set.");
+    let set = Action::new("PATCH", "quotas")
+        .only_if(may_change)
+        .builder("quota")
+        .compare("/api/v1/quotas?limit=1000")
+        .done("The quota was set.");
     let body = html! {
         (heading("Quotas", "Limits on users, client ids and addresses. Each broker enforces them separately.", set.dialog("Set quota", "Set a quota", fields)))
         (findings(&caller, About::Quotas, ""))

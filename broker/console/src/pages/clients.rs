@@ -75,8 +75,8 @@ fn row(client: &ClientUsage) -> Html {
         }
         td.extra { (client.address) }
         td.number.extra { (number(client.connections)) }
-        td data-label="Produces" { (topics(&client.produced)) }
-        td data-label="Consumes" { (topics(&client.consumed)) }
+        td.wide data-label="Produces" { (topics(&client.produced)) }
+        td.wide data-label="Consumes" { (topics(&client.consumed)) }
     }
 }
 
@@ -88,7 +88,7 @@ fn topics(topics: &[TopicUsage]) -> Html {
         @if topics.is_empty() { (NONE) }
         @for usage in topics.iter().take(TOPICS_SHOWN_MAX) { div {
             @if let Some(name) = &usage.topic { (topic_link(name)) } @else { "Topics that you may not see" }
-            " " span.muted { (activity(usage.bytes_per_second, usage.idle_ms)) }
+            " " span.muted.whole { (activity(usage.bytes_per_second, usage.idle_ms)) }
         } }
         @if topics.len() > TOPICS_SHOWN_MAX { p.muted { (number(topics.len() - TOPICS_SHOWN_MAX)) " more" } }
     }

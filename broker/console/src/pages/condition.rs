@@ -3,6 +3,7 @@
 //! The syntax resembles jq, but this is no jq engine: brokers run no user code. A test takes time in proportion to the record.
 
 use crate::body::check_shape;
+use serde::de::IgnoredAny;
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
@@ -71,13 +72,18 @@ impl Condition {
         })
     }
 
-    /// A value that is not JSON matches no condition.
-    pub(super) fn matches(&self, json: &[u8]) -> bool {
-        if check_shape(json).is_err() {
-            return false;
-        }
-        let Ok(value) = serde_json::from_slice::<Value>(json) else { return false };
-        self.0.iter().any(|all| all.iter().all(|comparison| comparison.holds_at(&value, &comparison.path)))
+    /// A value that is not JSON matches no condition. Returns `None` for JSON that is too large, too deep or otherwise beyond
+    /// the parser.
+    pub(super) fn matches(&self, json: &[u8]) -> Option<bool> {
+        let Some(value) = check_shape(json).ok().and_then(|()| serde_json::from_slice::<Value>(json).ok())
+        else {
+            return serde_json::from_slice::<IgnoredAny>(json).is_err().then_some(false);
+        };
+        Some(
+            self.0
+                .iter()
+                .any(|all| all.iter().all(|comparison| comparison.holds_at(&value, &comparison.path))),
+        )
     }
 }
 
@@ -221,7 +227,13 @@ mod tests {
         "items": [{"sku": "box"}, {"sku": "lid"}], "tags": [1, 2]}"#;
 
     fn holds(text: &str, json: &str) -> bool {
-        Condition::parse(text).unwrap().unwrap().matches(json.as_bytes())
+        Condition::parse(text).unwrap().unwrap().matches(json.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn json_beyond_the_parser_is_undecided() {
+        let deep = ["[".repeat(5000), "]".repeat(5000)].concat();
+        assert_eq!(Condition::parse(". != 1").unwrap().unwrap().matches(deep.as_bytes()), None);
     }
 
     #[test]

@@ -35,8 +35,9 @@ pub(super) async fn page(
     let columns = [Text("Record"), Text("Cause"), Number("Deliveries"), Text("Actions")];
     let rows = html! { @for job in &jobs.items { tr { (row(&caller, &name, job)) } } };
     let title = format!("Dead jobs of {name}");
+    let all = buttons(&caller, &name, &jobs.items, json!({}), " all");
     let body = html! {
-        (heading(&title, html! { "Queue " (queue_link(&name)) }, buttons(&caller, &name, json!({}), " all")))
+        div #heading data-live { (heading(&title, html! { "Queue " (queue_link(&name)) }, all)) }
         (findings(&caller, About::Group, &name))
         div #list data-live {
             div.card {
@@ -63,12 +64,15 @@ fn row(caller: &Caller, queue: &str, job: &DeadJob) -> Html {
             }
         }
         td.number data-label="Deliveries" { (number(job.delivery_count)) }
-        td { div.actions { (buttons(caller, queue, selection, "")) } }
+        td { div.actions { (buttons(caller, queue, std::slice::from_ref(job), selection, "")) } }
     }
 }
 
 /// The API rejects the first request of a discard with the number of jobs, and the script then asks the user.
-fn buttons(caller: &Caller, queue: &str, selection: Value, scope: &str) -> Html {
+fn buttons(caller: &Caller, queue: &str, jobs: &[DeadJob], selection: Value, scope: &str) -> Html {
+    if jobs.is_empty() || !jobs.iter().all(|job| caller.may(Need::topic(Operation::Read, &job.topic))) {
+        return Html::default();
+    }
     let action = |route, operation| {
         Action::new("POST", format!("queues/{}/{route}", escape(queue)))
             .needs(caller, Need::group(operation, queue))

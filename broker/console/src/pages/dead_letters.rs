@@ -18,12 +18,12 @@ use crate::{
     Need,
     api::{
         function_actions::redrive_needs,
-        functions::{FunctionRedrive, describe_function},
+        functions::{Function, FunctionRedrive, describe_function},
     },
-    caller::Caller,
+    caller::{Caller, GATHER_TIMEOUT},
     codec::Decoder,
     problem::{Problem, Result},
-    reader::{BackwardReader, Reader, Select},
+    reader::{MergeReader, Reader, Select},
 };
 use axum::extract::{Path, Query};
 use cairn_access::Operation;
@@ -38,10 +38,13 @@ use cairn_values::{format::counted, text::printable};
 use maud::{Html, html};
 use serde::Deserialize;
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::timeout;
 
 const PAGE_LETTERS: usize = 50;
 /// The topic may hold many letters of other queues and functions, and the page refreshes, so it searches only this long.
 const SCAN_TIME: Duration = Duration::from_millis(500);
+/// A function's page counts this many waiting letters.
+const COUNTED_MAX: usize = 500;
 const REASON_CHARACTERS_MAX: usize = 300;
 const REASONS_SHOWN_MAX: usize = 5;
 
@@ -110,6 +113,47 @@ pub(super) async fn of_function(
     Ok(View::new(title, body))
 }
 
+/// The key figure of the letters that still need a redrive. A caller that cannot count them gets the number that was written.
+pub(super) async fn figure(caller: &Caller, function: &Function) -> (&'static str, String, Tone) {
+    let tone = |has_letters| if has_letters { Tone::Warning } else { Tone::Neutral };
+    match timeout(GATHER_TIMEOUT, Box::pin(count_waiting(caller, function))).await {
+        Ok(Some((count, true))) => ("Dead letters", number(count), tone(count > 0)),
+        Ok(Some((count @ 1.., false))) => ("Dead letters", format!("{}+", number(count)), Tone::Warning),
+        _ => {
+            let written = function.summary.counters.dead_letters;
+            ("Dead letters written", number(written), tone(written > 0))
+        }
+    }
+}
+
+/// Counts the letters after the redrives' position. Also returns whether the count has reached the topic's end.
+async fn count_waiting(caller: &Caller, function: &Function) -> Option<(usize, bool)> {
+    let summary = &function.summary;
+    let topic = function.dead_letter_topic.as_deref()?;
+    let input = summary.from.clone()?;
+    let redrives = redrive_group(&summary.pool, &summary.name, &input);
+    if !caller.may(Need::topic(Operation::Read, topic))
+        || !caller.may(Need::group(Operation::Describe, &redrives))
+    {
+        return None;
+    }
+    let start = format!("group:{redrives}");
+    let open = |from| Reader::open(caller.clone(), topic.to_owned(), from, None);
+    let reader = match open(&start).await {
+        Err(problem) if problem.is(ErrorCode::UnknownGroup) => open("beginning").await,
+        opened => opened,
+    };
+    let group = summary.group.clone();
+    let select: Select<()> = Arc::new(move |_, record, _| {
+        let headers = headers_of(record);
+        (belongs_to(&headers, &group) && Origin::of(&headers)?.topic == input).then_some(())
+    });
+    // Letters that were deleted need no redrive.
+    let (mut reader, _deleted) = MergeReader::forward(reader.ok()?, select, PAGE_LETTERS).await.ok()?;
+    let count = reader.next_page(None, COUNTED_MAX, SCAN_TIME).await.ok()?.len();
+    Some((count, reader.remaining() == 0))
+}
+
 async fn read(caller: &Caller, topic: &str, group: &str, before: Option<&str>) -> Result<Letters> {
     let reader = match before {
         Some(cursor) => Reader::resume(caller.clone(), topic.to_owned(), cursor)?,
@@ -137,7 +181,7 @@ async fn read(caller: &Caller, topic: &str, group: &str, before: Option<&str>) -
         })
     });
     let decoder = caller.backend.topology()?.has_schemas.then(|| Decoder::new(caller.clone(), topic));
-    let mut reader = BackwardReader::new(reader, select, PAGE_LETTERS).await?;
+    let mut reader = MergeReader::backward(reader, select, PAGE_LETTERS).await?;
     let items = reader.next_page(decoder.as_ref(), PAGE_LETTERS, SCAN_TIME).await?;
     let before = if reader.remaining() > 0 { Some(reader.cursor().to_text()) } else { None };
     Ok(Letters { topic: topic.to_owned(), items, before, positions: None })

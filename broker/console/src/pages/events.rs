@@ -2,7 +2,7 @@
 
 use super::{
     View,
-    format::date_time,
+    format::{NONE, date_time},
     layout::{Tone, badge, heading},
     listing::{
         Column::{Number, Text},
@@ -18,8 +18,7 @@ use axum::extract::Query;
 use maud::{Html, html};
 
 /// The fields that a row shows before it is opened.
-const LEADING_FIELDS: [&str; 7] =
-    ["operation", "cause", "broker", "group", "topic", "partition", "principal"];
+const LEADING_FIELDS: [&str; 6] = ["operation", "cause", "group", "topic", "partition", "principal"];
 const PERIODS: [(&str, &str); 4] =
     [("", "All time"), ("15m", "Last 15 minutes"), ("1h", "Last hour"), ("1d", "Last day")];
 
@@ -54,8 +53,12 @@ fn row(event: &Event) -> Html {
                 (event.message)
                 @for name in LEADING_FIELDS { @if let Some(value) = event.fields.get(name) { " " code { (name) "=" (value) } } }
             }
-            dl { dt { "event" } dd { (event.kind) } @for (name, value) in &event.fields { dt { (name) } dd { (value) } } }
+            dl {
+                dt { "event" } dd { (event.kind) }
+                @for (name, value) in &event.fields { dt { (name) } dd { (value) } }
+                dt { "recorded by" } dd { "broker " (event.broker) }
+            }
         } }
-        td.number data-label="Broker" { (event.broker) }
+        td.number data-label="Broker" { @if let Some(broker) = event.concerned_broker() { (broker) } @else { (NONE) } }
     }
 }

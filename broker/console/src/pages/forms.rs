@@ -17,6 +17,8 @@ pub(super) struct Action {
     done: Option<&'static str>,
     /// Names a function in the script that builds the body.
     builder: Option<&'static str>,
+    /// A resource that the script reads before and after the request. If both are equal, it reports that nothing changed.
+    compared: Option<String>,
     /// Whether the page shows the form and its button.
     is_allowed: bool,
 }
@@ -33,7 +35,16 @@ impl Action {
     }
 
     fn at(method: &'static str, path: String) -> Self {
-        Self { method, path, body: None, next: None, done: None, builder: None, is_allowed: true }
+        Self {
+            method,
+            path,
+            body: None,
+            next: None,
+            done: None,
+            builder: None,
+            compared: None,
+            is_allowed: true,
+        }
     }
 
     pub(super) fn body(self, body: Value) -> Self {
@@ -52,6 +63,11 @@ impl Action {
         Self { builder: Some(name), ..self }
     }
 
+    /// For a request that also succeeds if it changes nothing. `path` is absolute, and may have `{name}` like the request's.
+    pub(super) fn compare(self, path: impl Into<String>) -> Self {
+        Self { compared: Some(path.into()), ..self }
+    }
+
     /// Hides the form from a caller that lacks a permission. The API still checks the request.
     pub(super) fn needs(self, caller: &Caller, need: Need<'_>) -> Self {
         self.only_if(caller.may(need))
@@ -68,7 +84,8 @@ impl Action {
         html! {
             // Without the script, POST keeps passwords out of the URL.
             form method="post" data-method=(self.method) data-api=(self.path) data-next=[&self.next]
-                data-body=[self.body.as_ref().map(Value::to_string)] data-done=[self.done] data-builder=[self.builder] {
+                data-body=[self.body.as_ref().map(Value::to_string)] data-done=[self.done] data-builder=[self.builder]
+                data-compare=[&self.compared] {
                 (content)
                 p.notice.critical role="alert" hidden {}
             }
@@ -87,8 +104,13 @@ impl Action {
 
     /// A button that opens a dialog in which the user must type `name`.
     pub(super) fn confirmed(&self, label: &str, title: &str, name: &str, consequence: &str) -> Html {
+        self.confirmed_with(label, title, name, html! { p { (consequence) } })
+    }
+
+    /// Like [`Self::confirmed`], with any content.
+    pub(super) fn confirmed_with(&self, label: &str, title: &str, name: &str, content: Html) -> Html {
         let fields = html! {
-            p { (consequence) }
+            (content)
             label { span { "Type " code { (name) } " to confirm" } input required autocomplete="off" data-confirm=(name); }
         };
         self.opener(label, title, "danger", fields)
@@ -115,6 +137,7 @@ pub(super) enum Kind {
     Text,
     Password,
     Number,
+    RequiredNumber,
     /// Numbers with commas between them.
     Numbers,
     /// One `NAME=VALUE` on each line.
@@ -129,12 +152,23 @@ pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> H
                 Kind::Required => { input name=(name) placeholder=(placeholder) required autocomplete="off"; }
                 Kind::Text => { input name=(name) placeholder=(placeholder) autocomplete="off"; }
                 Kind::Password => { input name=(name) type="password" required autocomplete="new-password"; }
-                Kind::Number => { input name=(name) placeholder=(placeholder) type="number" min="0" data-kind="number"; }
-                Kind::Numbers => { input name=(name) placeholder=(placeholder) pattern="[0-9, ]*" data-kind="numbers"; }
+                Kind::Number | Kind::RequiredNumber => {
+                    input name=(name) placeholder=(placeholder) type="number" min="0" max=(i32::MAX) data-kind="number"
+                        required[matches!(kind, Kind::RequiredNumber)];
+                }
+                Kind::Numbers => {
+                    input name=(name) placeholder=(placeholder) pattern=" *([0-9]{1,10}([, ]+|$))*" title="Numbers, such as 1, 2, 3" data-kind="numbers";
+                }
                 Kind::Pairs => { textarea name=(name) placeholder=(placeholder) rows="3" data-kind="pairs" {} }
             }
         }
     }
+}
+
+/// A part of a dialog that the script fills with the element `#details` of the page at `source`, when the dialog opens and when a
+/// field that `source` names as `{name}` changes.
+pub(super) fn details(source: &str) -> Html {
+    html! { div data-details data-source=(source) aria-live="polite" {} }
 }
 
 pub(super) fn choice<'a>(label: &str, name: &str, options: impl IntoIterator<Item = &'a str>) -> Html {

@@ -1,7 +1,7 @@
 //! One function: its state, its last error, its definition, its workers and its log.
 
 use super::{
-    View,
+    View, dead_letters,
     findings::{About, findings},
     format::{date_time, escape, function_url, group_link, known, list, number, topic_link},
     forms::Action,
@@ -32,10 +32,11 @@ pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result
     let function = described.map_err(|problem| unavailable(problem, "The pool's topics cannot be read"))?.0;
     let FunctionSummary { name, pool, state, .. } = &function.summary;
     let description = html! { a href="/console/functions" { "All functions" } " · pool " (pool) " · " (state_badge(*state)) };
+    let letters = dead_letters::figure(&caller, &function).await;
     let body = html! {
         div #heading data-live { (heading(name, description, actions(&caller, &function))) }
         (findings(&caller, About::Group, &function.summary.group))
-        div #totals data-live { (notices(&caller, &function.summary)) (totals(&function.summary)) }
+        div #totals data-live { (notices(&caller, &function.summary)) (totals(&function.summary, letters)) }
         div #definition data-live { @if function.summary.version.is_some() { h2 { "Definition" } (definition(&function)) } }
         div #workers data-live { h2 { "Workers" } div.card { (workers(&function)) } }
         div #log data-live { h2 { "Log " span.muted { "newest first, UTC" } } div.card { (log("function", &function.logs)) } }
@@ -45,7 +46,14 @@ pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result
 
 fn actions(caller: &Caller, function: &Function) -> Html {
     let FunctionSummary { name, pool, state, version, .. } = &function.summary;
-    let may_change = version.is_some() && caller.may_all(&change_needs(pool));
+    let may_delete = caller.may_all(&change_needs(pool));
+    let may_change = version.is_some() && may_delete;
+    let expected =
+        function.version_id.as_ref().map(|id| format!("?expected_version_id={id}")).unwrap_or_default();
+    let delete = Action::new("DELETE", format!("functions/{}/{}{expected}", escape(pool), escape(name)))
+        .only_if(may_delete)
+        .next("/console/functions")
+        .done("The function was deleted.");
     let pause = |method| {
         Action::new(method, format!("functions/{}/{}/pause", escape(pool), escape(name))).only_if(may_change)
     };
@@ -58,6 +66,10 @@ fn actions(caller: &Caller, function: &Function) -> Html {
             (pause("DELETE").done("The function continues.").button("Resume"))
         }
         (new_version(function, may_change))
+        (delete.confirmed(
+            "Delete function", "Delete this function", name,
+            "Its code and its position in the input are deleted permanently. Its output topics and dead letters remain.",
+        ))
     }
 }
 
@@ -95,7 +107,7 @@ pub(super) fn origin(caller: &Caller, input: Option<&str>, error: &FunctionError
     }
 }
 
-fn totals(function: &FunctionSummary) -> Html {
+fn totals(function: &FunctionSummary, letters: (&str, String, Tone)) -> Html {
     let counters = &function.counters;
     let fault =
         |label, count: u64| (label, number(count), if count > 0 { Tone::Warning } else { Tone::Neutral });
@@ -103,7 +115,7 @@ fn totals(function: &FunctionSummary) -> Html {
         ("Lag", known(function.lag, number), Tone::Neutral),
         ("Input", number(counters.input), Tone::Neutral),
         ("Output", number(counters.output), Tone::Neutral),
-        fault("Dead letters", counters.dead_letters),
+        letters,
         fault("Skipped", counters.skipped),
         fault("Lost", counters.lost),
     ])

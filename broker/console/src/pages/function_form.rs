@@ -1,16 +1,16 @@
 //! The dialog that deploys a jq function, or a new version of one.
 
 use super::{
-    format::{escape, function_url},
+    format::{escape, function_url, list},
     forms::{Action, Kind, field, preset_choice},
 };
 use crate::{
     Need,
     api::functions::{Function, FunctionCode},
     caller::Caller,
+    editor::change_needs,
 };
-use cairn_access::{Operation, ResourceType};
-use cairn_pool::{DEFAULT_POOL, OnError, definitions_topic};
+use cairn_pool::{DEFAULT_POOL, OnError};
 use maud::{Html, html};
 
 fn action(path: &str, next: String) -> Action {
@@ -31,8 +31,9 @@ pub(super) fn new_function(caller: &Caller) -> Html {
         (version_fields(&[], &FunctionCode::default(), "", ""))
     };
     let deploy = action("{pool}/{name}", "/console/functions/{pool}/{name}".into());
-    let prefix = definitions_topic("");
-    let deploy = deploy.needs(caller, Need::Any(Operation::Write, ResourceType::Topic, &prefix));
+    // The user chooses the pool, so each permission must hold for some pool.
+    let needs = change_needs("");
+    let deploy = deploy.only_if(needs.iter().all(|need| caller.may(Need::Any(need.0, need.1, &need.2))));
     deploy.dialog("Deploy function", "Deploy a jq function", fields)
 }
 
@@ -41,7 +42,10 @@ pub(super) fn new_version(function: &Function, is_allowed: bool) -> Html {
     let summary = &function.summary;
     let fields = html! {
         input type="hidden" name="from" value=[&summary.from];
+        input type="hidden" name="expected_version_id" value=[&function.version_id];
+        input type="hidden" name="env_names" value=(function.env_names.join("\n"));
         (version_fields(&summary.to, &function.code, function.on_error.unwrap_or_default(), "unchanged"))
+        @if !function.env_names.is_empty() { p.muted { "Any line here replaces all current variables: " (list(&function.env_names)) "." } }
     };
     let path = format!("{}/{}", escape(&summary.pool), escape(&summary.name));
     let deploy = action(&path, function_url(&summary.pool, &summary.name));

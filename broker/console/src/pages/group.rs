@@ -93,10 +93,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     })?;
     // The page is useful without the history.
     let mut history = get_group_history(caller.clone(), Path(name.clone())).await.unwrap_or_default();
-    let reset = match caller.may(Need::group(Operation::Read, name)) {
-        true => reset_section(&caller, &query, &offsets).await,
-        false => Html::default(),
-    };
+    let reset = reset_section(&caller, &query, &offsets).await;
     let stalls = Stalls::of(&caller);
     let rows = join(&group, &offsets);
     let (lag, lag_ms) = total_lag(&rows);
@@ -172,6 +169,7 @@ fn next_record(caller: &Caller, group: &str, offset: &CommittedOffset, stalls: &
         @if offset.is_beyond_end() { p { (badge(Tone::Warning, "beyond the end")) " at offset " (number(*committed)) } }
         @else if stalls.has_offset(group, topic, *partition, *committed) { p { (badge(Tone::Warning, "stuck")) " at " (link) } }
         @else if offset.lag.is_some_and(|lag| lag > 0) { p.muted { "next: " (link) } }
+        @else { p.narrow.muted { "at offset " (number(*committed)) } }
     }
 }
 
@@ -218,7 +216,13 @@ pub(super) fn members(members: &[Member]) -> Html {
     }
 }
 
+/// Offers the topics in which the caller may commit for the group.
 async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[CommittedOffset]) -> Html {
+    let all: BTreeSet<&String> = offsets.iter().map(|offset| &offset.topic).collect();
+    let topics = Vec::from_iter(all.iter().filter(|topic| caller.may(Need::topic(Operation::Read, topic))));
+    if topics.is_empty() || !caller.may(Need::group(Operation::Read, &query.name)) {
+        return Html::default();
+    }
     let mut preview = None;
     if let Some(to) = query.to.clone() {
         let reset = Some(Reset {
@@ -229,14 +233,13 @@ async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[Committed
             caller.change_offsets(&query.name, OffsetsChange { offsets: None, reset, dry_run: true }).await,
         );
     }
-    let topics: BTreeSet<&String> = offsets.iter().map(|offset| &offset.topic).collect();
     html! {
         h2 #reset { "Reset offsets" }
         form.toolbar action="#reset" {
             input type="hidden" name="name" value=(query.name);
             label { span { "Topic" } select name="topic" {
-                option value="" { "All topics" }
-                @for topic in topics { option selected[query.topic.as_ref() == Some(topic)] { (topic) } }
+                @if topics.len() == all.len() { option value="" { "All topics" } }
+                @for topic in &topics { option selected[query.topic.as_ref() == Some(**topic)] { (topic) } }
             } }
             label { span { "Reset to" } input name="to" value=[&query.to] required placeholder="beginning" aria-describedby="targets"; }
             button { "Preview" }
@@ -250,9 +253,12 @@ async fn reset_section(caller: &Caller, query: &GroupQuery, offsets: &[Committed
     }
 }
 
-/// The button commits exactly the offsets that are shown.
+/// The button commits exactly the offsets that are shown, and only while the group is still where the preview shows it.
 fn preview_card(group: &str, changes: &[ChangedOffset]) -> Html {
-    let offset = |change: &ChangedOffset| json!({"topic": change.topic, "partition": change.partition, "offset": change.offset});
+    let offset = |change: &ChangedOffset| {
+        let expected = change.previous.unwrap_or(-1);
+        json!({"topic": change.topic, "partition": change.partition, "offset": change.offset, "expected": expected})
+    };
     let apply = Action::new("PUT", format!("groups/{}/offsets", escape(group)))
         .body(json!({"offsets": changes.iter().map(offset).collect::<Vec<_>>()}))
         .next(format!("/console/group?name={}", escape(group)))

@@ -1,12 +1,18 @@
 //! The frame of every page, and the parts that pages share.
 
-use super::{View, assets, format::UNKNOWN, forms::Action, navigation::navigation};
+use super::{
+    View, assets,
+    format::UNKNOWN,
+    forms::Action,
+    navigation::{navigation, without_denied_links},
+};
 use crate::{
     caller::{Absence, Caller, MissingBroker},
-    problem::Problem,
+    methods::STATUS,
+    problem::{Problem, Result},
 };
 use cairn_doctor::broker_list;
-use cairn_proto::v1::{Availability, TopicOutage};
+use cairn_proto::v1::{Availability, StatusRequest, TopicOutage};
 use maud::{DOCTYPE, Html, ToHtml, html};
 
 /// The sidebar names this many of the groups in the user's token.
@@ -52,17 +58,44 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Html {
                     @if let Some(caller) = caller { (navigation(caller, path)) (account(caller)) }
                 }
                 main #main {
-                    p.notice.critical #connection role="alert" hidden {}
+                    @if let Some(caller) = caller { (connection_notice(caller)) }
                     p.notice.warning #note role="alert" hidden {}
                     @if let Some(caller) = caller {
                         div #stale data-source="/console/contact" { @if caller.backend.is_stale() { (stale_notice()) } }
                     }
-                    (view.body)
+                    @if let Some(caller) = caller { (without_denied_links(caller, view.body)) } @else { (view.body) }
                     p.toast #toast role="status" {}
                 }
             }
         }
     }
+}
+
+/// The script fills and shows this notice when a refresh fails. It loads the other consoles beforehand.
+fn connection_notice(caller: &Caller) -> Html {
+    let broker = caller.backend.topology().ok().map(|topology| topology.local);
+    html! {
+        div.notice.critical #connection role="alert" data-broker=[broker] hidden {
+            p #problem {}
+            p #consoles data-source="/console/consoles" {}
+        }
+    }
+}
+
+/// Links to the consoles of the other brokers that respond.
+pub(super) async fn consoles(caller: Caller) -> Result<View> {
+    let topology = caller.backend.topology()?;
+    let others = topology.brokers.into_iter().filter(|(id, is_up)| *is_up && *id != topology.local);
+    let gathered = caller.gather(STATUS, others.map(|(id, _)| (id, StatusRequest {})).collect()).await?;
+    let reported = gathered.responses.iter().flat_map(|(_, status)| &status.brokers);
+    let brokers = Vec::from_iter(reported.filter(|broker| !broker.console_url.is_empty()));
+    let body = html! {
+        p #others { @for (index, broker) in brokers.iter().enumerate() {
+            (if index == 0 { "Other consoles: " } else { ", " })
+            a href=(broker.console_url) { "broker " (broker.broker_id) }
+        } }
+    };
+    Ok(View::new("Other consoles", body))
 }
 
 /// While this notice is shown, the style sheet turns everything green to grey.
@@ -126,7 +159,7 @@ pub(super) fn error(problem: &Problem, caller: Option<&Caller>) -> View {
 
 /// A page's title, its description, and its buttons.
 pub(super) fn heading(title: &str, description: impl ToHtml, actions: Html) -> Html {
-    html! { div.heading { div { h1 { (title) } p { (description) } } div.actions { (actions) } } }
+    html! { div.heading { div #title { h1 { (title) } p { (description) } } div.actions { (actions) } } }
 }
 
 pub(super) fn badge(tone: Tone, text: impl ToHtml) -> Html {

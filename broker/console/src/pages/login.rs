@@ -15,10 +15,11 @@ use axum::{
     http::{HeaderMap, HeaderName, StatusCode, header},
     response::{AppendHeaders, IntoResponse as _, Redirect, Response},
 };
-use maud::html;
+use maud::{Html, html};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use std::{collections::BTreeMap, sync::Arc};
+use tonic::Code;
 
 pub(crate) const LOGIN_PATH: &str = "/console/login";
 pub(crate) const START_PATH: &str = "/console/login/start";
@@ -43,16 +44,39 @@ fn destination(next: &str) -> &str {
     if is_valid { next } else { HOME_PATH }
 }
 
-pub(super) async fn page(Extension(shared): Extension<Arc<Shared>>, Query(query): Query<LoginQuery>) -> View {
-    view(&shared.site, destination(&query.next), None)
+pub(super) async fn page(
+    Extension(connection): Extension<Arc<dyn Connection>>,
+    Extension(shared): Extension<Arc<Shared>>,
+    Query(query): Query<LoginQuery>,
+    headers: HeaderMap,
+) -> View {
+    let is_rejected = async |ticket: &str| {
+        let checked = connection.authenticate(&headers, Some(ticket)).await;
+        checked.is_err_and(|status| status.code() == Code::Unauthenticated)
+    };
+    let notice = match cookies::ticket(&headers) {
+        // The user has just logged out, or opened this page directly.
+        _ if query.next.is_empty() => Html::default(),
+        // The browser deletes an expired cookie, so only the script knows whether there was a login.
+        None => html! {
+            p.notice.warning #ended role="status" hidden { "Your login has expired, or you logged out in another tab. Log in again to continue." }
+        },
+        Some(ticket) if is_rejected(&ticket).await => html! {
+            p.notice.warning role="status" {
+                "Your login is no longer valid: your password or user has changed, or the cluster was restored or replaced. Log in again to continue."
+            }
+        },
+        Some(_) => Html::default(),
+    };
+    view(&shared.site, destination(&query.next), notice)
 }
 
-fn view(site: &Site, next: &str, failure: Option<&str>) -> View {
+fn view(site: &Site, next: &str, notice: Html) -> View {
     let login = Action::new("POST", "session").next(next);
     let body = html! {
         div.card.login {
             h1 { "Log in" }
-            @if let Some(failure) = failure { p.notice.critical role="alert" { (failure) } }
+            (notice)
             @if site.has_single_sign_on {
                 // The content security policy would stop a form at the redirect to the provider.
                 a.button.primary href={ (START_PATH) "?next=" (escape(next)) } { "Log in with single sign-on" }
@@ -77,7 +101,7 @@ fn view(site: &Site, next: &str, failure: Option<&str>) -> View {
 /// The login page with the reason for a failure. Status 401 would redirect to the page without it.
 fn failure(site: &Site, next: &str, problem: &Problem) -> Response {
     let status = if problem.retryable { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::FORBIDDEN };
-    let view = view(site, next, Some(&problem.detail));
+    let view = view(site, next, html! { p.notice.critical role="alert" { (problem.detail) } });
     (status, Extension(problem.clone()), view).into_response()
 }
 

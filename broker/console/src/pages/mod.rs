@@ -40,6 +40,7 @@ mod subjects;
 mod tables;
 mod tiering;
 mod topic;
+mod topic_users;
 mod topics;
 mod transactions;
 mod user;
@@ -85,6 +86,7 @@ pub(crate) fn router() -> Router {
         .route("/console/topics", get(topics::page))
         .route("/console/topics/{topic}", get(topic::partitions))
         .route("/console/topics/{topic}/settings", get(settings::page))
+        .route("/console/topics/{topic}/users", get(topic_users::page))
         .route("/console/topics/{topic}/groups", get(groups::of_topic))
         .route("/console/topics/{topic}/clients", get(clients::of_topic))
         .route("/console/topics/{topic}/queues", get(queues::of_topic))
@@ -108,6 +110,7 @@ pub(crate) fn router() -> Router {
         .route("/console/tiering", get(tiering::page))
         .route("/console/transactions", get(transactions::page))
         .route("/console/reassignments", get(reassignments::page))
+        .route("/console/reassignments/replicas", get(reassignments::replicas))
         .route("/console/users", get(access::users))
         .route("/console/user", get(user::page))
         .route("/console/acls", get(access::acls))
@@ -115,6 +118,7 @@ pub(crate) fn router() -> Router {
         .route("/console/findings", get(findings::page))
         // A page that does not refresh polls this one for the notice about stale data.
         .route("/console/contact", get(async || View::new("Contact", Html::default())))
+        .route("/console/consoles", get(layout::consoles))
         .route(LOGIN_PATH, get(login::page))
         .route(START_PATH, get(login::start))
         .route(CALLBACK_PATH, get(login::callback));

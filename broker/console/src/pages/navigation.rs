@@ -4,8 +4,9 @@ use super::format::escape;
 use crate::{Need, api::mirrors::STATE_TOPIC_PREFIX, caller::Caller};
 use cairn_access::{Operation, ResourceType};
 use cairn_link_state::LINK_TOPIC_PREFIX;
-use cairn_pool::definitions_topic;
+use cairn_pool::{definitions_topic, status_topic};
 use maud::{Html, html};
+use percent_encoding::percent_decode_str;
 
 /// Each section's heading, with the path and label of its pages.
 const SECTIONS: &[(&str, &[(&str, &str)])] = &[
@@ -52,6 +53,46 @@ pub(super) fn may_open(caller: &Caller, path: &str) -> bool {
         "quotas" => caller.may(Need::cluster(Operation::DescribeConfigs)),
         _ => caller.may_describe_cluster(),
     }
+}
+
+/// Whether the caller has the permissions for the page at `url`, which is relative to `/console/`.
+fn may_follow(caller: &Caller, url: &str) -> bool {
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy();
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    let name =
+        || decode(query.split('&').next().and_then(|first| first.strip_prefix("name=")).unwrap_or_default());
+    let may_use = |operation, topic: &str| caller.may(Need::topic(operation, topic));
+    match Vec::from_iter(path.split('/')).as_slice() {
+        // The start page leads to one that the caller may open.
+        [""] | ["topics"] | ["schemas", _] => true,
+        ["topics", topic, "records", ..] => may_use(Operation::Read, &decode(topic)),
+        ["topics", topic, "settings"] => may_use(Operation::DescribeConfigs, &decode(topic)),
+        ["topics", topic, tab] => may_use(Operation::Describe, &decode(topic)) && may_open(caller, tab),
+        ["topics", topic] => may_use(Operation::Describe, &decode(topic)),
+        ["group" | "queue", ..] => caller.may(Need::group(Operation::Describe, &name())),
+        ["subject"] => caller.may(Need::Subject(Operation::Describe, &name())),
+        ["functions" | "tables", pool, ..] => {
+            [definitions_topic(pool), status_topic(pool)].iter().all(|topic| may_use(Operation::Read, topic))
+        }
+        segments => may_open(caller, segments.first().copied().unwrap_or_default()),
+    }
+}
+
+/// Removes the target of each link to a page that the caller may not open, so that only its text remains.
+///
+/// The templates escape every quotation mark in text and values, so a record or a name never matches.
+pub(super) fn without_denied_links(caller: &Caller, body: Html) -> Html {
+    const LINK: &str = " href=\"/console/";
+    let body = body.into_string();
+    let mut parts = body.split(LINK);
+    let mut kept = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once('"') {
+            Some((url, rest)) if !may_follow(caller, url) => kept.push_str(rest),
+            _ => kept.extend([LINK, part]),
+        }
+    }
+    Html::from_already_escaped(kept)
 }
 
 pub(super) fn may_create_topics(caller: &Caller) -> bool {

@@ -73,6 +73,8 @@ fn health(diagnosis: &Diagnosis, current: &Effect) -> Html {
         None => (Tone::Warning, "The examination is incomplete"),
     };
     html! {
+        // The style sheet shows this banner in place of a good one while the page is out of date.
+        @if tone == Tone::Good { div.card.banner.neutral.outdated { h2 { "The cluster's health is unknown" } } }
         div.card.banner.(tone.class()) {
             h2 { (title) }
             @if let Some(summary) = outage { p { strong { "Now " (summary) "." } } }

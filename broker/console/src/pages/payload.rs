@@ -20,7 +20,7 @@ pub(super) struct Shown {
 }
 
 /// Returns the bytes as text, unless they are not UTF-8 or have control characters other than white space.
-fn as_text(bytes: &[u8]) -> Option<&str> {
+pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
     let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(is_binary))
 }
@@ -32,8 +32,26 @@ fn hex(bytes: &[u8]) -> String {
 /// The start of a payload, for one line.
 pub(super) fn preview(bytes: &[u8]) -> String {
     match as_text(bytes) {
-        Some(text) => text.chars().take(PREVIEW_CHARACTERS_MAX).collect(),
+        Some(text) => {
+            let mut characters = text.chars();
+            let start: String = characters.by_ref().take(PREVIEW_CHARACTERS_MAX).collect();
+            if characters.next().is_some() { start + "…" } else { start }
+        }
         None => bytes.get(..PREVIEW_BYTES_MAX).map_or_else(|| hex(bytes), |start| hex(start) + " …"),
+    }
+}
+
+/// A header's key or value: unformatted text, or hexadecimal digits.
+pub(super) fn show_plain(bytes: &[u8]) -> Shown {
+    match as_text(bytes) {
+        Some(text) => {
+            let start = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default();
+            Shown { format: "text", text: start.into(), is_complete: start.len() == text.len() }
+        }
+        None => {
+            let text = hex(bytes.get(..HEX_BYTES_MAX).unwrap_or(bytes));
+            Shown { format: "binary", text, is_complete: bytes.len() <= HEX_BYTES_MAX }
+        }
     }
 }
 
@@ -53,15 +71,11 @@ pub(super) fn show(bytes: &[u8]) -> Shown {
         }
         return Shown { format: "binary", text, is_complete: bytes.len() <= HEX_BYTES_MAX };
     };
-    let start = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default();
-    let is_complete = start.len() == text.len();
+    let plain = show_plain(bytes);
     let is_json = text.trim_start().starts_with(['{', '['])
         && check_shape(bytes).is_ok()
         && serde_json::from_str::<IgnoredAny>(text).is_ok();
-    match is_json {
-        true => Shown { format: "JSON", text: indent(start), is_complete },
-        false => Shown { format: "text", text: start.into(), is_complete },
-    }
+    if is_json { Shown { format: "JSON", text: indent(&plain.text), ..plain } } else { plain }
 }
 
 /// Changes only the white space of JSON, so that numbers, escapes and the order of keys stay as they are stored.

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{Need, caller::Caller, methods::GET_SCHEMA_VERSION};
 use cairn_access::Operation;
+use cairn_durable::TopicRole;
 use cairn_proto::{
     schemas::{LATEST, SchemaResponse as _},
     v2,
@@ -51,7 +52,9 @@ async fn look_up(caller: &Caller, subject: String) -> Registered {
 }
 
 pub(super) async fn produce_dialog(caller: &Caller, topic: &str) -> Html {
-    if !caller.may(Need::topic(Operation::Write, topic)) || caller.backend.link_of(topic).is_some() {
+    let has_other_writer =
+        TopicRole::of(topic, false).is_internal() || caller.backend.link_of(topic).is_some();
+    if has_other_writer || !caller.may(Need::topic(Operation::Write, topic)) {
         return Html::default();
     }
     let (key, value) =
@@ -61,7 +64,10 @@ pub(super) async fn produce_dialog(caller: &Caller, topic: &str) -> Html {
         label { span { "Value" } textarea name="value" rows="5" {} }
         div.pair {
             (preset_choice("Format of the key", "key_format", ["text", WITH_SCHEMA], key.format()))
-            (preset_choice("Format of the value", "format", ["text", "JSON", WITH_SCHEMA, "base64", "null"], value.format()))
+            label { span { "Format of the value" } select name="format" {
+                @for format in ["text", "JSON", WITH_SCHEMA, "base64"] { option selected[format == value.format()] { (format) } }
+                option value="null" { "null (tombstone)" }
+            } }
         }
         @for (part, registered) in [("key", key), ("value", value)] {
             @if let Registered::Version(version) = registered {

@@ -141,6 +141,7 @@ fn settings_card(caller: &Caller, name: &str, settings: &[QueueSetting]) -> Html
     let fields = field("One NAME=VALUE on each line", "set", Kind::Pairs, "share.delivery.count.limit=10");
     let change = Action::new("PATCH", format!("queues/{}/settings", escape(name)))
         .needs(caller, Need::group(Operation::AlterConfigs, name))
+        .compare(format!("/api/v1/queues/{}/settings", escape(name)))
         .done("The settings were changed.");
     html! {
         div.card {

@@ -3,7 +3,7 @@
 use super::{
     View,
     format::{NONE, escape, list, topic_link},
-    forms::{Action, Kind, field},
+    forms::{Action, Kind, details, field},
     layout::heading,
     listing::{
         Column::{Actions, Number, Text},
@@ -19,8 +19,29 @@ use crate::{
     caller::Caller,
     problem::Result,
 };
+use axum::extract::Query;
 use cairn_access::Operation;
 use maud::{Html, html};
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+pub(super) struct PartitionQuery {
+    topic: String,
+    partition: u32,
+}
+
+/// The details of the dialog that moves a partition.
+pub(super) async fn replicas(caller: Caller, Query(query): Query<PartitionQuery>) -> Result<View> {
+    let current = caller.describe_partition(&query.topic, query.partition).await?;
+    let body = html! {
+        p #details {
+            "Current replicas: " strong { (list(&current.replicas)) } ". In sync: " (list(&current.isr)) "."
+            @if !current.adding.is_empty() { " Being added: " (list(&current.adding)) "." }
+            @if !current.removing.is_empty() { " Being removed: " (list(&current.removing)) "." }
+        }
+    };
+    Ok(View::new("Replicas", body))
+}
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let (page, balancer) = tokio::try_join!(
@@ -29,10 +50,14 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     )?;
     let may_alter = caller.may(Need::cluster(Operation::Alter));
     let fields = html! {
-        div.pair { (field("Topic", "topic", Kind::Required, "")) (field("Partition", "partition", Kind::Number, "")) }
+        div.pair { (field("Topic", "topic", Kind::Required, "")) (field("Partition", "partition", Kind::RequiredNumber, "")) }
+        (details("/console/reassignments/replicas?topic={topic}&partition={partition}"))
         (field("Target brokers, the preferred leader first", "replicas", Kind::Numbers, "chosen by the controller"))
     };
-    let start = Action::new("POST", "reassignments").only_if(may_alter).done("The reassignment has started.");
+    let start = Action::new("POST", "reassignments")
+        .only_if(may_alter)
+        .builder("reassignment")
+        .done("The reassignment has started.");
     let columns = [
         Text("Topic"),
         Number("Partition"),

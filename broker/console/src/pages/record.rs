@@ -2,11 +2,11 @@
 
 use super::{
     format::{NONE, date_time},
-    payload::{Shown, highlight, preview, show},
+    payload::{Shown, as_text, highlight, preview, show, show_plain},
     subjects::format_name,
 };
 use crate::codec::{Decoded, DecodedRecord};
-use cairn_proto::v1::StoredRecord;
+use cairn_proto::v1::{RecordHeader, StoredRecord};
 use cairn_values::format::bytes;
 use maud::{Html, html};
 
@@ -18,20 +18,13 @@ struct Field<'a> {
     decoded: Option<&'a Decoded>,
     preview: String,
     shown: Shown,
+    /// What Copy puts on the clipboard, as a JSON string. The page cannot supply it: HTML drops carriage returns, and JSON is
+    /// shown indented.
+    copied: Option<String>,
 }
 
-fn json_of(decoded: Option<&Decoded>) -> Option<&str> {
+pub(super) fn json_of(decoded: Option<&Decoded>) -> Option<&str> {
     Some(&decoded?.result.as_ref().ok()?.json)
-}
-
-pub(super) fn matches(record: &StoredRecord, [key, value]: &DecodedRecord, lower_case_filter: &str) -> bool {
-    let headers =
-        record.headers.iter().flat_map(|header| [Some(header.key.as_bytes()), header.value.as_deref()]);
-    let payloads = [(key, &record.key), (value, &record.value)]
-        .map(|(decoded, stored)| json_of(decoded.as_ref()).map(str::as_bytes).or(stored.as_deref()));
-    let mut parts = payloads.into_iter().chain(headers).flatten();
-    lower_case_filter.is_empty()
-        || parts.any(|part| String::from_utf8_lossy(part).to_lowercase().contains(lower_case_filter))
 }
 
 /// Returns the value as it is searched and shown: decoded if it has a schema, or else as it is stored.
@@ -45,7 +38,10 @@ impl<'a> Field<'a> {
         // JSON may contain this control character unescaped, and would then be shown in hexadecimal.
         let json = json_of(decoded).map(|json| json.replace('\x7f', "\\u007f"));
         let content = json.as_deref().map(str::as_bytes).or(stored)?;
-        Some(Self { stored_bytes: stored?.len(), decoded, preview: preview(content), shown: show(content) })
+        let shown = show(content);
+        let copied =
+            as_text(content).filter(|_| shown.is_complete).and_then(|text| serde_json::to_string(text).ok());
+        Some(Self { stored_bytes: stored?.len(), decoded, preview: preview(content), shown, copied })
     }
 
     fn code(&self, text: &str) -> Html {
@@ -64,7 +60,8 @@ impl<'a> Field<'a> {
                     } @else { (shown.format) }
                     ", " (bytes(self.stored_bytes as u64)) @if !shown.is_complete { ", shown in part" }
                 }
-                @if shown.is_complete && shown.format != "binary" { button type="button" data-copy { "Copy" } }
+                @if let Some(copied) = &self.copied { button type="button" data-copy=(copied) { "Copy" } }
+                @if json_of(self.decoded).is_some() { a.button href={ (download) "/decoded_" (name) } { "Download decoded" } }
                 a.button href={ (download) "/" (name) } { "Download" }
             }
             pre.(name) { (self.code(&shown.text)) }
@@ -75,18 +72,48 @@ impl<'a> Field<'a> {
     }
 }
 
+/// Lists a record's headers, and offers them as a file if the list is incomplete.
+fn headers(headers: &[RecordHeader], download: &str) -> Html {
+    let show = |header: &RecordHeader| {
+        let key = if header.raw_key.is_empty() { header.key.as_bytes() } else { &header.raw_key };
+        (show_plain(key), header.value.as_deref().map(show_plain))
+    };
+    let shown: Vec<_> = headers.iter().take(HEADERS_SHOWN_MAX).map(show).collect();
+    let mut parts = shown.iter().flat_map(|(key, value)| std::iter::once(key).chain(value));
+    let is_complete = shown.len() == headers.len() && parts.all(|part| part.is_complete);
+    let text = |part: &Shown| {
+        html! {
+            code.lines { (part.text) } @if !part.is_complete { span.muted { "… (shown in part)" } }
+        }
+    };
+    html! {
+        p.label {
+            strong { "Headers" }
+            span.muted { (headers.len()) @if shown.len() < headers.len() { ", the first " (shown.len()) " shown" } }
+            @if !is_complete { a.button href={ (download) "/headers" } { "Download headers" } }
+        }
+        dl { @for (key, value) in &shown {
+            dt { (text(key)) }
+            dd { @if let Some(value) = value { (text(value)) } @else { span.muted { "null" } } }
+        } }
+    }
+}
+
+/// A record that the page's address names is open and marked.
 pub(super) fn row(
     escaped_topic: &str,
     partition: u32,
     record: &StoredRecord,
-    [key, value]: &DecodedRecord,
+    decoded: &DecodedRecord,
+    is_linked: bool,
 ) -> Html {
+    let [key, value] = decoded;
     let download = format!("/api/v1/topics/{escaped_topic}/partitions/{partition}/records/{}", record.offset);
     let key = Field::new(record.key.as_deref(), key.as_ref());
     let value = Field::new(record.value.as_deref(), value.as_ref());
     let null = html! { span.muted { "null" } };
     html! {
-        details.record {
+        details.record open[is_linked] aria-current=[is_linked.then_some("true")] {
             summary {
                 span.muted { @if record.timestamp_ms < 0 { (NONE) } @else { (date_time(record.timestamp_ms)) } }
                 span { span.unseen { "partition " } (partition) }
@@ -96,16 +123,16 @@ pub(super) fn row(
                 @else if key.is_some() { span.muted { "null (tombstone)" } } @else { (null) }
             }
             div {
+                p.label {
+                    span.muted { "Partition " (partition) ", offset " (record.offset) }
+                    a.button href={ "/console/topics/" (escaped_topic) "/records?partitions=" (partition) "&from=" (record.offset) } {
+                        "Link to this record"
+                    }
+                }
                 @for (label, name, field) in [("Key", "key", &key), ("Value", "value", &value)] {
                     @if let Some(field) = field { (field.details(label, name, escaped_topic, &download)) }
                 }
-                @if !record.headers.is_empty() {
-                    p.label { strong { "Headers" } span.muted { (record.headers.len()) } }
-                    dl { @for header in record.headers.iter().take(HEADERS_SHOWN_MAX) {
-                        dt { code { (preview(header.key.as_bytes())) (preview(&header.raw_key)) } }
-                        dd { @if let Some(value) = &header.value { code { (preview(value)) } } @else { (null) } }
-                    } }
-                }
+                @if !record.headers.is_empty() { (headers(&record.headers, &download)) }
             }
         }
     }

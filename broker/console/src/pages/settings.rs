@@ -44,6 +44,7 @@ fn setting_row(topic: &str, setting: &Setting, may_change: bool) -> Html {
     let change = || {
         Action::new("PATCH", format!("topics/{}", escape(topic)))
             .only_if(may_change)
+            .compare(format!("/api/v1/topics/{}", escape(topic)))
             .done("The setting was changed.")
     };
     let fields = html! {

@@ -191,9 +191,10 @@ impl Subject {
             (settings_strip("Compatibility", config.as_deref(), &self.settings))
             @if self.versions.len() > 1 { (self.selection()) }
             @if let Some(base) = &self.base {
+                @let (old, new) = if base.version < self.shown.version { (base, &self.shown) } else { (&self.shown, base) };
                 section.card.schema {
-                    header { h2 { "Changes from version " (base.version) " to " (self.shown.version) } }
-                    (compare(&indented(base), &schema))
+                    header { h2 { "Changes from version " (old.version) " to " (new.version) } }
+                    (compare(&indented(old), &indented(new)))
                 }
             }
             (self.version(&schema))

@@ -103,6 +103,7 @@ fn row(subject: &v1::SubjectSummary) -> Html {
 pub(super) fn register_action(escaped_subject: &str) -> Action {
     Action::registry("POST", &format!("subjects/{escaped_subject}/versions"))
         .builder("schema")
+        .compare(format!("/subjects/{escaped_subject}/versions"))
         .next(format!("/console/subject?name={escaped_subject}"))
         .done("The schema is registered.")
 }
@@ -145,8 +146,12 @@ pub(super) fn settings_strip(label: &str, path: Option<&str>, settings: &v2::Sch
                 @if effective.mode() != "READWRITE" { " " (badge(Tone::Warning, format!("mode {}", effective.mode()))) }
             }
             @if let Some(path) = path { div.actions {
-                @if is_own { (Action::registry("DELETE", path).done("The configuration was reset.").button("Reset")) }
-                (Action::registry("PUT", path).done("The level was changed.").dialog("Change", label, levels))
+                @if is_own {
+                    (Action::registry("DELETE", path).done("The configuration was reset.").dialog("Reset", "Reset this configuration", html! {
+                        p { "The level " (effective.compatibility()) " and any further settings of its own are deleted. The defaults then apply." }
+                    }))
+                }
+                (Action::registry("PUT", path).compare(format!("/{path}")).done("The level was changed.").dialog("Change", label, levels))
             } }
         }
         @if let Some(json) = &effective.extended { section.card.schema {

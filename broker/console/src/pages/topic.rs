@@ -4,7 +4,7 @@ use super::{
     View,
     findings::{About, findings},
     format::{NONE, escape, known, list, measured, number, rounded},
-    forms::{Action, Kind, field},
+    forms::{Action, Kind, details, field},
     layout::{Tone, badge, figures, heading, no_known_fault, outage_of},
     links::linked_notice,
     listing::{
@@ -92,10 +92,11 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     let actions = html! {
         (Action::new("PATCH", &path).needs(&caller, Need::topic(Operation::Alter, &name)).done("The partitions were added.").dialog("Add partitions", "Add partitions", html! {
             p { "Keys hash to other partitions afterwards, and the number cannot shrink again." }
-            (field("New total", "partitions", Kind::Number, ""))
+            (field("New total", "partitions", Kind::RequiredNumber, ""))
         }))
-        (Action::new("DELETE", &path).needs(&caller, Need::DeleteTopic(&name)).next("/console/topics").done("The topic was deleted.").confirmed(
-            "Delete topic", "Delete this topic", &name, &format!("All of its records are deleted permanently{count}."),
+        (Action::new("DELETE", &path).needs(&caller, Need::DeleteTopic(&name)).next("/console/topics").done("The topic was deleted.").confirmed_with(
+            "Delete topic", "Delete this topic", &name,
+            html! { p { "All of its records are deleted permanently" (count) "." } (details(&format!("/console/{path}/users"))) },
         ))
     };
     let columns = [

@@ -46,10 +46,17 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<T
             (field("Partitions", "partitions", Kind::Number, "default"))
             (field("Replication factor", "replication_factor", Kind::Number, "default"))
         }
+        label { span { "Cleanup" } select name="cleanup" {
+            option value="" { "The cluster's default" }
+            option value="delete" { "Delete old records" }
+            option value="compact" { "Compact: keep the latest record of each key" }
+            option value="compact,delete" { "Compact, and delete old records" }
+        } }
         (field("Settings, one on each line", "settings", Kind::Pairs, "retention.ms=30d"))
     };
     let create = Action::new("POST", "topics")
         .only_if(may_create_topics(&caller))
+        .builder("topic")
         .next("/console/topics/{name}")
         .done("The topic was created.");
     let columns = [

@@ -2,7 +2,7 @@
 
 use super::{
     View,
-    access::{ACL_COLUMNS, acl_row, may_administer, user_actions},
+    access::{ACL_COLUMNS, ALL_ACLS, acl_row, may_administer, user_actions},
     findings::{About, findings},
     forms::{Action, Kind, choice, field},
     layout::{Tone, badge, heading},
@@ -70,7 +70,10 @@ fn grants(name: &str, principal: &str, is_allowed: bool) -> Html {
             (choice("Match", "pattern_type", ["literal", "prefixed"]))
         }
     };
-    let grant = Action::new("POST", "acls/grants").only_if(is_allowed).done("The access was granted.");
+    let grant = Action::new("POST", "acls/grants")
+        .only_if(is_allowed)
+        .compare(ALL_ACLS)
+        .done("The access was granted.");
     html! {
         (grant.dialog("Grant produce", &format!("Let {name} produce"), fields("produce")))
         (grant.dialog("Grant consume", &format!("Let {name} consume"), fields("consume")))

@@ -1,18 +1,22 @@
 //! Reads committed records from several partitions of a topic, for long polls, streams and the record browser.
 //!
-//! Invariant: the cursor passes a record only in the poll that returns it. A position that no longer exists is an error.
+//! Invariant: the cursor passes a record only in the poll that returns it. A position that no longer exists fails a poll.
 
 mod backward;
 mod cursor;
+mod forward;
 mod key;
+mod merge;
 mod offsets;
+mod scan;
 mod start;
 
-pub(crate) use backward::{BackwardReader, SEARCH_RECORDS, Select};
 pub(crate) use cursor::{Cursor, PARTITIONS_MAX};
 pub(crate) use key::KeyFilter;
+pub(crate) use merge::{MergeReader, OutOfRange, SEARCH_RECORDS};
 pub(crate) use offsets::leader;
-pub(crate) use start::invalid_position;
+pub(crate) use scan::Select;
+pub(crate) use start::{invalid_position, parse_partitions};
 
 use crate::{
     caller::{Caller, FAILOVER_TIMEOUT},
@@ -74,8 +78,7 @@ impl Reader {
         partitions: Option<&str>,
     ) -> Result<Self> {
         let start = Start::parse(from, caller.backend.now_ms())?;
-        let chosen =
-            partitions.filter(|text| !text.trim().is_empty()).map(start::parse_partitions).transpose()?;
+        let chosen = partitions.filter(|text| !text.trim().is_empty()).map(parse_partitions).transpose()?;
         let routing = caller.routing(&topic).await?;
         let has_all_partitions = chosen.is_none();
         let partitions =

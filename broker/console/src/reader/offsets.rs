@@ -1,5 +1,7 @@
 //! Looks up offsets at the partitions' leaders, with one call for each leader.
 
+mod last;
+
 use crate::{
     caller::{Caller, GATHER_TIMEOUT},
     methods::LIST_OFFSETS,
@@ -27,6 +29,12 @@ pub(crate) fn leader(routing: &v1::TopicRouting, partition: u32) -> Result<u32> 
     })?;
     u32::try_from(found.leader)
         .or(Err(Problem::new(ErrorCode::NotLeader, format!("partition {partition} has no leader"))))
+}
+
+/// The error of a read that makes no progress before the last stable offset, as a new leader's may.
+pub(super) fn not_committed(partition: u32, offset: i64) -> Problem {
+    let detail = format!("partition {partition} has no committed record at offset {offset}");
+    Problem::new(ErrorCode::OffsetNotAvailable, detail)
 }
 
 impl Caller {
@@ -110,6 +118,9 @@ impl Caller {
         partitions: &[u32],
         position: Position,
     ) -> Result<Vec<i64>> {
+        if let Position::Last(count) = position {
+            return Box::pin(last::offsets(self, topic, partitions, count)).await;
+        }
         let look_up = |at| self.offsets(topic, partitions, at, Isolation::ReadCommitted);
         let unused = || vec![NO_OFFSET; partitions.len()];
         let starts = match position {
@@ -127,9 +138,8 @@ impl Caller {
         };
         let offsets = starts.into_iter().zip(ends).zip(found).map(|((start, end), found)| match position {
             Position::Beginning => start,
-            Position::End => end,
+            Position::End | Position::Last(_) => end,
             Position::Offset(offset) => offset,
-            Position::Last(count) => end.saturating_sub_unsigned(count).max(start),
             Position::Time(_) if found < 0 => end.max(start),
             Position::Time(_) => found,
         });
@@ -141,6 +151,17 @@ impl Caller {
         let ends = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadCommitted).await?;
         let starts = self.offsets(topic, partitions, At::Earliest(true), Isolation::ReadCommitted).await?;
         Ok(starts.into_iter().zip(ends).map(|(start, end)| start..end).collect())
+    }
+
+    /// Returns those of some distinct partitions in which an open transaction hides the newest records from readers.
+    pub(crate) async fn with_open_transaction(&self, topic: &str, partitions: &[u32]) -> Result<Vec<u32>> {
+        // In the other order, a record that arrives between the two lookups would seem hidden.
+        let written = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadUncommitted).await?;
+        let stable = self.offsets(topic, partitions, At::Latest(true), Isolation::ReadCommitted).await?;
+        let ends = partitions.iter().zip(written.into_iter().zip(stable));
+        Ok(ends
+            .filter_map(|(partition, (written, stable))| (stable < written).then_some(*partition))
+            .collect())
     }
 
     /// Looks up the offsets that a reset to `target` needs, in every partition of a topic.

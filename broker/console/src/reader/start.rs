@@ -34,7 +34,7 @@ pub(super) fn too_many_partitions() -> Problem {
 }
 
 /// Parses a list such as `0,4-7`.
-pub(super) fn parse_partitions(text: &str) -> Result<Vec<u32>> {
+pub(crate) fn parse_partitions(text: &str) -> Result<Vec<u32>> {
     let mut partitions = BTreeSet::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

@@ -1,8 +1,8 @@
 //! The transaction coordinator's API for the rest of the broker, and its background task.
 
 use super::{
-    Allocation, ID_BYTES_MAX, Identity, Outgoing, Request, TIMEOUT_MAX, TRANSACTION_TOPIC,
-    TransactionDescription, TransactionError,
+    Allocation, ID_BYTES_MAX, Identity, Outgoing, Request, TRANSACTION_TOPIC, TransactionDescription,
+    TransactionError,
     calls::ReplyTo,
     resolver::{Resolver, SCAN_EVERY},
     shard::{Responder, Shard, ShardContext, ShardState, Shared},
@@ -111,9 +111,6 @@ impl TransactionCoordinator {
         request: Request,
         mut allocated: Option<Allocation>,
     ) -> Result<Identity, TransactionError> {
-        if matches!(request, Request::Init { timeout, .. } if timeout.is_zero() || timeout > TIMEOUT_MAX) {
-            return Err(TransactionError::InvalidTimeout);
-        }
         let shard = self.shard(id)?;
         let (sender, receiver) = oneshot::channel();
         if let Some(Allocation { producer_id, .. }) = &mut allocated {

@@ -334,6 +334,8 @@ impl Ids {
                 .is_some_and(|((client, _), owner)| *client == **owner);
             let expiry_ms =
                 if is_filling && entry.state.number <= 1 { SINGLE_USE_EXPIRY_MS } else { EXPIRY_MS };
+            // After an outage of up to its timeout, a producer repeats its commit and needs the outcome.
+            let expiry_ms = expiry_ms.max(entry.state.timeout.as_millis().try_into().unwrap_or(i64::MAX));
             let is_idle = entry.deadline().is_none() && entry.state.unmarked(i64::MAX).next().is_none();
             is_idle && entry.version <= self.durable && age_ms(entry.updated_ms) >= expiry_ms
         };

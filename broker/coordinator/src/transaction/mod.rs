@@ -33,8 +33,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// The internal transaction topic. It has the same name as in Kafka, but its own record format.
 pub const TRANSACTION_TOPIC: &str = cairn_replication::TRANSACTION_TOPIC;
-/// The longest timeout that a producer may request. Flink's default is this long.
-pub const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Maximum length of a transactional id in bytes. Record keys store it with a signed 16-bit length.
 const ID_BYTES_MAX: usize = 32_767;
 /// Maximum number of partitions in one transaction, which is stored as one record.
@@ -63,7 +61,7 @@ pub struct Allocation {
 pub enum Request {
     /// Starts a new instance, and aborts what an earlier one left open.
     Init {
-        /// How long a transaction may stay open.
+        /// How long a transaction may stay open. The caller checks the range; the log stores at most `i32::MAX` ms.
         timeout: Duration,
         /// The caller's identity, if it continues after an error (KIP-360).
         current: Option<Identity>,
@@ -103,8 +101,11 @@ pub enum TransactionError {
     #[error("a transactional id must be 1 to {ID_BYTES_MAX} bytes long")]
     InvalidId,
     /// The requested timeout is out of range.
-    #[error("the transaction timeout must be between 1 ms and {} ms", TIMEOUT_MAX.as_millis())]
-    InvalidTimeout,
+    #[error("the transaction timeout must be between 1 ms and {} ms (transaction-timeout-max-ms)", max.as_millis())]
+    InvalidTimeout {
+        /// The longest timeout that the broker allows.
+        max: Duration,
+    },
     /// The transactional id is unknown, or has another producer id.
     #[error(
         "the producer id does not belong to this transactional id, which may have expired: initialize the producer again"

@@ -71,7 +71,7 @@ impl Services {
             true => self.broker.reports().checked_status(&context).await,
             false => self.broker.reports().status(&context).await,
         };
-        let response = match status {
+        let mut response = match status {
             Ok(status) => status_response(
                 self.broker.id(),
                 self.broker.level_limit(),
@@ -84,6 +84,10 @@ impl Services {
                 v1::StatusResponse { error, message, controller: -1, ..v1::StatusResponse::default() }
             }
         };
+        let own = response.brokers.iter_mut().find(|broker| broker.broker_id == self.broker.id().get());
+        if let Some((own, url)) = own.zip(self.console_url.as_deref()) {
+            url.clone_into(&mut own.console_url);
+        }
         Ok(Response::new(response))
     }
 }

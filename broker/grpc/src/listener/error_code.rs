@@ -113,6 +113,7 @@ impl ToErrorCode for TopicError {
             Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::Internal { .. } => ErrorCode::InvalidRequest,
             Self::Partitions { .. } => ErrorCode::InvalidPartitions,
+            Self::TooFewReplicas { .. } | Self::TooFewBrokers { .. } => ErrorCode::InvalidReplicationFactor,
             Self::Throttled { .. } => ErrorCode::Throttled,
             Self::Config(ConfigChangeError::Duplicate { .. })
             | Self::NothingToChange

@@ -105,6 +105,8 @@ pub(super) struct Services {
     pub(super) broker: Broker,
     /// Owns the streams' tasks: the listener ends after the last of them.
     pub(super) streams: TaskTracker,
+    /// The URL of this broker's console, for its status.
+    pub(super) console_url: Option<Arc<str>>,
 }
 
 /// The services for clients, without authentication. The gRPC listener and the HTTP API share them, and so their limits.
@@ -117,8 +119,13 @@ pub struct ClientServices {
 
 impl ClientServices {
     /// Builds the routes of all services.
-    pub fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
-        let services = Services { broker, streams: TaskTracker::new() };
+    pub fn new(
+        broker: Broker,
+        options: &GrpcOptions,
+        monitor: Monitor,
+        console_url: Option<Arc<str>>,
+    ) -> Self {
+        let services = Services { broker, streams: TaskTracker::new(), console_url };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
         let records = RecordsService::new(services.clone(), batches_max);
         let queues = queues::QueuesService::new(services.clone());

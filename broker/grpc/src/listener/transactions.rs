@@ -340,7 +340,10 @@ impl ToErrorCode for TransactionCallError {
             }
             Self::Unsupported(_)
             | Self::Coordinator(
-                Error::InvalidId | Error::InvalidTimeout | Error::NothingOpen | Error::TooManyPartitions,
+                Error::InvalidId
+                | Error::InvalidTimeout { .. }
+                | Error::NothingOpen
+                | Error::TooManyPartitions,
             ) => ErrorCode::InvalidRequest,
         }
     }

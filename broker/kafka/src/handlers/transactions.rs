@@ -204,7 +204,7 @@ impl ToErrorCode for TransactionCallError {
                 TransactionError::InvalidId | TransactionError::TooManyPartitions => {
                     ErrorCode::INVALID_REQUEST
                 }
-                TransactionError::InvalidTimeout => ErrorCode::INVALID_TRANSACTION_TIMEOUT,
+                TransactionError::InvalidTimeout { .. } => ErrorCode::INVALID_TRANSACTION_TIMEOUT,
                 TransactionError::UnknownProducer => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
                 TransactionError::Fenced | TransactionError::TimedOut => ErrorCode::PRODUCER_FENCED,
                 TransactionError::NothingOpen => ErrorCode::INVALID_TXN_STATE,

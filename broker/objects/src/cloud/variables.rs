@@ -2,6 +2,7 @@
 //!
 //! The crate `dotenvy` is not used, because it expands `$NAME` inside a secret, and cannot read the profiles of an AWS file.
 
+use cairn_values::{secret, text::pasted_character_advice};
 use std::collections::BTreeMap;
 
 /// Values by their canonical names.
@@ -42,7 +43,11 @@ pub(super) fn from_file(bytes: &[u8]) -> Result<Variables, String> {
             profile = name.trim();
             continue;
         }
-        let (name, value) = assignment(line).ok_or_else(|| format!("line {number} is not NAME=value"))?;
+        let (name, value) = assignment(line).ok_or_else(|| match pasted_character_advice(line, 0) {
+            Some(advice) => format!("line {number} is not NAME=value; {advice}"),
+            None => format!("line {number} is not NAME=value"),
+        })?;
+        secret(value.trim()).map_err(|error| format!("the value in line {number} {error}"))?;
         for (name, value) in canonical(name, value) {
             if *profiles.entry(profile).or_default().entry(name).or_insert_with(|| value.clone()) != value {
                 return Err(format!("line {number} gives a variable a second value; keep one"));
@@ -115,6 +120,9 @@ mod tests {
             ("A: hunter2==", "line 1"),
             ("A=\"hunter2", "line 1"),
             ("A=b\nA=hunter2", "second value"),
+            ("A=“hunter2”", "typographic quotes"),
+            ("A=hunter2\u{200b}", "U+200B"),
+            ("\u{200b}A=hunter2", "U+200B"),
             ("[a]\nA=b\n[b]\nA=hunter2", "[default]"),
         ] {
             let problem = from_file(text.as_bytes()).unwrap_err();

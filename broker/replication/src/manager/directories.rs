@@ -91,7 +91,7 @@ impl Replicas {
         [retention, local_retention, high_watermarks].into_iter().flatten().min()
     }
 
-    /// Applies retention to each of a store's logs that has records, once per interval.
+    /// Applies retention to each of a store's logs that has records, and trims the store's maps, once per interval.
     fn apply_retention(&self, directory: usize, store: &Store) -> Option<Duration> {
         let inner = &*self.inner;
         if !inner.table.has_records() {
@@ -106,6 +106,7 @@ impl Replicas {
         for partition in logs.filter_map(|log| inner.table.by_log(log)) {
             partition.apply_retention();
         }
+        store.trim_maps();
         *retention_due = Monotonic(now.0.saturating_add(inner.retention_interval));
         Some(inner.retention_interval)
     }

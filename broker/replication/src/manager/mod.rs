@@ -290,14 +290,12 @@ impl Replicas {
         self.inner.stores.log(log)
     }
 
-    /// The producers that a partition remembers. May block.
+    /// The producers in this broker's replica of a partition. A follower's may lag. May block.
     ///
     /// # Errors
-    /// This broker is not the leader, so its state may be stale. See [`FetchError`].
+    /// This broker has no usable replica. See [`FetchError`].
     pub fn producers(&self, partition: TopicPartition) -> Result<Vec<ProducerInfo>, FetchError> {
-        let partition = self.partition(partition)?;
-        let (log, _) = partition.read_view(None, false)?;
-        Ok(log.producers())
+        Ok(self.partition(partition)?.local_log()?.producers())
     }
 
     /// Returns the leaders whose connections broke within this duration and are still down, each with the broker epoch

@@ -5,18 +5,21 @@ use crate::{
     DiskLoad, DiskTraffic, FetchError, FollowerLag, Read, ReadRequest, Residency, SyncStats, Traffic,
     partition::Partition, stream::attention::Reason,
 };
+use bytes::Bytes;
 use cairn_base::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use cairn_metadata::Delays;
-use cairn_record::{Arrival, BatchHeader};
+use cairn_record::{Arrival, Batch, BatchHeader, Compression, DecompressLimit, TimestampType};
 use cairn_storage::{DelayMean, Store};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// One call of [`Replicas::unread`] reads at most this many batches from disk.
 const DISK_READS_MAX: usize = 32;
-/// One call of [`Replicas::unread`] stops reading batches after this many bytes, cached or not.
+/// One call of [`Replicas::unread`] stops reading batches after this many bytes, cached or not, or decompressed.
 const READ_BYTES_MAX: usize = 32 << 20;
 /// A lookup of unread records skips at most this many transaction markers.
 const MARKERS_SKIPPED_MAX: usize = 64;
+/// A lookup of an unread record decompresses a batch up to this size.
+const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: READ_BYTES_MAX };
 
 /// Counts what a consumer receives from one partition. A fetch may read several times before it responds, so the read
 /// itself counts nothing.
@@ -50,10 +53,43 @@ pub struct Unread {
     pub log_start: Offset,
     /// The exclusive end of what consumers may read. If only transaction markers are unread, it is the first of them.
     pub high_watermark: Offset,
-    /// The greatest timestamp of the first unread batch, in ms. `None` if the leader did not read that batch.
+    /// The timestamp of the first unread record, in ms. `None` if the leader did not read its batch.
     pub timestamp_ms: Option<i64>,
-    /// About when that batch arrived: its timestamp, limited to the times at which its segment received records.
+    /// About when that batch arrived: its greatest timestamp, limited to the times at which its segment received records.
     pub arrived_ms: Option<i64>,
+}
+
+/// Returns the timestamp of a batch's first record at or after `offset`, and about how many bytes were decompressed to find it.
+/// The batch's greatest timestamp stands in for a record that cannot be decoded.
+pub fn first_unread_timestamp(header: &BatchHeader, batch: Bytes, offset: Offset) -> (i64, usize) {
+    if header.timestamp_type() == TimestampType::LogAppend {
+        return (header.max_timestamp_ms, 0);
+    }
+    // Compaction may remove the first record, or replace the base timestamp with a delete horizon.
+    let is_uncompacted = header.record_count > header.last_offset_delta && !header.has_delete_horizon();
+    if is_uncompacted && offset.get() <= header.base_offset {
+        return (header.base_timestamp_ms, 0);
+    }
+    let Ok(records) = Batch::parse(batch).and_then(|batch| batch.records(DECOMPRESS_LIMIT)) else {
+        return (header.max_timestamp_ms, DECOMPRESS_LIMIT.bytes_max);
+    };
+    let mut first = None;
+    let mut bytes = 0;
+    for record in records.map_while(Result::ok) {
+        first = first.or((record.offset >= offset.get()).then_some(record.timestamp_ms));
+        bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
+    }
+    let is_plain = matches!(header.compression(), Ok(Compression::None));
+    (first.unwrap_or(header.max_timestamp_ms), if is_plain { 0 } else { bytes })
+}
+
+/// A batch at or after a consumer's position.
+#[derive(Clone, Copy)]
+struct UnreadBatch {
+    header: BatchHeader,
+    arrival: Arrival,
+    /// The timestamp of its first unread record.
+    timestamp_ms: i64,
 }
 
 /// What one call of [`Replicas::unread`] may still read.
@@ -63,26 +99,26 @@ struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// Returns the header and arrival of the first batch from `request` on that is not a marker, or of the last marker. Returns
+    /// Returns the first batch from `request` on that is not a marker, or the last marker. Returns
     /// `None` if the budget is spent or the read fails.
     fn first_data(
         &mut self,
         partition: &Partition,
         mut request: ReadRequest,
         end: Offset,
-    ) -> Option<(BatchHeader, Arrival)> {
-        let (mut header, mut arrival) = self.header(partition, &request)?;
+    ) -> Option<UnreadBatch> {
+        let mut batch = self.batch(partition, &request)?;
         for _ in 0..MARKERS_SKIPPED_MAX {
-            request.offset = Offset(header.next_offset());
-            if !header.is_control() || request.offset >= end {
+            request.offset = Offset(batch.header.next_offset());
+            if !batch.header.is_control() || request.offset >= end {
                 break;
             }
-            (header, arrival) = self.header(partition, &request)?;
+            batch = self.batch(partition, &request)?;
         }
-        Some((header, arrival))
+        Some(batch)
     }
 
-    fn header(&mut self, partition: &Partition, request: &ReadRequest) -> Option<(BatchHeader, Arrival)> {
+    fn batch(&mut self, partition: &Partition, request: &ReadRequest) -> Option<UnreadBatch> {
         if self.bytes == 0 {
             return None;
         }
@@ -95,7 +131,11 @@ impl ReadBudget {
         };
         let Read { batches, arrival, .. } = read.ok()?;
         self.bytes = self.bytes.saturating_sub(batches.len());
-        BatchHeader::parse(&batches).ok().zip(arrival)
+        let header = BatchHeader::parse(&batches).ok()?;
+        let batch = batches.slice(..header.total_bytes().min(batches.len()));
+        let (timestamp_ms, decompressed) = first_unread_timestamp(&header, batch, request.offset);
+        self.bytes = self.bytes.saturating_sub(decompressed);
+        Some(UnreadBatch { header, arrival: arrival?, timestamp_ms })
     }
 }
 
@@ -201,8 +241,9 @@ impl Replicas {
             let is_wanted = offset < high_watermark && query.known != Some(offset);
             let first = is_wanted.then(|| budget.first_data(&partition, request, high_watermark)).flatten();
             // A consumer commits the offset after its last record, which may be that of a marker.
-            if first.is_some_and(|(last, _)| last.is_control() && last.next_offset() >= high_watermark.get())
-            {
+            if first.is_some_and(|last| {
+                last.header.is_control() && last.header.next_offset() >= high_watermark.get()
+            }) {
                 return Some(Unread {
                     log_start,
                     high_watermark: offset,
@@ -211,9 +252,10 @@ impl Replicas {
                 });
             }
             let timestamp_ms =
-                first.map(|(first, _)| first.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
-            let arrived_ms = first
-                .map(|(first, arrival)| first.max_timestamp_ms.max(arrival.first_ms).min(arrival.last_ms));
+                first.map(|first| first.timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
+            let arrived_ms = first.map(|first| {
+                first.header.max_timestamp_ms.max(first.arrival.first_ms).min(first.arrival.last_ms)
+            });
             Some(Unread { log_start, high_watermark, timestamp_ms, arrived_ms })
         };
         queries.iter().map(lookup).collect()

@@ -25,6 +25,20 @@ pub(crate) struct ReadView {
 }
 
 impl Partition {
+    /// Returns the log in any role, without a guarantee that it is current.
+    pub(crate) fn local_log(&self) -> Result<&Log, FetchError> {
+        let state = self.state.lock();
+        match &state.role {
+            Role::Resetting(_) => Err(FetchError::Remote(RESETTING.into())),
+            Role::Offline(reason) => Err(FetchError::Offline(reason.clone())),
+            Role::Deleted => Err(FetchError::UnknownPartition),
+            _ if state.tier.is_restoring() => Err(FetchError::Remote(RESTORING.into())),
+            Role::Leader(_) | Role::Follower(_) | Role::Idle => {
+                self.log.as_ref().ok_or(FetchError::NotLeader)
+            }
+        }
+    }
+
     /// Returns the log and the state for a read, if the client's leader epoch is current. With `from_follower`, an
     /// in-sync follower may serve the read.
     pub(crate) fn read_view(

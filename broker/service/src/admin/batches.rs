@@ -42,27 +42,10 @@ impl Admin {
             true => Ok(Notes::new()),
             false => self.delete_acls(context, &filters, ChangeMode::Guarded).await.map(|(_, notes)| notes),
         };
-        let concurrency = self.concurrency_for(&changes);
+        let has_password = changes.iter().any(|change| matches!(change, ProposedChange::SetPassword { .. }));
+        let concurrency = if has_password { CONCURRENT_PASSWORDS } else { CONCURRENT_CHANGES };
         let results = stream::iter(changes).map(|change| self.make_change(context, change, acl_deletion));
         Ok(without_waits(results.buffered(concurrency).collect()).await)
-    }
-
-    fn concurrency_for(&self, changes: &[ProposedChange]) -> usize {
-        let limits = self.base.limits();
-        let added_at_most = changes.iter().map(|change| match change {
-            ProposedChange::CreateTopic(new) => new.partitions.unwrap_or(limits.default_partitions),
-            ProposedChange::AlterTopic(change) => change.partitions.unwrap_or(0),
-            _ => 0,
-        });
-        let in_cluster = u32::try_from(self.base.image().partition_count).unwrap_or(u32::MAX);
-        if added_at_most.fold(in_cluster, u32::saturating_add) > limits.partitions_max.max(in_cluster) {
-            // The check of `partitions-max` counts only the changes that are applied already.
-            1
-        } else if changes.iter().any(|change| matches!(change, ProposedChange::SetPassword { .. })) {
-            CONCURRENT_PASSWORDS
-        } else {
-            CONCURRENT_CHANGES
-        }
     }
 
     async fn make_change(

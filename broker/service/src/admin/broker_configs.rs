@@ -22,6 +22,7 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
     ("broker.rack", "rack"),
     ("broker.session.timeout.ms", "session-timeout-ms"),
     ("connections.max.idle.ms", "kafka-idle-timeout-ms"),
+    ("connections.max.reauth.ms", "auth-session-ms-max"),
     ("controller.quorum.voters", "quorum"),
     ("default.replication.factor", "default-replication-factor"),
     ("fetch.max.bytes", "fetch-response-bytes-max"),
@@ -40,13 +41,14 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
     ("num.partitions", "default-partitions"),
     ("offsets.retention.minutes", "offsets-retention-ms"),
     ("offsets.topic.num.partitions", "offsets-topic-partitions"),
-    // The offsets topic uses the same default as other topics.
+    // The offsets topic uses the same default as other topics, capped at the number of brokers.
     ("offsets.topic.replication.factor", "default-replication-factor"),
     ("producer.id.expiration.ms", "producer-expiry-ms"),
     ("remote.log.manager.copy.max.bytes.per.second", "remote-upload-bytes-per-second"),
     ("remote.log.storage.system.enable", "remote-store"),
     ("replica.lag.time.max.ms", "replica-lag-time-ms"),
     ("socket.request.max.bytes", "kafka-request-bytes-max"),
+    ("transaction.max.timeout.ms", "transaction-timeout-max-ms"),
 ];
 
 /// Why a setting of the broker was not changed.

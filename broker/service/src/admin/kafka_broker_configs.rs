@@ -2,7 +2,7 @@
 //! is computed from what the broker does.
 
 use super::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
-use crate::{Admin, DirectoryInfo, ListenerKind, ListenerPolicy};
+use crate::{Admin, DirectoryInfo, ListenerKind, ListenerPolicy, topics::FactorRules};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{ClusterState, topic_config::LARGER_UNITS};
 
@@ -12,6 +12,8 @@ const CONSTANTS: &[(&str, ConfigType, &str, &str)] = &[
     ("auto.leader.rebalance.enable", ConfigType::Boolean, "true", "The controller always restores preferred leaders."),
     ("controlled.shutdown.enable", ConfigType::Boolean, "true", "A broker always hands over its leaderships before it stops."),
     ("delete.topic.enable", ConfigType::Boolean, "true", "Topics can be deleted, unless they have deletion.protection."),
+    // Kafka 4 has dropped this setting, but Kafka UI and other tools enable their features by it.
+    ("inter.broker.protocol.version", ConfigType::Text, "4.4", "The version of Apache Kafka that Cairn behaves as."),
     ("listener.security.protocol.map", ConfigType::Text, "PLAINTEXT:PLAINTEXT", "The Kafka listener has no encryption or authentication."),
     ("log.cleaner.enable", ConfigType::Boolean, "true", "Compaction is always available."),
 ];
@@ -62,10 +64,8 @@ fn listener(policy: &ListenerPolicy, advertised: &str) -> (String, String) {
 impl Admin {
     /// The replication factor of a topic that is created through this broker without one.
     pub(super) fn default_replication_factor(&self, image: &ClusterState) -> u32 {
-        match self.base.limits().default_replication_factor {
-            0 => image.effective_default_factor(),
-            configured => configured,
-        }
+        let rules = FactorRules::new(self.base.limits(), image);
+        rules.replicas(rules.default_factor())
     }
 
     /// Describes the computed settings.
@@ -116,7 +116,9 @@ impl Admin {
         let offsets = image.topic_by_name(OFFSETS_TOPIC).map(|topic| &topic.partitions);
         let offsets_factor =
             offsets.and_then(|partitions| partitions.front()).map(|first| first.replicas.len());
-        let offsets_factor = offsets_factor.map_or_else(|| factor.to_string(), |count| count.to_string());
+        let rules = FactorRules::new(self.base.limits(), image);
+        let internal_factor = || rules.replicas(rules.internal_factor()).to_string();
+        let offsets_factor = offsets_factor.map_or_else(internal_factor, |count| count.to_string());
         let configured_partitions = || self.base.limits().offsets_topic_partitions.to_string();
         let offsets_partitions =
             offsets.map_or_else(configured_partitions, |partitions| partitions.len().to_string());

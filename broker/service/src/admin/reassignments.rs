@@ -13,6 +13,7 @@ use crate::{
     audit::{Audit, text},
     host,
     status::quorum::quorum_view,
+    topics::check_reassignment,
     with_timeout,
 };
 use cairn_access::Operation;
@@ -125,8 +126,12 @@ impl Admin {
                 return Ok(None);
             }
             let (chosen, command) = plan_reassignment(image, partition, record, &request.to)?;
-            target = Ok(chosen);
-            Ok(command)
+            let allowed = match request.to {
+                Placement::Cancel => Ok(()),
+                _ => check_reassignment(self.base.limits().replication_factor_min, current, chosen.len()),
+            };
+            target = allowed.map(|()| chosen);
+            Ok(command.filter(|_| target.is_ok()))
         })
         .await?;
         target

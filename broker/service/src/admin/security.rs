@@ -189,7 +189,7 @@ impl Admin {
         let access = required_access(change);
         let timeout = self.base.admission.admit(context, access)?;
         let state = self.base.security().state();
-        check_acls(&state, change, context.listener)?;
+        check_change(&state, change, context.listener)?;
         match change {
             SecurityChange::SetAclMode(AclMode::Enforce) => {
                 let enforced =
@@ -238,10 +238,28 @@ pub(super) fn check_login(name: &str, password: &str, is_new: bool) -> Result<()
             "a password must have 1 to {PASSWORD_BYTES_MAX} bytes and no zero byte"
         )));
     }
+    match cairn_values::secret(password) {
+        Ok(secret) if secret == password => {}
+        Ok(_) => return Err(SecurityError::Invalid("the password ends with a line break; remove it".into())),
+        Err(error) => return Err(SecurityError::Invalid(format!("the password {error}"))),
+    }
     if is_new && name.contains(':') {
         return Err(SecurityError::Invalid(
             "a user name has no colon; only ACLs need the prefix User:".into(),
         ));
+    }
+    if is_new { check_new_user_name(name) } else { Ok(()) }
+}
+
+/// Rejects a name that every list would show as another one. The state machine accepts it, so that a stored user keeps working.
+fn check_new_user_name(name: &str) -> Result<(), SecurityError> {
+    let is_invisible = |character: char| {
+        character.is_whitespace() || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+    };
+    if name.starts_with(is_invisible) || name.ends_with(is_invisible) {
+        return Err(SecurityError::Invalid(format!(
+            "the user name {name:?} starts or ends with a space or an invisible character: remove it"
+        )));
     }
     Ok(())
 }
@@ -260,7 +278,7 @@ pub(super) fn required_access(change: &SecurityChange) -> Access<'static> {
     Access::cluster(if is_quota { Operation::AlterConfigs } else { Operation::Alter })
 }
 
-pub(super) fn check_acls(
+pub(super) fn check_change(
     state: &SecurityState,
     change: &SecurityChange,
     listener: ListenerKind,
@@ -273,6 +291,9 @@ pub(super) fn check_acls(
             .iter()
             .try_for_each(|acl| acl_review::check_new_acl(acl, listener))
             .map_err(SecurityError::Invalid),
+        SecurityChange::AlterUser { name, .. } if !state.users.contains_key(name) => {
+            check_new_user_name(name)
+        }
         _ => Ok(()),
     }
 }

@@ -174,6 +174,11 @@ impl Admin {
             false => self.topics.await_user_topic(name).await?,
         };
         let TopicChange { consent, validate_only, .. } = change;
+        let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+        let _reserved = match change.partitions.filter(|total| *total > current && !validate_only) {
+            Some(total) => self.topics.reserve_partitions(total - current).await,
+            None => None,
+        };
         let command = self.alteration_command(&self.base.image(), &topic, change)?;
         self.commit_settings(command, consent, validate_only, &|_| true).await
     }

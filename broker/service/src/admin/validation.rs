@@ -7,11 +7,12 @@
 use super::{
     group_configs::group_command,
     security::{
-        SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
+        SecurityError, check_change, check_login, expect_user, may_revoke_administration, required_access,
     },
 };
 use crate::{
-    Access, Admin, AdmissionError, ConfigChanges, Context, NewTopic, TopicChange, TopicError, with_timeout,
+    Access, Admin, AdmissionError, ConfigChanges, Context, NewTopic, TopicChange, TopicError,
+    topics::check_minimum, with_timeout,
 };
 use cairn_access::{Credential, Mechanism, Operation};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
@@ -135,6 +136,10 @@ impl Trial {
             ProposedChange::CreateTopic(new) => {
                 self.authorize(Access::CreateTopic(&new.name))?;
                 reject_internal(&new.name)?;
+                // The creation would raise a lower factor, and the topic could then never match its declaration.
+                if let Some(factor) = new.replication_factor {
+                    check_minimum(self.admin.base.limits().replication_factor_min, factor as usize)?;
+                }
                 Ok(self.admin.topics.creation_command(&self.image, new, false)?)
             }
             ProposedChange::AlterTopic(change) => {
@@ -181,7 +186,7 @@ impl Trial {
             }
             ProposedChange::Security(change) => {
                 self.authorize(required_access(&change))?;
-                check_acls(&self.image.security, &change, self.context.listener)?;
+                check_change(&self.image.security, &change, self.context.listener)?;
                 self.security_command(change)
             }
         }

@@ -33,7 +33,7 @@ pub struct Fields {
 impl Partitions {
     /// Creates the part for the replicas of `topics`.
     pub fn new(topics: Topics, metrics: Metrics, tracer: Option<Tracer>) -> Self {
-        let Topics { base, replicas, maintenance, tier } = topics.clone();
+        let Topics { base, replicas, maintenance, tier, .. } = topics.clone();
         let producers = Mutex::new(ProducerCharges::new(&base.admission.budgets().producers));
         let completions = Arc::new(Completions {
             clock: Arc::clone(&base.clock),

@@ -98,7 +98,9 @@ fn read_secret(path: &Path) -> Result<String, String> {
     match std::fs::read(path).and_then(|file| cairn_values::file::text(&file).map_err(std::io::Error::other))
     {
         Ok(text) if text.trim().is_empty() => Err("oauth-client-secret-file names an empty file".into()),
-        Ok(text) => Ok(text.trim().to_owned()),
+        Ok(text) => cairn_values::secret(text.trim())
+            .map(str::to_owned)
+            .map_err(|error| format!("the secret in oauth-client-secret-file {error}")),
         Err(error) => Err(format!("cannot read oauth-client-secret-file: {error}")),
     }
 }

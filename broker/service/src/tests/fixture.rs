@@ -261,6 +261,8 @@ fn limits() -> Limits {
         cold_reads_max: 2,
         default_partitions: 2,
         default_replication_factor: 1,
+        replication_factor_min: 1,
+        transaction_timeout_max: Duration::from_hours(1),
         offsets_topic_partitions: 1,
         partitions_per_topic_max: 16,
         partitions_max: 64,

@@ -1,6 +1,6 @@
 //! Builds the command that creates a topic, and checks a topic's size and settings against this broker's limits.
 
-use super::{NewTopic, TopicError, Topics};
+use super::{FactorRules, NewTopic, TopicError, Topics};
 use cairn_base::ids::TopicId;
 use cairn_metadata::{
     ClusterState, Command, ConfigError, ProposeError,
@@ -16,21 +16,31 @@ pub(crate) fn normalized(mut values: Values) -> Values {
 }
 
 impl Topics {
+    pub(super) fn partition_count(&self, new: &NewTopic) -> u32 {
+        new.partitions.unwrap_or(self.base.limits().default_partitions)
+    }
+
     pub(crate) fn creation_command(
         &self,
         image: &ClusterState,
         new: NewTopic,
         internal: bool,
     ) -> Result<Command, TopicError> {
-        let partitions = new.partitions.unwrap_or(self.base.limits().default_partitions);
-        self.check_partitions(image, 0, partitions)?;
+        let partitions = self.partition_count(&new);
+        // The limits are for clients' topics. A full cluster must still serve groups and transactions.
+        if !internal {
+            self.check_partitions(image, 0, partitions)?;
+        }
+        let rules = FactorRules::new(self.base.limits(), image);
+        let replication_factor = match internal {
+            true => rules.internal_factor(),
+            false => rules.client_factor(new.replication_factor, &new.assignment)?,
+        };
         Ok(Command::CreateTopic {
             topic: TopicId(self.base.host.random_id()),
             name: new.name,
             partitions,
-            replication_factor: new
-                .replication_factor
-                .unwrap_or(self.base.limits().default_replication_factor),
+            replication_factor,
             assignment: new.assignment,
             configs: self.supported_settings(image, normalized(new.configs))?,
             internal,

@@ -40,6 +40,26 @@ pub enum TopicError {
         /// The requested number.
         wanted: usize,
     },
+    /// A list of replicas or a reassignment is below the minimum replication factor.
+    #[error(
+        "replication factor {given} is below the broker's replication-factor-min: use at least {min} replicas"
+    )]
+    TooFewReplicas {
+        /// The requested number of replicas.
+        given: u32,
+        /// The minimum.
+        min: u32,
+    },
+    /// The cluster is too small for the minimum replication factor.
+    #[error(
+        "replication-factor-min is {min}, but the number of brokers that can hold a replica is {brokers}: add brokers, or lower that setting"
+    )]
+    TooFewBrokers {
+        /// The number of brokers that are not being drained.
+        brokers: u32,
+        /// The minimum.
+        min: u32,
+    },
     /// The change to the settings is invalid.
     #[error(transparent)]
     Config(#[from] ConfigChangeError),
@@ -87,6 +107,8 @@ impl TopicError {
             | Self::Partitions { .. }
             | Self::Config(_)
             | Self::FactorChange { .. }
+            | Self::TooFewReplicas { .. }
+            | Self::TooFewBrokers { .. }
             | Self::NothingToChange => false,
         }
     }

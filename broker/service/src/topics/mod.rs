@@ -3,9 +3,13 @@
 
 mod commands;
 mod error;
+mod growth;
+mod replica_count;
 
 pub(crate) use commands::normalized;
 pub use error::{ConfigChangeError, TopicError};
+pub use growth::PendingPartitions;
+pub(crate) use replica_count::{FactorRules, check_minimum, check_reassignment};
 
 use crate::{
     Maintenance,
@@ -27,7 +31,7 @@ pub struct NewTopic {
     pub name: String,
     /// The number of partitions.
     pub partitions: Option<u32>,
-    /// The number of replicas per partition.
+    /// The number of replicas per partition. It is raised to `replication-factor-min`.
     pub replication_factor: Option<u32>,
     /// The replicas of each partition, preferred leader first. If empty, the cluster chooses them.
     pub assignment: Vec<BrokerSet>,
@@ -59,6 +63,8 @@ pub struct Topics {
     pub maintenance: Maintenance,
     /// The remote tier, once it has started.
     pub tier: TierSlot,
+    /// The partitions that this broker is adding.
+    pub pending_partitions: PendingPartitions,
 }
 
 impl Topics {
@@ -71,6 +77,8 @@ impl Topics {
         link: Option<&str>,
     ) -> Result<CreatedTopic, TopicError> {
         let validate_only = new.validate_only;
+        let name = new.name.clone();
+        let partitions = self.partition_count(&new);
         let mut command = self.creation_command(&self.base.image(), new, internal)?;
         if let Some(link) = link {
             command = Command::CreateLinkedTopic { link: link.to_owned(), create: Box::new(command) };
@@ -78,7 +86,16 @@ impl Topics {
         let outcome = if validate_only {
             self.base.image().check(&command).map_err(ProposeError::Rejected)?
         } else {
-            self.base.with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??
+            let create = async {
+                let _reserved = self.reserve_partitions(partitions).await;
+                let image = self.base.image();
+                // If a concurrent request has created the topic, the caller needs the state machine's rejection.
+                if !internal && image.topic_by_name(&name).is_none() {
+                    self.check_partitions(&image, 0, partitions)?;
+                }
+                self.commit(command).await
+            };
+            self.base.with_timeout(timeout, create).await.ok_or(TopicError::TimedOut)??
         };
         match outcome {
             Outcome::TopicCreated { topic, partitions, replication_factor } => {

@@ -103,6 +103,10 @@ impl Transactions {
         request: Request,
     ) -> Result<Identity, TransactionCallError> {
         let timeout = self.prepare_transactions(context, id, Operation::Write).await?;
+        let max = self.base.limits().transaction_timeout_max;
+        if matches!(request, Request::Init { timeout, .. } if timeout.is_zero() || timeout > max) {
+            return Err(TransactionError::InvalidTimeout { max }.into());
+        }
         let audit = match request {
             Request::End { commits: true, .. } => WriteAudit::of_transaction(&self.base, context, id),
             _ => None,

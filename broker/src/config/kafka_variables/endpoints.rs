@@ -136,7 +136,15 @@ fn overlap(first: &str, second: &str) -> bool {
     share_host && port == other_port && port != "0"
 }
 
-fn items(list: &str) -> impl Iterator<Item = &str> {
+/// Whether `host` is loopback, or the host of one of this node's listeners.
+pub(super) fn is_own_host(properties: &Properties<'_>, host: &str) -> bool {
+    let variables = [BOUND, ADVERTISED].into_iter().filter_map(|name| properties.get(name));
+    let listeners = variables.flat_map(|variable| items(variable.value)).filter_map(parse_entry);
+    let mut hosts = listeners.map(|entry| entry.host).chain(["localhost", LOOPBACK, "[::1]"]);
+    hosts.any(|own| own.eq_ignore_ascii_case(host))
+}
+
+pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 

@@ -4,6 +4,7 @@
 //! The variables apply only with the key `kafka-variables`, because an upgrade must not change the retention of a broker that
 //! happens to have them. Messages show only the values of translated settings, none of which is a secret.
 
+mod cluster;
 mod endpoints;
 
 use super::{
@@ -20,12 +21,11 @@ pub(super) const KEY: &str = "kafka-variables";
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 const BROKER_ID: &str = "broker-id";
-const VOTERS: &str = "controller.quorum.voters";
 
 /// Kafka's settings whose values do not suit the matching key.
 const UNTRANSLATED: &[&str] = &[
     // These are the addresses of Kafka's controllers, which speak another protocol.
-    VOTERS,
+    cluster::VOTERS,
     // The directory may hold Kafka's files.
     "log.dir",
     "log.dirs",
@@ -140,14 +140,8 @@ pub(super) fn translate(
         adjusted: BTreeMap::new(),
         bound: Vec::new(),
     };
-    if let Some(voters) = properties.get(VOTERS)
-        && voters.value.matches('@').count() > 1
-        && translator.own_text("quorum").is_empty()
-    {
-        return Err(voters.error(
-            "Cairn cannot join Kafka's controllers, and each broker would form its own cluster; \
-             run one broker, or set CAIRN_QUORUM",
-        ));
+    if translator.own_text("quorum").is_empty() {
+        cluster::require_single_node(&properties, host_name)?;
     }
     translator.add_listeners(&properties, host_name)?;
     translator.add_topic_defaults(&properties)?;

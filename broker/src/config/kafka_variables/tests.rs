@@ -187,6 +187,45 @@ fn listener_that_is_only_advertised_binds_all_addresses_in_the_images() {
 }
 
 #[test]
+fn node_of_a_larger_cluster_starts_only_with_a_quorum() {
+    let cases = [
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1 KAFKA_NODE_ID=2",
+        "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@a:1 KAFKA_BROKER_ID=1",
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=box:1,b:1",
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1 KAFKA_NODE_ID=2 KAFKA_LISTENERS=PLAINTEXT://aa:2",
+        "KAFKA_PROCESS_ROLES=broker",
+        "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_BROKER_ID=2",
+        "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_BROKER_ID=102",
+        "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=2",
+        "KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR=3",
+    ];
+    for variables in cases {
+        let message = resolve(&format!("CAIRN_DEV=true {variables}")).expect_err(variables).to_string();
+        let (name, _) = variables.split_once('=').unwrap();
+        assert!(message.contains(name) && message.contains("its own cluster"), "{message}");
+        in_dev(&format!("{variables} CAIRN_QUORUM=1@a:1,2@b:1,3@c:1"));
+    }
+}
+
+#[test]
+fn only_node_of_a_cluster_starts() {
+    in_dev("KAFKA_CONTROLLER_QUORUM_VOTERS=7@a:1 KAFKA_NODE_ID=7 KAFKA_PROCESS_ROLES=broker,controller");
+    for id in [0, 1, 101, 1001] {
+        in_dev(&format!(
+            "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_BROKER_ID={id} KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1"
+        ));
+    }
+    in_dev("KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=service:1 KAFKA_CFG_NODE_ID=0");
+    in_dev("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1 KAFKA_NODE_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3");
+    for host in ["localhost", "[::1]", "box", "kafka"] {
+        in_dev(&format!(
+            "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS={host}:1 KAFKA_NODE_ID=7 \
+             KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:2"
+        ));
+    }
+}
+
+#[test]
 fn unsafe_or_invalid_variables_stop_the_broker() {
     let cases = [
         ("KAFKA_LISTENERS=SSL://:1", "needs SSL"),

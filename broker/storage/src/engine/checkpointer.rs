@@ -293,8 +293,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Handles a failed write. A full disk or an oversized file returns `false`. Any other error, and any failed sync, fences the
-    /// directory.
+    /// Handles a failed write. A [retryable](files::is_retryable) error returns `false`. Any other error, and any failed sync,
+    /// fences the directory.
     fn reject_checkpoint(&self, error: DiskError) -> Result<bool, StoreFailure> {
         if !files::is_retryable(&error) {
             return Err(self.fail(error));

@@ -223,6 +223,9 @@ impl Log {
             self.engine.work.schedule_compaction(self.core.id);
         }
         state.record_batch_at(batch.header(), Marker::parse(batch.header(), batch.body()), time);
+        if let Some(active) = state.segments.last_mut() {
+            active.writes.record(position..active.bytes, &active.open);
+        }
         state.update_recent_snapshots(batch.total_bytes() as u64);
         if self.engine.has_bug(StoreBug::StableAtMarkerAppend) {
             state.producers.transactions.on_high_watermark(Offset(i64::MAX));

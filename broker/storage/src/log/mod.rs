@@ -172,6 +172,13 @@ impl Log {
         self.core.state.lock().size_bytes()
     }
 
+    /// Returns the base offset of the first segment with writes that await a checkpoint. The checkpoint may take corruption there
+    /// for a failed write, and fence the directory. May block.
+    pub fn first_unsynced_segment(&self) -> Option<Offset> {
+        let state = self.core.state.lock();
+        state.segments.iter().find(|segment| !segment.writes.is_empty()).map(|segment| segment.base)
+    }
+
     /// Begins leader epoch `epoch` at the log end. Updates the epoch cache immediately, and queues the epoch's frame
     /// before the next append. Does nothing unless `epoch` is above the latest epoch.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) {

@@ -59,12 +59,18 @@ impl Log {
         timestamp_ms: i64,
         offsets: Range<Offset>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let found = self.first_readable(timestamp_ms, offsets.clone())?;
-        self.check_passed(
-            timestamp_ms,
-            offsets.start..found.as_ref().map_or(offsets.end, |found| found.offset),
-        )?;
-        Ok(found)
+        loop {
+            let holes = self.core.state.lock().holes.clone();
+            let result = self.first_readable(timestamp_ms, offsets.clone()).and_then(|found| {
+                let passed = offsets.start..found.as_ref().map_or(offsets.end, |found| found.offset);
+                self.check_passed(timestamp_ms, passed).map(|()| found)
+            });
+            // A repair in the meantime may have restored a match that the search has passed, or replaced the file of the check.
+            let state = self.core.state.lock();
+            if holes.iter().all(|hole| state.holes.contains(hole)) {
+                return result;
+            }
+        }
     }
 
     /// Fails if the offsets that a lookup has passed end with a hole that may hold a match. No index has the timestamps of

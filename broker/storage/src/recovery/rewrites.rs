@@ -40,6 +40,7 @@ impl Rewrites {
             batches.iter().flat_map(|batch| -> [&[u8]; 2] { [batch.header_bytes(), batch.body()] }).collect();
         let position = active.bytes - parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let open = active.file(files, log)?;
+        active.writes.record(position..active.bytes, &active.open);
         reserve.with_space(|| open.file.write_at(position, &parts))
     }
 }

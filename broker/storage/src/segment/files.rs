@@ -20,7 +20,7 @@ use std::{
     collections::VecDeque,
     path::{Path, PathBuf},
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
@@ -161,6 +161,12 @@ impl SegmentFiles {
     /// Evicts a segment from the cache. Its file closes when the last user drops it.
     pub(crate) fn evict(&self, segment: &Arc<OpenSegment>) {
         self.open.lock().retain(|open| !Arc::ptr_eq(open, segment));
+    }
+
+    /// Trims the map of each open file.
+    pub(crate) fn trim_maps(&self) {
+        let open: Vec<_> = self.open.lock().iter().map(Arc::downgrade).collect();
+        open.iter().filter_map(Weak::upgrade).for_each(|open| open.file.trim_map());
     }
 
     /// Returns the number of files that the cache keeps open.

@@ -14,6 +14,8 @@ mod pages;
 mod recent;
 pub(crate) mod resync;
 pub(crate) mod scan;
+pub(crate) mod uncached;
+pub(crate) mod unsynced;
 pub(crate) mod write_buffer;
 
 use crate::{
@@ -28,6 +30,7 @@ use index::{Index, gaps::Boundary};
 use layout::{LogFile, SegmentId};
 use recent::RecentBatches;
 use std::sync::{Arc, Weak};
+use unsynced::UnsyncedWrites;
 
 /// Upper bound on the size of an index file: positions have 32 bits, and there is one 16-byte entry every few KiB.
 pub(crate) const INDEX_BYTES_MAX: usize = 256 << 20;
@@ -71,6 +74,7 @@ pub(crate) struct Segment {
     pub(crate) filled_to: u64,
     /// Published bytes that have been synced.
     pub(crate) synced_bytes: u64,
+    pub(crate) writes: UnsyncedWrites,
     /// This process wrote the bytes from this position on through the page cache.
     pub(crate) fresh_from: u64,
     /// The journal frames that this process queued for the segment's batches are below this sequence.
@@ -101,6 +105,7 @@ impl Segment {
             is_on_reserve: false,
             filled_to: 0,
             synced_bytes: 0,
+            writes: UnsyncedWrites::default(),
             fresh_from: 0,
             journaled_below: 0,
             generation: 0,

@@ -307,6 +307,7 @@ impl LogState {
             last.end = end;
             last.bytes = position;
             last.synced_bytes = last.synced_bytes.min(position);
+            last.writes.truncate(position);
             last.fresh_from = last.fresh_from.min(position);
         }
         self.end = end;

@@ -258,13 +258,17 @@ impl Producers {
     }
 
     /// Merges in the producers for which `other`, another state of the same log, has newer or more batches. This state
-    /// lacks them because those batches were deleted.
+    /// lacks them because those batches were deleted. Also takes the write times of `other`, which batches do not store.
     pub(crate) fn merge(&mut self, other: Self) {
         self.transactions.merge_marked(&other.transactions, Offset(i64::MAX), usize::MAX);
         let weight = |producer: &Producer| (producer.end_offset, producer.batches.len());
         for (id, producer) in other.by_id {
-            if self.by_id.get(&id).is_none_or(|known| weight(known) < weight(&producer)) {
-                self.by_id.insert(id, producer);
+            match self.by_id.get_mut(&id).filter(|known| weight(known) >= weight(&producer)) {
+                Some(known) if known.end_offset == producer.end_offset => {
+                    known.recorded_ms = producer.recorded_ms
+                }
+                Some(_) => {}
+                None => drop(self.by_id.insert(id, producer)),
             }
         }
         self.forgotten_max = self.forgotten_max.max(other.forgotten_max);

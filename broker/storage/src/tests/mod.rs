@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "these tests look at the files behind the store's back")]
 
 mod arrival;
+mod closed_segments;
 mod compacting;
 mod corrupt_headers;
 mod damage;
@@ -27,6 +28,7 @@ mod staging;
 mod stalling;
 mod torn_writes;
 mod truncating;
+mod unmapping;
 mod uploading;
 mod verifying;
 mod write_buffers;

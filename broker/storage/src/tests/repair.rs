@@ -195,3 +195,31 @@ fn deletion_during_a_repair_aborts_it_without_side_effects() {
     assert!(matches!(result, Err(RepairError::Closed)), "{result:?}");
     assert!(store.failure().is_none() && !exists());
 }
+
+#[test]
+fn lookup_by_time_succeeds_if_a_repair_finishes_meanwhile() {
+    let pair = ReplicaPair::new();
+    let file = segments(&pair.damaged)[1].clone();
+    flip(&file, 300);
+    let (store, _) = open(&pair.damaged);
+    assert!(readable(&store.log(LOG).expect("there")).len() < 200);
+    store.close().expect("closed");
+    drop(store);
+
+    // The repair runs when the lookup opens the corrupt segment.
+    let to_repair = Arc::new(Mutex::new(None::<(Log, Log)>));
+    let hooked = Arc::clone(&to_repair);
+    let disk = cairn_disk::testing::HookedDisk::shared(OsDisk::shared(), move |_, path: &Path| {
+        let logs = hooked.lock().take_if(|_| path == file);
+        if let Some((log, replica)) = logs {
+            repair_from(&log, &replica);
+        }
+        Ok(())
+    });
+    let (store, _) = Store::open(setup_on(disk, &pair.damaged, small_options())).expect("opens");
+    let log = store.log(LOG).expect("there");
+    let bound = log.damaged_ranges()[0].to;
+    *to_repair.lock() = Some((log.clone(), pair.replica()));
+    assert_eq!(log.offset_for_timestamp(5_000, bound).expect("searched"), None);
+    assert_eq!(log.first_damaged(), None, "the repair has run");
+}

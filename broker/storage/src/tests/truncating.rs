@@ -367,3 +367,33 @@ fn recovery_after_a_truncation_keeps_producers_whose_batches_are_deleted() {
     // The checkpoint builds on a snapshot that the truncation removed.
     check_early_producer_survives(80, 0);
 }
+
+#[test]
+fn checkpoint_during_a_truncation_keeps_the_producer_state_of_deleted_segments() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _) = open(directory.path());
+    let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
+    let send = |log: &Log, sequence| log.append(&idempotent(0, 10, Some((5, 0, sequence))), EPOCH);
+    // Only the first batch gets into a snapshot on disk.
+    for sequence in 0..2 {
+        store.checkpoint().expect("a checkpoint");
+        send(&log, sequence).expect("appended");
+        fill(&log, 60);
+        assert!(log.record_high_watermark(log.end()));
+    }
+    let end = log.end();
+    log.advance_start(Offset(end.get() - 1), DeletionCause::Retention).expect("advanced");
+    for sequence in 2..8 {
+        send(&log, sequence).expect("appended");
+    }
+    store.sync().expect("synced");
+    // As if the truncation were waiting for its frame.
+    let core = Arc::clone(&store.engine().logs.read()[&LOG]);
+    core.state.lock().truncating = Some(store.engine().journal.next_sequence());
+    store.checkpoint().expect("a checkpoint");
+    log.truncate(end).expect("truncated");
+    drop((core, log, store));
+
+    let (store, _) = open(directory.path());
+    assert_eq!(send(&store.log(LOG).expect("recovered"), 2).expect("in sequence").base_offset, end);
+}

@@ -92,14 +92,15 @@ impl TlsFiles {
     }
 
     fn for_grpc(&self) -> Result<ClientTlsConfig, String> {
-        // tonic skips a certificate that it cannot parse, so check the files first.
+        // tonic skips a certificate that it cannot parse, so check the files first, and pass them in the plainest form.
         self.for_http()?;
+        let plain = |file: &[u8]| tls::plain_pem(file).map_err(|error| format!("a PEM file {error}"));
         let config = match &self.authorities {
-            Some(file) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file)),
+            Some(file) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(plain(file)?)),
             None => ClientTlsConfig::new().with_native_roots(),
         };
         Ok(match &self.identity {
-            Some((chain, key)) => config.identity(Identity::from_pem(chain, key)),
+            Some((chain, key)) => config.identity(Identity::from_pem(plain(chain)?, plain(key)?)),
             None => config,
         })
     }

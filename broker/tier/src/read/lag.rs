@@ -6,7 +6,7 @@ use super::{
     loader::{Loader, Result},
 };
 use cairn_base::ids::Offset;
-use cairn_replication::Unread;
+use cairn_replication::{Unread, first_unread_timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const POSITIONS_MAX: usize = 16_384;
 /// What follows a group's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// A batch with this greatest timestamp.
+    /// A record with this timestamp.
     Records(i64),
     /// Only transaction markers, up to this offset.
     Markers(Offset),
@@ -48,10 +48,11 @@ impl Positions {
         while let Some(located) = loader.locate(prefix, offset, i64::MIN).await? {
             offset = located.chunk.end;
             let chunk = loader.chunk(prefix, located, None).await?;
-            if let Some((header, _)) =
+            if let Some((header, bytes)) =
                 batches_from(&chunk.value.batches, position).find(|(header, _)| !header.is_control())
             {
-                next = Next::Records(header.max_timestamp_ms);
+                let batch = chunk.value.batches.slice(bytes);
+                next = Next::Records(first_unread_timestamp(&header, batch, position).0);
                 break;
             }
         }

@@ -193,7 +193,7 @@ async fn group_lag_skips_markers() {
         log[number][22] |= 0x20;
     }
     let prefix = fixture.upload(0, &log, 4).await;
-    for (position, next) in [(2, Next::Records(5)), (6, Next::Markers(Offset(8)))] {
+    for (position, next) in [(2, Next::Records(4)), (5, Next::Records(5)), (6, Next::Markers(Offset(8)))] {
         positions.load(&fixture.fetcher.loader, &prefix, Offset(position)).await.unwrap();
         assert_eq!(positions.get(&prefix, Offset(position)), Some(next));
     }

@@ -305,7 +305,8 @@ fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, 
             credentials::read_secret(&directory.join(path)).map_err(|failure| failure.message)
         }
         PasswordSource::Variable(name) => {
-            std::env::var(name).map_err(|_secret| format!("the variable {name} is not set, or is not UTF-8"))
+            let secret = credentials::read_secret_variable(name).map_err(|failure| failure.message)?;
+            secret.ok_or_else(|| format!("the variable {name} is not set, or is empty"))
         }
     }
 }

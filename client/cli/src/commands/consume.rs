@@ -11,11 +11,13 @@ mod limit;
 mod queued;
 mod render;
 
-use crate::support::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
+use crate::support::{
+    closed_pipe, exit::Exit, failure::Failure, last_records, position, session::Session, values,
+};
 pub(crate) use args::ConsumeArgs;
 use args::Selection;
 use buffer::{BUFFER_BYTES, flush, ready_now};
-use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
+use cairn_client::{ConsumeError, Consumer, Isolation, OffsetAt, RecordRun, StartAt};
 use cairn_values::{Position, ProbableTime};
 use group_end::note_open_transaction;
 use limit::ReadLimit;
@@ -41,15 +43,24 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     for (topic, partitions) in &selection {
         consumer = consumer.assign(&**topic, partitions.iter().copied());
     }
-    let consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
+    let mut consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
     if consumer.started_without_quorum() {
         session.output.print_note(
             "warning: the reachable brokers have no quorum, so other brokers may have later records; see: cairn cluster status",
         );
     }
+    // Each push from a broker updates the consumer's end offsets, but both positions must refer to the same ones.
+    let readable = readable_ends(&consumer);
     let mut limit = ReadLimit::records(args.count);
     if let Some(until) = args.until.or(args.exit_at_end.then_some(Position::End)) {
-        limit = limit.ends(session.unless_interrupted(ends(until, &selection, &consumer, session)).await?);
+        let ends = ends(until, args.isolation(), &selection, &readable, &consumer, session);
+        limit = limit.ends(session.unless_interrupted(ends).await?);
+    }
+    if let Position::Last(count) = args.from {
+        let seek = seek_to_last(count, args.isolation(), readable, &mut consumer, session);
+        session.unless_interrupted(Box::pin(seek)).await?;
+    }
+    if args.until.is_some() || args.exit_at_end {
         for (topic, partition) in consumer.assignment() {
             if let Some(position) = consumer.position(&topic, partition) {
                 require_in_range(&consumer, &topic, partition, position)?;
@@ -87,17 +98,27 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
     for (name, listed) in names {
         let count = match listed.filter(|count| args.partition.is_none_or(|only| only < *count)) {
             Some(count) => count,
-            None => session.describe(&name, args.partition).await?.summary.partitions,
+            None => session.describe_reachable(&name, args.partition).await?.summary.partitions,
         };
         selection.insert(name.into(), args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]));
     }
     Ok(selection)
 }
 
+fn readable_ends(consumer: &Consumer) -> BTreeMap<limit::Partition, i64> {
+    let with_end = |(topic, partition): limit::Partition| {
+        let end = consumer.end_offset(&topic, partition).unwrap_or_default();
+        ((topic, partition), end)
+    };
+    consumer.assignment().into_iter().map(with_end).collect()
+}
+
 /// Resolves the stop position to an exclusive end offset for each partition, at most its readable end at startup.
 async fn ends(
     until: Position,
+    isolation: Isolation,
     selection: &Selection,
+    readable: &BTreeMap<limit::Partition, i64>,
     consumer: &Consumer,
     session: &Session,
 ) -> Result<Vec<(limit::Partition, i64)>, Failure> {
@@ -110,20 +131,24 @@ async fn ends(
             _ => Vec::new(),
         };
         for (index, partition) in partitions.iter().enumerate() {
-            let readable = consumer.end_offset(topic, *partition).unwrap_or_default();
+            let readable = readable.get(&(Arc::clone(topic), *partition)).copied().unwrap_or_default();
             let end = match until {
                 Position::Beginning => 0,
-                Position::End => readable,
+                Position::End | Position::Last(_) => readable,
                 Position::Offset(offset) => offset,
-                Position::Last(count) => readable.saturating_sub_unsigned(count),
                 Position::Time(_) => found.get(index).and_then(|found| found.offset).unwrap_or(readable),
             };
             ends.push(((Arc::clone(topic), *partition), end.min(readable)));
-            let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
-            if until == Position::End && readable < high_watermark {
+            if until == Position::End
+                && consumer.end_offset(topic, *partition) < consumer.high_watermark(topic, *partition)
+            {
                 note_open_transaction(session, topic, *partition, readable);
             }
         }
+    }
+    if let Position::Last(count) = until {
+        let offsets = last_records::offsets(count, &ends, isolation, session).await?;
+        return Ok(ends.into_iter().map(|(partition, _)| partition).zip(offsets).collect());
     }
     if let Position::Offset(offset) = until
         && let Some(probable) =
@@ -132,6 +157,24 @@ async fn ends(
         return Err(position::time_as_offset("--until", &probable));
     }
     Ok(ends)
+}
+
+/// Moves a consumer that starts `count` offsets before the end further back, where some of those offsets have no record.
+async fn seek_to_last(
+    count: u64,
+    isolation: Isolation,
+    readable: BTreeMap<limit::Partition, i64>,
+    consumer: &mut Consumer,
+    session: &Session,
+) -> Result<(), Failure> {
+    let ends = Vec::from_iter(readable);
+    let starts = last_records::offsets(count, &ends, isolation, session).await?;
+    for (((topic, partition), _), start) in ends.iter().zip(starts) {
+        if consumer.position(topic, *partition) != Some(start) {
+            consumer.seek(topic, *partition, StartAt::Offset(start)).await?;
+        }
+    }
+    Ok(())
 }
 
 fn start_at(start: Position) -> StartAt {

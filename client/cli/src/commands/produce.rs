@@ -27,7 +27,7 @@ use args::InputFormat;
 pub(crate) use args::ProduceArgs;
 use bytes::Bytes;
 use cairn_checker::stopwatch::Stopwatch;
-use cairn_client::{AdminError, Delivery, NewTopic, Producer, TopicDescription};
+use cairn_client::{AdminError, Delivery, NewTopic, Producer, Record, TopicDescription};
 use input::{Framing, Input};
 use offsets::OffsetPrinter;
 use record::LineParser;
@@ -38,8 +38,8 @@ use window::Window;
 
 /// The limit on pending deliveries, so that a stream of empty lines cannot exhaust memory.
 const PENDING_DELIVERIES_MAX: usize = 256 * 1024;
-/// The number of lines between checks for acknowledgements.
-const LINES_PER_ACK_CHECK: u64 = 256;
+/// The number of records between checks for acknowledgements.
+const RECORDS_PER_ACK_CHECK: u64 = 256;
 /// The approximate size of a record's framing in a batch.
 const RECORD_FRAMING_BYTES: usize = 10;
 /// How long to wait for outstanding acknowledgements after Ctrl-C.
@@ -119,7 +119,11 @@ async fn describe_or_create(args: &ProduceArgs, session: &Session) -> Result<Top
             Err(error) => return Err(error.into()),
         }
     }
-    session.describe(&args.topic, args.partition).await
+    match args.batching.delivery_timeout {
+        // The user has chosen how long to retry an unreachable leader.
+        Some(_) => session.describe(&args.topic, args.partition).await,
+        None => session.describe_reachable(&args.topic, args.partition).await,
+    }
 }
 
 /// The topic's limit bounds a whole batch, so a larger record can never be sent.
@@ -201,7 +205,6 @@ impl Run {
         }
         if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.tally.lines_sent = number;
-            self.tally.skipped += 1;
             return Ok(None);
         }
         Ok(Some(line))
@@ -210,7 +213,18 @@ impl Run {
     /// Passes the next line to the producer.
     async fn send(&mut self, line: Bytes) -> Result<(), StopReason> {
         let number = self.tally.lines_sent + 1;
-        let record = self.parser.record(line).map_err(|error| StopReason::BadLine { number, error })?;
+        let checks = self.tally.records / RECORDS_PER_ACK_CHECK;
+        for record in self.parser.records(line).map_err(|error| StopReason::BadLine { number, error })? {
+            self.send_record(number, record).await?;
+        }
+        self.tally.lines_sent = number;
+        if self.tally.records / RECORDS_PER_ACK_CHECK > checks {
+            self.collect_outcomes().await?;
+        }
+        Ok(())
+    }
+
+    async fn send_record(&mut self, number: u64, record: Record) -> Result<(), StopReason> {
         if !self.has_warned_of_seconds
             && let Some(warning) = record.explicit_timestamp_ms().and_then(cairn_values::seconds_warning)
         {
@@ -220,22 +234,20 @@ impl Run {
         let Self { in_flight, tally, producer, .. } = self;
         let sent = in_flight.drive(producer.send(record), |line, outcome| tally.record(line, outcome)).await;
         let delivery = sent.map_err(|error| StopReason::NotSent { number, error })?;
-        self.tally.lines_sent = number;
+        self.tally.records += 1;
+        self.tally.last_record_line = number;
         self.in_flight.push(number, delivery);
-        if self.tally.records().is_multiple_of(LINES_PER_ACK_CHECK) {
-            self.collect_outcomes().await?;
-        }
         Ok(())
     }
 
     /// Adds the block that was just sent to the window, and waits until there is room for another or a delivery has failed.
     async fn wait_for_window(&mut self, block_bytes: usize) {
         let Self { window: Some(window), in_flight, tally, started, .. } = self else { return };
-        window.sent(tally.records(), block_bytes);
+        window.sent(tally.records, block_bytes);
         while tally.is_all_acked()
             && let Some(record) = window.record_to_await(started.elapsed())
         {
-            let later_records = usize::try_from(tally.records() - record).unwrap_or(usize::MAX);
+            let later_records = usize::try_from(tally.records - record).unwrap_or(usize::MAX);
             in_flight.complete_down_to(later_records, |line, outcome| tally.record(line, outcome)).await;
             window.acknowledged(started.elapsed());
         }
@@ -283,7 +295,7 @@ fn report(
     if let Some(failure) = tally.failure(&args.topic, stop) {
         return Err(failure);
     }
-    assert_eq!(tally.acknowledged, tally.records(), "every record sent has one outcome");
+    assert_eq!(tally.acknowledged, tally.records, "every record sent has one outcome");
     if let Some(offsets) = tally.offsets {
         return offsets.failure.map_or(Ok(()), Err);
     }
@@ -291,12 +303,12 @@ fn report(
     let acknowledges = args.sending.acks != AcksOption::None;
     let value = serde_json::json!({
         "topic": args.topic,
-        "records": tally.records(),
+        "records": tally.records,
         "acknowledged": if acknowledges { tally.acknowledged } else { 0 },
         "seconds": seconds,
     });
     output.print(&value, || {
         let verb = if acknowledges { "acknowledged" } else { "sent, not acknowledged" };
-        format!("{} {verb} in {seconds:.2} s\n", table::counted(tally.records(), "record"))
+        format!("{} {verb} in {seconds:.2} s\n", table::counted(tally.records, "record"))
     })
 }

@@ -3,12 +3,12 @@
 
 mod files;
 
-pub(crate) use files::{FILE_BYTES_MAX, read, read_secret};
+pub(crate) use files::{FILE_BYTES_MAX, read, read_secret, read_token};
 
-use crate::support::failure::Failure;
+use crate::support::{failure::Failure, output::OutputFormat};
 use cairn_client::Security;
 use clap::Args;
-use std::{io, path::PathBuf};
+use std::{fmt::Display, io, path::PathBuf};
 
 const HEADING: &str = "Security options";
 const PASSWORD_VARIABLE: &str = "CAIRN_PASSWORD";
@@ -41,6 +41,15 @@ pub(crate) struct CredentialArgs {
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Reads a secret from an environment variable. Returns `None` if that is unset or empty.
+pub(crate) fn read_secret_variable(name: &str) -> Result<Option<String>, Failure> {
+    let invalid = |problem: &dyn Display| Failure::usage(format!("the variable {name} {problem}"));
+    let value = std::env::var_os(name).unwrap_or_default();
+    let text = value.to_str().ok_or_else(|| invalid(&"is not UTF-8"))?;
+    let secret = cairn_values::secret(text).map_err(|error| invalid(&error))?;
+    Ok((!secret.is_empty()).then(|| secret.to_owned()))
 }
 
 impl CredentialArgs {
@@ -83,7 +92,7 @@ impl CredentialArgs {
     }
 
     /// Reads the files. The client reads them again as it needs them.
-    pub(crate) fn load(&self) -> Result<Security, Failure> {
+    pub(crate) fn load(&self, format: OutputFormat) -> Result<Security, Failure> {
         let mut security = Security::default();
         if self.uses_tls() {
             let tls =
@@ -93,16 +102,19 @@ impl CredentialArgs {
         match (&self.username, self.token_file.clone()) {
             (Some(user), _) => {
                 if let Some(path) = self.password_file.clone() {
-                    return Ok(security.password_from(user, files::password(path)?));
+                    return Ok(security.password_from(user, files::password(path, format)?));
                 }
                 let missing =
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
-                Ok(security.password(user, &variable(PASSWORD_VARIABLE).ok_or_else(missing)?))
+                let value = variable(PASSWORD_VARIABLE).ok_or_else(missing)?;
+                let password = value.trim_end_matches(['\r', '\n']);
+                files::warn_of_pasted_characters(password, &PASSWORD_VARIABLE, format);
+                Ok(security.password(user, password))
             }
             (None, Some(path)) => {
-                read_secret(&path)?;
+                read_token(&path)?;
                 Ok(security
-                    .token(move || read_secret(&path).map_err(|failure| io::Error::other(failure.message))))
+                    .token(move || read_token(&path).map_err(|failure| io::Error::other(failure.message))))
             }
             (None, None) if self.password_file.is_some() => {
                 Err(Failure::usage("--password-file needs --username"))

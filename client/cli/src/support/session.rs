@@ -69,6 +69,17 @@ impl Session {
         }
     }
 
+    /// Like [`Self::describe`], before reading or writing records. Also fails if a leader's advertised address is unreachable.
+    pub(crate) async fn describe_reachable(
+        &self,
+        topic: &str,
+        partition: Option<u32>,
+    ) -> Result<TopicDescription, Failure> {
+        let description = self.describe(topic, partition).await?;
+        Box::pin(self.client.admin().check_leader_addresses(topic, partition)).await?;
+        Ok(description)
+    }
+
     /// Adds advice to an unknown-topic failure: a similar topic name, if any, and the command that creates the topic.
     pub(crate) async fn explain(&self, failure: Failure) -> Failure {
         let topic = match (failure.exit, failure.details.get("topic"), &failure.advice) {

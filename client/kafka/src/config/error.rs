@@ -17,6 +17,14 @@ pub enum ConfigError {
     /// The file is not in the encoding that its byte order mark names.
     #[error("{0}")]
     Encoding(ValueError),
+    /// A line cannot be the setting that it looks like.
+    #[error("line {number} of the properties file is invalid: {advice}")]
+    Line {
+        /// The line's number, counted from 1.
+        number: usize,
+        /// What to change.
+        advice: String,
+    },
     /// A setting is missing, invalid or unsupported.
     #[error("{key} {problem}")]
     Invalid {

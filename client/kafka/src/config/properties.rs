@@ -5,6 +5,7 @@
 //! the second way.
 
 use super::error::ConfigError;
+use cairn_values::{secret, text::pasted_character_advice};
 use std::collections::HashMap;
 
 const JAVA_KEYS: [&str; 3] = ["sasl.jaas.config", "ssl.truststore.location", "ssl.truststore.certificates"];
@@ -19,12 +20,19 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    /// The last value of a key counts. Only a file with a byte order mark can be malformed.
+    /// The last value of a key counts. Unknown keys are ignored, so a key that only looks like a known one is an error.
     pub(super) fn parse(file: &[u8]) -> Result<Self, ConfigError> {
         let file = cairn_values::file::bytes(file).map_err(ConfigError::Encoding)?;
         let mut values = HashMap::new();
-        for line in logical_lines(&file) {
+        for (number, line) in logical_lines(&file) {
             let (key, value) = split(&line);
+            if key.contains(&0) {
+                let advice = "it has a zero byte; if the file is UTF-16, save it as UTF-8".to_owned();
+                return Err(ConfigError::Line { number, advice });
+            }
+            if let Some(advice) = pasted_advice(key) {
+                return Err(ConfigError::Line { number, advice });
+            }
             if let Some(key) = unescape(key) {
                 values.insert(key, value.to_vec());
             }
@@ -37,11 +45,24 @@ impl Properties {
     /// Returns a value without surrounding white space, or `None` if it is missing or empty.
     pub(super) fn get(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
         let Some(raw) = self.values.get(key) else { return Ok(None) };
+        if matches!(raw.trim_ascii_end(), [b'"', .., b'"'] | [b'\'', .., b'\'']) {
+            return Err(ConfigError::invalid(
+                key,
+                "is in quotes, which would be part of its value: remove them",
+            ));
+        }
         // PEM has no backslashes of its own, and needs `\n` to fit on one line.
         let value = if self.is_librdkafka && !key.ends_with(".pem") {
             String::from_utf8(raw.clone())
                 .or(Err(ConfigError::invalid(key, "is not valid UTF-8: save the file as UTF-8")))?
         } else {
+            // Java would read such a character in UTF-8 as two or three others. PEM may have any text between its blocks.
+            if let Some(advice) = pasted_advice(raw).filter(|_| !raw.windows(5).any(|part| part == b"-----"))
+            {
+                let problem =
+                    format!("is invalid: {advice}, or write it as \\uXXXX if it belongs to the value");
+                return Err(ConfigError::invalid(key, problem));
+            }
             let problem = "has \\u without four hexadecimal digits: write a backslash as \\\\";
             unescape(raw).ok_or_else(|| ConfigError::invalid(key, problem))?
         };
@@ -52,6 +73,9 @@ impl Properties {
             ));
         }
         let value = value.trim_matches(|character: char| character <= ' ');
+        if self.is_librdkafka && !key.ends_with(".pem") {
+            secret(value).map_err(|error| ConfigError::invalid(key, error))?;
+        }
         Ok(Some(value).filter(|value| !value.is_empty()).map(str::to_owned))
     }
 
@@ -66,24 +90,42 @@ impl Properties {
     }
 }
 
-/// Drops comments and blank lines, and joins each line that ends in an unescaped backslash with the next.
-fn logical_lines(file: &[u8]) -> Vec<Vec<u8>> {
+/// Returns advice if a key or value has a character from a word processor or a web page, in UTF-8 or in Windows-1252.
+fn pasted_advice(raw: &[u8]) -> Option<String> {
+    let from_windows = |byte: &u8| match byte {
+        0x91 => '‘',
+        0x92 => '’',
+        0x93 => '“',
+        0x94 => '”',
+        _ => char::from(*byte),
+    };
+    let text = String::from_utf8(raw.to_vec()).unwrap_or_else(|_| raw.iter().map(from_windows).collect());
+    pasted_character_advice(&text, 0)
+}
+
+/// Drops comments and blank lines, and joins each line that ends in an unescaped backslash with the next. Returns each result with the
+/// number of its first line.
+fn logical_lines(file: &[u8]) -> Vec<(usize, Vec<u8>)> {
     let lines = file.split(|byte| *byte == b'\n');
     let lines = lines.flat_map(|line| line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r'));
     let mut logical = Vec::new();
     let mut current: Vec<u8> = Vec::new();
-    for line in lines.map(<[u8]>::trim_ascii_start) {
+    let mut first = 1;
+    for (number, line) in (1..).zip(lines.map(<[u8]>::trim_ascii_start)) {
+        if current.is_empty() {
+            first = number;
+        }
         if current.is_empty() && matches!(line.first(), None | Some(b'#' | b'!')) {
             continue;
         }
         current.extend_from_slice(line);
         if line.iter().rev().take_while(|byte| **byte == b'\\').count().is_multiple_of(2) {
-            logical.push(std::mem::take(&mut current));
+            logical.push((first, std::mem::take(&mut current)));
         } else {
             current.pop();
         }
     }
-    logical.extend(Some(current).filter(|last| !last.is_empty()));
+    logical.extend((!current.is_empty()).then_some((first, current)));
     logical
 }
 
@@ -174,6 +216,24 @@ mod tests {
         let get = |file: &[u8]| Properties::parse(file).unwrap().get("key");
         assert_eq!(get(b"key=\xe9").unwrap().as_deref(), Some("é"));
         assert!(get(b"sasl.username=a\nkey=\xe9").is_err());
+    }
+
+    #[test]
+    fn pasted_characters_and_unmarked_utf16_are_named() {
+        for (file, cause) in [
+            ("key=M required password=“hunter2”;".as_bytes(), "U+201C"),
+            (b"key=M required password=\x93hunter2\x94;", "U+201C"),
+            ("key=hunter2\u{a0}".as_bytes(), "no-break space"),
+            ("sasl.username=a\nkey=“hunter2”".as_bytes(), "typographic quotes"),
+            ("sasl.username=a\nkey=hunter2\u{200b}".as_bytes(), "U+200B"),
+            ("# “a”\n\n\u{a0}key=hunter2".as_bytes(), "line 3"),
+            (b"key=\"hunter2\"", "is in quotes"),
+            (b"k\0e\0y\0=\0a\0", "UTF-16"),
+        ] {
+            let message = Properties::parse(file).and_then(|file| file.get("key")).unwrap_err().to_string();
+            assert!(message.contains(cause) && !message.contains("hunter2"), "{message}");
+        }
+        assert_eq!(value("other=“a”\nkey=\\u201c").as_deref(), Some("“"));
     }
 
     #[test]

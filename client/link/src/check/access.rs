@@ -52,6 +52,9 @@ fn check_user(name: &str) -> Result<(), String> {
     if name.contains(':') || ["*", "ANONYMOUS"].contains(&name) {
         return Err("a user name must have no colon, and must not be * or ANONYMOUS".to_owned());
     }
+    if name.trim() != name {
+        return Err("a user name must not start or end with a space".to_owned());
+    }
     Ok(())
 }
 

@@ -27,7 +27,7 @@ const LIMITS: [(&str, u64, &str); 3] = [
     (
         "transaction.max.timeout.ms",
         3_600_000,
-        "Cairn rejects a producer whose transaction.timeout.ms is above one hour",
+        "raise Cairn's transaction-timeout-max-ms, which is one hour by default",
     ),
     (
         "offset.metadata.max.bytes",

@@ -3,7 +3,10 @@
 use super::Quorum;
 use crate::{
     Checkpoint, Cosignature, Entry, EntryRecord, FormatError, Hash, PublicKey, SignedCheckpoint,
-    checkpoint::parse_hash, leaf_hash, node_hash, note::normalized, syntax::parse_count,
+    checkpoint::parse_hash,
+    leaf_hash, node_hash,
+    note::{check_line_ends, normalized},
+    syntax::parse_count,
 };
 use base64::{Engine as _, display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -50,6 +53,7 @@ impl Proof {
         }
         let text = cairn_values::file::text(bytes).map_err(|error| FormatError::new(error.to_string()))?;
         let text = normalized(&text);
+        check_line_ends(text.trim_ascii_end())?;
         let text = text.strip_prefix(HEADER).and_then(|text| text.strip_prefix('\n'));
         let text = text.ok_or_else(|| expected(&format!("the first line {HEADER}")))?;
         let (head, checkpoint) =

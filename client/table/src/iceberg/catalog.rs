@@ -52,6 +52,11 @@ impl Catalog {
         }))
     }
 
+    /// Whether this is Glue or S3 Tables, which limit the size of a table's metadata.
+    pub(super) fn is_aws(&self) -> bool {
+        matches!(&self.0, Kind::Rest(rest) if rest.is_signed)
+    }
+
     /// Returns `None` if the table does not exist.
     pub(super) async fn load(&self, listing: Listing) -> Result<Option<Version>, Error> {
         match &self.0 {

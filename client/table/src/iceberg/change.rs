@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use super::expiry::GAP_TAG;
 use super::metadata::{LoggedSnapshot, MAIN_BRANCH, Metadata, Snapshot};
 use super::specs::Specs;
-
-/// Protects a gap in the history, as [`expiry`](super::expiry) explains. It follows the workers' commits, so that it retains no old files.
-const GAP_TAG: &str = "cairn-history-gap";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
@@ -24,6 +22,8 @@ pub(super) struct Change {
     pub(super) snapshot: Snapshot,
     pub(super) properties: BTreeMap<String, String>,
     pub(super) expired: Vec<Snapshot>,
+    /// The catalog expires the table's snapshots, and would stop at a tag.
+    pub(super) is_expiry_left_to_service: bool,
 }
 
 impl Change {
@@ -103,7 +103,7 @@ impl Change {
 
     /// Returns the tag at the new snapshot, if the table has any tag or second branch. No maximum age may remove it.
     fn gap_tag(&self, base: &Metadata) -> Option<Map<String, Value>> {
-        base.refs.keys().any(|name| name != MAIN_BRANCH).then(|| {
+        (!self.is_expiry_left_to_service && base.refs.keys().any(|name| name != MAIN_BRANCH)).then(|| {
             Map::from_iter([
                 ("type".to_owned(), json!("tag")),
                 ("snapshot-id".to_owned(), json!(self.snapshot.snapshot_id)),

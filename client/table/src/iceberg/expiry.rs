@@ -7,6 +7,9 @@
 //! An old tag or branch makes a gap unavoidable. That library is safe while the table has a second reference, so workers add a tag
 //! of their own to a table that has one. They never remove it: the library counts the references after its commit, but deletes by
 //! the history from before it, so a gap stays dangerous for an unknown time after it has gone.
+//!
+//! S3 Tables expires snapshots by its own settings, and stops when a table has a tag or one of Iceberg's retention properties. Workers
+//! therefore leave its tables alone, unless such a property or their own tag has already stopped the service.
 
 use std::collections::HashSet;
 
@@ -14,17 +17,29 @@ use serde_json::Value;
 
 use super::metadata::{MAIN_BRANCH, Metadata, Snapshot};
 
+/// Protects a gap in the history. It follows the workers' commits, so that it retains no old files.
+pub(super) const GAP_TAG: &str = "cairn-history-gap";
 /// Iceberg's default.
 const AGE_MAX_MS: i64 = 5 * 24 * 60 * 60 * 1000;
 /// Bounds the metadata, which each commit rewrites, unless the table sets an age. Five days have 7,200 minutes.
 const SNAPSHOTS_MAX: usize = 10_000;
+/// The bound in AWS's catalogs for a table that sets an age. Glue rejects every commit at 20 MB, or an estimated 40,000 snapshots.
+const AWS_SNAPSHOTS_MAX: usize = 30_000;
+/// The table property that replaces both bounds.
+const SNAPSHOTS_MAX_PROPERTY: &str = "cairn.max-snapshots";
 /// Bounds the work of the first commit after a long pause.
 const EXPIRED_PER_COMMIT_MAX: usize = 20;
 const AGE_SETTING: &str = "max-snapshot-age-ms";
 const COUNT_SETTING: &str = "min-snapshots-to-keep";
 
+/// Whether S3 Tables expires the snapshots. `is_managed` is true for its warehouse.
+pub(super) fn is_left_to_service(metadata: &Metadata, is_managed: bool) -> bool {
+    let is_set = |name: &str| metadata.property(&format!("history.expire.{name}")).is_some();
+    is_managed && !is_set(AGE_SETTING) && !is_set(COUNT_SETTING) && !metadata.refs.contains_key(GAP_TAG)
+}
+
 /// Returns the snapshots that the next commit removes.
-pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<Snapshot> {
+pub(super) fn expired(metadata: &Metadata, is_aws_catalog: bool, now_ms: i64) -> Vec<Snapshot> {
     if !is_enabled(metadata) {
         return Vec::new();
     }
@@ -37,8 +52,13 @@ pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<Snapshot> {
         let age_max_ms = setting(metadata, Some(name), AGE_SETTING);
         let count_min = setting(metadata, Some(name), COUNT_SETTING);
         let count_min = count_min.and_then(|count| usize::try_from(count).ok()).unwrap_or(1);
+        let default_max = match age_max_ms {
+            None => SNAPSHOTS_MAX,
+            Some(_) if is_aws_catalog => AWS_SNAPSHOTS_MAX,
+            Some(_) => usize::MAX,
+        };
         // The commit adds one more.
-        let count_max = age_max_ms.map_or(SNAPSHOTS_MAX - 1, |_| usize::MAX);
+        let count_max = snapshots_max(metadata).unwrap_or(default_max) - 1;
         let kept = ancestors.iter().enumerate().take_while(|(newer, snapshot)| {
             *newer < count_min || (*newer < count_max && is_young(snapshot, age_max_ms))
         });
@@ -86,7 +106,15 @@ pub(super) fn is_enabled(metadata: &Metadata) -> bool {
         metadata.property(&format!("history.expire.{name}")).is_none()
             || setting(metadata, None, name).is_some_and(|value| value >= 0)
     };
-    metadata.allows_deletion() && is_valid(AGE_SETTING) && is_valid(COUNT_SETTING)
+    metadata.allows_deletion()
+        && is_valid(AGE_SETTING)
+        && is_valid(COUNT_SETTING)
+        && (metadata.property(SNAPSHOTS_MAX_PROPERTY).is_none() || snapshots_max(metadata).is_some())
+}
+
+/// Returns `None` if the property is absent or invalid.
+fn snapshots_max(metadata: &Metadata) -> Option<usize> {
+    metadata.property(SNAPSHOTS_MAX_PROPERTY)?.parse().ok().filter(|count| *count > 0)
 }
 
 /// Returns each branch with its snapshots, the newest first. A catalog need not list the main branch.
@@ -111,7 +139,7 @@ mod tests {
     use crate::iceberg::tests::history::{chain, make_foreign};
 
     fn expired_ids(metadata: &Metadata, now_ms: i64) -> Vec<i64> {
-        expired(metadata, now_ms).iter().map(|snapshot| snapshot.snapshot_id).collect()
+        expired(metadata, false, now_ms).iter().map(|snapshot| snapshot.snapshot_id).collect()
     }
 
     fn add_ref(metadata: &mut Metadata, name: &str, value: Value) {
@@ -146,12 +174,23 @@ mod tests {
     }
 
     #[test]
+    fn long_age_keeps_every_snapshot_except_in_an_aws_catalog() {
+        let mut metadata = chain(30_001);
+        metadata.properties.insert("history.expire.max-snapshot-age-ms".to_owned(), "2592000000".to_owned());
+        assert_eq!(expired(&metadata, false, 40_000).len(), 0);
+        assert_eq!(expired(&metadata, true, 40_000).len(), 2);
+    }
+
+    #[test]
     fn expiry_bounds_the_count_unless_the_table_sets_its_retention() {
         let long = chain(10_001);
         assert_eq!(expired_ids(&long, 20_000), [1, 2]);
         assert_eq!(expired_ids(&long, 2 * AGE_MAX_MS), Vec::from_iter(1..=20));
         for (key, value, expected) in [
             ("history.expire.max-snapshot-age-ms", "19998", &[1_i64][..]),
+            ("cairn.max-snapshots", "9998", &[1, 2, 3, 4][..]),
+            ("cairn.max-snapshots", "20000", &[][..]),
+            ("cairn.max-snapshots", "0", &[][..]),
             ("history.expire.min-snapshots-to-keep", "10000", &[1][..]),
             ("gc.enabled", "false", &[][..]),
             ("gc.enabled", "no", &[][..]),

@@ -62,12 +62,14 @@ pub(super) async fn read_list(
 /// Stages `append` on top of `base`, whose current schema is `base_schema`.
 pub(super) async fn stage(
     warehouse: &Warehouse,
+    is_aws_catalog: bool,
     base: &Metadata,
     base_schema: &Schema,
     append: &Append,
     now_ms: i64,
 ) -> Result<Staged, Error> {
-    let change = plan(base, base_schema, append, now_ms)?;
+    let host = Host { is_managed: warehouse.is_managed(), is_aws_catalog };
+    let change = plan(base, base_schema, append, host, now_ms)?;
     let snapshot = &change.snapshot;
     let mut manifests = match base.current_snapshot() {
         Some(parent) => read_list(warehouse, parent).await?,
@@ -101,11 +103,26 @@ pub(super) async fn stage(
     Ok(Staged { change, files })
 }
 
-fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> Result<Change, Error> {
+/// What decides the expiry of snapshots, apart from the table's properties.
+#[derive(Clone, Copy)]
+struct Host {
+    /// Whether the table is in S3 Tables.
+    is_managed: bool,
+    is_aws_catalog: bool,
+}
+
+fn plan(
+    base: &Metadata,
+    base_schema: &Schema,
+    append: &Append,
+    host: Host,
+    now_ms: i64,
+) -> Result<Change, Error> {
     let mut change = Change {
         schema_id: base.current_schema_id,
         last_column_id: base.last_column_id,
         specs: Specs::plan(base, base_schema, append.partitioning),
+        is_expiry_left_to_service: expiry::is_left_to_service(base, host.is_managed),
         ..Change::default()
     };
     if let Some(rows) = append.rows.as_ref().filter(|rows| rows.schema.fields != base_schema.fields) {
@@ -141,8 +158,8 @@ fn plan(base: &Metadata, base_schema: &Schema, append: &Append, now_ms: i64) -> 
     }
     let schema = append.rows.as_ref().map_or(base_schema, |rows| &rows.schema);
     change.properties.extend(schema.lineage.property());
-    if append.may_expire {
-        change.expired = expiry::expired(base, now_ms);
+    if append.may_expire && !change.is_expiry_left_to_service {
+        change.expired = expiry::expired(base, host.is_aws_catalog, now_ms);
     }
     Ok(change)
 }
@@ -251,4 +268,37 @@ async fn merged_manifest(
         merged.min_sequence_number = merged.min_sequence_number.min(input.min_sequence_number);
     }
     Ok((merged, manifest.content))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::iceberg::expiry::GAP_TAG;
+    use crate::iceberg::tests::history::chain;
+
+    /// Returns how many snapshots a commit expires long after the last one, and whether it sets the workers' tag.
+    fn commit(base: &Metadata, is_managed: bool) -> (usize, bool) {
+        let append = Append::new(String::new(), None, 1000);
+        let host = Host { is_managed, is_aws_catalog: is_managed };
+        let change = plan(base, &Schema::default(), &append, host, 1 << 40).unwrap();
+        (change.expired.len(), Value::Object(change.request(base)).to_string().contains(GAP_TAG))
+    }
+
+    #[test]
+    fn s3_tables_expires_snapshots_unless_a_property_or_the_workers_tag_has_stopped_it() {
+        let tagged = |name: &str| {
+            let mut metadata = chain(4);
+            let tag = serde_json::from_value(json!({"type": "tag", "snapshot-id": 1})).unwrap();
+            metadata.refs.insert(name.to_owned(), tag);
+            metadata
+        };
+        let mut base = tagged("audit");
+        assert_eq!(commit(&base, false), (2, true));
+        assert_eq!(commit(&base, true), (0, false));
+        base.properties.insert("history.expire.max-snapshot-age-ms".to_owned(), "1".to_owned());
+        assert_eq!(commit(&base, true), (2, true));
+        assert_eq!(commit(&tagged(GAP_TAG), true), (2, true));
+    }
 }

@@ -125,7 +125,9 @@ impl Table {
 
     /// Whether the caller should commit even without rows, because of a rollback or a gap in the table's history.
     pub fn needs_repair(&self) -> bool {
-        self.state.rolled_back_to.is_some() || !expiry::detached(self.state.metadata()).is_empty()
+        let metadata = self.state.metadata();
+        let expires = !expiry::is_left_to_service(metadata, self.source.warehouse.is_managed());
+        self.state.rolled_back_to.is_some() || (expires && !expiry::detached(metadata).is_empty())
     }
 
     /// The schema that the next rows must extend. A catalog may have renumbered the initial one.
@@ -181,8 +183,10 @@ impl Table {
         }
         // Each call uploads the files, because another engine may have removed them as orphans during a long outage.
         staging::upload_data(warehouse, base.metadata(), append).await?;
+        let is_aws = self.source.catalog.is_aws();
         for _ in 0..ATTEMPTS_MAX {
-            let staged = staging::stage(warehouse, base.metadata(), &base.schema, append, now_ms).await?;
+            let staged =
+                staging::stage(warehouse, is_aws, base.metadata(), &base.schema, append, now_ms).await?;
             let submitted = self.source.catalog.submit(&base.version, &staged.change).await;
             let Some(loaded) = self.source.load(Listing::Versions).await? else { return Ok(None) };
             base = loaded;

@@ -143,6 +143,8 @@ pub(super) fn client_addresses(snapshot: &Snapshot) -> Vec<Finding> {
         let grpc = &broker.grpc_address;
         let kafka = &broker.kafka_address;
         let grpc_error = match snapshot.responders.get(grpc) {
+            // The clients of a cluster's only broker keep the address that they were given.
+            _ if snapshot.registered().len() == 1 => None,
             Some(responder) => {
                 (*responder != id).then(|| format!("broker {responder} responds at this address"))
             }

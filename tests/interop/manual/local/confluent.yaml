@@ -1,11 +1,11 @@
 # A service with the variables that confluentinc/cp-kafka needs beside ZooKeeper. That image derives its listeners from the
-# advertised ones. Only the image and the health check are Cairn's.
+# advertised ones. Only the image is Cairn's.
 name: confluent
 services:
   kafka:
     image: ${CAIRN_IMAGE}
     healthcheck:
-      test: [CMD, cairn-broker, --health-check]
+      test: [CMD, sh, -c, nc -z localhost 9092]
     ports: ["29092:29092"]
     environment:
       KAFKA_BROKER_ID: 1

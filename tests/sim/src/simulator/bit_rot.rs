@@ -115,6 +115,10 @@ impl World {
             let Some(record) = latest.partition(id).filter(|_| survives_loss) else { continue };
             let committed = self.env.oracle.partition(id).high_watermark;
             let Some(files) = segments.remove(&record.log) else { continue };
+            // Corruption that a checkpoint finds in recent writes fences the directory.
+            let log = machine.process.as_ref().and_then(|process| process.replicas.stored_log(record.log));
+            let unsynced = log.and_then(|log| log.first_unsynced_segment());
+            let committed = unsynced.map_or(committed, |unsynced| unsynced.min(committed));
             let next_bases: Vec<i64> = files.keys().copied().skip(1).collect();
             let below_watermark =
                 files.into_values().zip(next_bases).filter(|(_, end)| Offset(*end) <= committed);

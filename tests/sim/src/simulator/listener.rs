@@ -11,7 +11,8 @@ use cairn_replication::{
 };
 use cairn_service::{
     Admission, AppliedImages, Base, Context, DeleteError, Deletion, FetchOnce, ImportError, Limits,
-    ListenerKind, Maintenance, OffsetRequest, Partitions, Principal, Security, Subscription, Topics,
+    ListenerKind, Maintenance, OffsetRequest, Partitions, PendingPartitions, Principal, Security,
+    Subscription, Topics,
 };
 use cairn_telemetry::metrics::Metrics;
 use cairn_tier::{Host as _, Tier};
@@ -38,6 +39,8 @@ const LIMITS: Limits = Limits {
     cold_reads_max: 2,
     default_partitions: 1,
     default_replication_factor: 3,
+    replication_factor_min: 1,
+    transaction_timeout_max: Duration::from_hours(1),
     offsets_topic_partitions: 1,
     partitions_per_topic_max: 64,
     partitions_max: 1_000,
@@ -76,6 +79,7 @@ impl Listener {
             replicas: replicas.clone(),
             maintenance: Maintenance::default(),
             tier: Arc::new(tier.map_or_else(OnceLock::new, OnceLock::from)),
+            pending_partitions: PendingPartitions::default(),
         };
         let partitions = Partitions::new(topics.clone(), metrics, None);
         Self { topics: Rc::new(topics), partitions, host: Arc::clone(host) }

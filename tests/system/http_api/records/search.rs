@@ -25,6 +25,13 @@ async fn search_resumes_on_any_broker_and_reports_what_it_could_not_compare() ->
     let mut transaction = transactional.begin();
     transaction.send(record(0, "aborted")).await?;
     transaction.flush().await?;
+    let (_, page) = first.get("/console/topics/t/records?key=ada").await?;
+    assert!(
+        page.contains(r#"data-gap="an open transaction hides the newest records of partition 0""#),
+        "{page}"
+    );
+    let (_, page) = first.get("/console/topics/t/records").await?;
+    assert!(page.contains("an open transaction hid the newest records of partition 0."), "{page}");
     transaction.abort().await?;
 
     let page = first.ok("GET topics/t/search?key=ada&limit=1", "").await?;
@@ -58,6 +65,6 @@ async fn search_resumes_on_any_broker_and_reports_what_it_could_not_compare() ->
     let page = first.ok("GET topics/t/search?key=ada", "").await?;
     assert_eq!((&page["cursor"], &page["complete"]), (&json!(null), &json!(false)));
     assert!(page["undecoded"].as_str().unwrap().contains("offset 2 of partition 1"));
-    assert!(first.get("/console/topics/t/records?key=ada").await?.1.contains("data-undecoded"));
+    assert!(first.get("/console/topics/t/records?key=ada").await?.1.contains("data-gap"));
     Ok(())
 }

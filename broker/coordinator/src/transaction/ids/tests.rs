@@ -383,6 +383,18 @@ fn only_idle_ids_expire() {
 }
 
 #[test]
+fn idle_id_outlives_its_own_timeout() {
+    let mut shard = Shard::default();
+    shard
+        .request(Request::Init { timeout: Duration::from_hours(14 * 24), current: None })
+        .expect("initialized");
+    for (age_ms, expires) in [(2 * EXPIRY_MS - 1, false), (2 * EXPIRY_MS, true)] {
+        shard.ids.expire(|_| age_ms);
+        assert_eq!(shard.ids.describe(ID, shard.now).is_none(), expires, "{age_ms} ms");
+    }
+}
+
+#[test]
 fn single_use_id_expires_early_only_while_its_client_fills_the_budget() {
     for (budget_ids, transactions, expires) in [(2, 1, true), (2, 2, false), (100, 1, false)] {
         let budget = Budget::new("ids", budget_ids * ENTRY_BYTES);

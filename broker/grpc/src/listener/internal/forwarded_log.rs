@@ -23,7 +23,8 @@ pub struct ForwardedLog(Arc<OnceLock<(LogService, DelegatedServices)>>);
 impl ForwardedLog {
     /// Starts serving. The streams end when the broker starts to shut down.
     pub fn open(&self, delegated: DelegatedServices, request_bytes_max: usize) {
-        let services = Services { broker: delegated.broker.clone(), streams: TaskTracker::new() };
+        let services =
+            Services { broker: delegated.broker.clone(), streams: TaskTracker::new(), console_url: None };
         let log = LogService::new(services, request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX));
         self.0.get_or_init(|| (log, delegated));
     }

@@ -49,6 +49,22 @@ fn unread_returns_the_first_unread_timestamp_unless_the_caller_has_it() {
 }
 
 #[test]
+fn unread_returns_the_timestamp_of_a_record_inside_a_batch() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = Node::start(directory.path(), ClusterState::new());
+    let partition = node.create(5, &[]);
+    let mut builder = cairn_record::BatchBuilder::new(cairn_record::BatchOptions::default());
+    for timestamp_ms in [3_000, 1_000, 9_000] {
+        builder.append(timestamp_ms, None, Some(b"a"), &[]).expect("it fits");
+    }
+    node.produce(partition, Acks::All, builder.finish().expect("a batch"));
+    node.sync();
+    let queries = [0, 1, 2].map(|offset| UnreadQuery { partition, offset: Offset(offset), known: None });
+    let results = node.replicas.unread(&queries).into_iter().flatten();
+    assert_eq!(Vec::from_iter(results.filter_map(|unread| unread.timestamp_ms)), [3_000, 1_000, 9_000]);
+}
+
+#[test]
 fn unread_stops_reading_at_its_budget_but_still_returns_offsets() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());

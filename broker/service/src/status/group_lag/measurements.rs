@@ -51,9 +51,9 @@ pub struct PartitionLag {
     pub log_start: Offset,
     /// The exclusive end of what consumers may read.
     pub high_watermark: Offset,
-    /// The timestamp of the first unread batch, in ms. `None` if there is no such batch or the leader has not read it.
+    /// The timestamp of the first unread record, in ms. `None` if there is no such record or the leader has not read it.
     pub oldest_unread_ms: Option<i64>,
-    /// About when that batch arrived, in ms.
+    /// About when that record arrived, in ms.
     pub arrived_ms: Option<i64>,
     /// The records after the first unread one that a share group has finished.
     pub finished: u64,

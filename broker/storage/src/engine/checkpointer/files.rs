@@ -4,10 +4,12 @@ use super::plan::{CheckpointPlan, DirtySegment};
 use crate::{
     engine::Engine,
     load::PIECE_BYTES,
-    segment::layout::{LOGS_DIRECTORY, TEMPORARY_SUFFIX},
+    segment::{
+        layout::{LOGS_DIRECTORY, TEMPORARY_SUFFIX},
+        unsynced::VERIFY,
+    },
     state::checkpoint::{CHECKPOINT_FILE, Checkpoint},
 };
-use cairn_base::ids::LogId;
 use cairn_disk::{Caching, DiskCall, DiskError, DiskErrorKind, DiskResult, OpenMode};
 use std::path::Path;
 
@@ -16,7 +18,11 @@ const UNSTARTED_BYTES: u64 = 64 << 10;
 
 /// Whether a later checkpoint may repeat what failed.
 pub(super) fn is_retryable(error: &DiskError) -> bool {
-    matches!(error.kind, DiskErrorKind::NoSpace | DiskErrorKind::TooLarge) && error.operation != "sync"
+    match error.kind {
+        DiskErrorKind::NoSpace | DiskErrorKind::TooLarge => error.operation != "sync",
+        DiskErrorKind::NoMemory => error.operation == VERIFY,
+        _ => false,
+    }
 }
 
 impl Engine {
@@ -75,7 +81,7 @@ impl Engine {
 
     fn sync_log(&self, plan: &CheckpointPlan) -> DiskResult<()> {
         for dirty in &plan.dirty {
-            self.sync_segment(plan.log, dirty)?;
+            self.sync_segment(plan, dirty)?;
         }
         if !plan.small_files.is_empty() {
             // A log that was reset has producer state before it has a record.
@@ -94,10 +100,10 @@ impl Engine {
 
     /// Syncs the file that currently holds a segment. If the file is gone, it was truncated or deleted concurrently, or
     /// is known to be missing; a frame or a corrupt range records that.
-    fn sync_segment(&self, log: LogId, dirty: &DirtySegment) -> DiskResult<()> {
+    fn sync_segment(&self, plan: &CheckpointPlan, dirty: &DirtySegment) -> DiskResult<()> {
         let open = match dirty.open.upgrade() {
             Some(open) => open,
-            None => match self.files.open_segment(log, dirty.id) {
+            None => match self.files.open_segment(plan.log, dirty.id) {
                 Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(()),
                 other => other.inspect(|open| self.files.evict(open))?,
             },
@@ -108,6 +114,11 @@ impl Engine {
         if !open.is_in_place() {
             self.journal.monitor().record_transfer(dirty.unsynced_bytes.min(UNSTARTED_BYTES));
         }
-        open.sync()
+        open.sync()?;
+        dirty.writes.verify(&open.file, &(dirty.id.base..dirty.end)).or_else(|error| {
+            // A new segment may have taken the name of a deleted one.
+            let state = plan.core.state.lock();
+            if state.closed || dirty.end <= state.start { Ok(()) } else { Err(error) }
+        })
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     segment::{
         files::OpenSegment,
         layout::{LogFile, SegmentId},
+        unsynced::UnsyncedWrites,
     },
     state::LogState,
 };
@@ -46,7 +47,10 @@ pub(super) struct CheckpointPlan {
 pub(super) struct DirtySegment {
     pub(super) id: SegmentId,
     pub(super) generation: u32,
+    pub(super) end: Offset,
     pub(super) bytes: u64,
+    /// Taken from the segment, which gets them back if the plan fails.
+    pub(super) writes: UnsyncedWrites,
     /// The bytes that were not known to be synced.
     pub(super) unsynced_bytes: u64,
     /// Weak, so that a checkpoint keeps no file open that the cache has evicted.
@@ -80,7 +84,7 @@ impl Engine {
             log,
             core: Arc::clone(&core),
             entry: Box::default(),
-            dirty: dirty_segments(&state),
+            dirty: dirty_segments(&mut state),
             small_files: Vec::new(),
             old_snapshots: Vec::new(),
             replaced: state.replaced.clone(),
@@ -132,10 +136,10 @@ impl Engine {
 
     /// Plans the producer snapshots taken at segment rolls, plus a current one if many producers changed since the
     /// last.
+    ///
+    /// A pending truncation is no exception. Its replay rebuilds the producer state from these snapshots, and it removes those
+    /// after the new end under the checkpoint's lock.
     fn plan_snapshot(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
-        if state.truncating.is_some() {
-            return;
-        }
         for (end, snapshot) in std::mem::take(&mut state.snapshots_due) {
             plan.small_files.push((LogFile::Producers(end), snapshot));
             state.snapshots.push(end);
@@ -172,17 +176,19 @@ fn index_tail_max(index_on_disk: usize) -> usize {
     (index_on_disk / 4).clamp(64, 256).max(index_on_disk / 64)
 }
 
-fn dirty_segments(state: &LogState) -> Vec<DirtySegment> {
+fn dirty_segments(state: &mut LogState) -> Vec<DirtySegment> {
     let active = state.segments.last().map(|segment| segment.base);
-    let dirty = state.segments.iter().filter(|segment| {
+    let dirty = state.segments.iter_mut().filter(|segment| {
         let to_trim = Some(segment.base) != active && segment.allocated > segment.bytes;
-        segment.synced_bytes < segment.bytes || to_trim
+        segment.synced_bytes < segment.bytes || to_trim || !segment.writes.is_empty()
     });
     dirty
         .map(|segment| DirtySegment {
             id: segment.id(),
             generation: segment.generation,
+            end: segment.end,
             bytes: segment.bytes,
+            writes: std::mem::take(&mut segment.writes),
             unsynced_bytes: segment.bytes.saturating_sub(segment.synced_bytes),
             open: Weak::clone(&segment.open),
             sealed: Some(segment.base) != active,

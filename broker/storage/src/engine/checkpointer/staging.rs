@@ -36,6 +36,12 @@ impl Engine {
     pub(super) fn roll_back(&self, plan: CheckpointPlan) {
         let mut state = plan.core.state.lock();
         self.mark_dirty(plan.log, &mut state);
+        for dirty in plan.dirty {
+            let segment = state.segment_of_base(dirty.id.base);
+            if let Some(segment) = segment.filter(|segment| segment.generation == dirty.generation) {
+                segment.writes.prepend(dirty.writes);
+            }
+        }
         let mut snapshots = Vec::new();
         for (file, content) in plan.small_files {
             match file {

@@ -84,12 +84,14 @@ impl Shortening {
                 fill(engine, &*copy, &*open.file, segment.bytes)?;
             }
             files.disk.rename(copy.path(), &files.file(log, segment.name()))?;
+            segment.writes.record_copy();
         } else {
             // Free the copy first, because a copy-on-write file needs space for its last page.
             files.disk.remove_file(copy.path())?;
             drop(copy);
             engine.reserve.with_space(|| open.file.set_len(segment.bytes))?;
             open.sync()?;
+            segment.writes.record_sync();
         }
         files.evict(&open);
         segment.open = Weak::new();

@@ -10,7 +10,6 @@
 
 mod reader;
 mod recheck;
-mod uncached;
 
 use super::rate_limiter::RateLimiter;
 use crate::{ScrubOptions, ScrubStatus, engine::Engine, load::Work, state::load};

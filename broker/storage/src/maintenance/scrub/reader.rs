@@ -1,7 +1,6 @@
 //! Rereads one segment, or one corrupt range of it, as it was when the read began. Published bytes never change, and a
 //! segment that is replaced or truncated concurrently is ignored.
 
-use super::uncached::UncachedFile;
 use crate::{
     DamagedRange,
     engine::{Engine, LogCore},
@@ -9,6 +8,7 @@ use crate::{
     segment::{
         Segment,
         scan::{BadBatch, ByteRange, Pacing, Paging, Walk, WalkError},
+        uncached::UncachedFile,
     },
     state::{LogState, epochs::EpochCache},
 };

@@ -303,4 +303,8 @@ impl DiskFile for DirectWriteFile {
     fn release(&self, position: u64, length: u64) {
         self.file.release(position, length);
     }
+
+    fn trim_map(&self) {
+        self.file.trim_map();
+    }
 }

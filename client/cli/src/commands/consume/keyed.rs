@@ -7,7 +7,8 @@ use super::{
     render::Renderer,
 };
 use crate::support::{
-    failure::Failure, key_search::require_complete, position, progress::Progress, session::Session, values,
+    failure::Failure, key_search::require_complete, last_records, position, progress::Progress,
+    session::Session, values,
 };
 use cairn_client::{ConsumedRecord, Isolation, KeySearch, OffsetAt, SearchKey};
 use cairn_values::{Position, ProbableTime};
@@ -81,8 +82,8 @@ async fn open(
             note_open_transaction(session, topic, *partition, range.end);
         }
     }
-    let starts = locate("--from", args.from, topic, &search, session).await?;
-    let ends = locate("--until", until, topic, &search, session).await?;
+    let starts = locate("--from", args.from, args.isolation(), topic, &search, session).await?;
+    let ends = locate("--until", until, args.isolation(), topic, &search, session).await?;
     for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {
         search.narrow(*partition, start..end);
     }
@@ -93,6 +94,7 @@ async fn open(
 async fn locate(
     option: &str,
     position: Position,
+    isolation: Isolation,
     topic: &str,
     search: &KeySearch,
     session: &Session,
@@ -101,7 +103,10 @@ async fn locate(
     Ok(match position {
         Position::Beginning => ends.map(|_| 0).collect(),
         Position::End => ends.collect(),
-        Position::Last(count) => ends.map(|end| end.saturating_sub_unsigned(count)).collect(),
+        Position::Last(count) => {
+            let partitions = search.ranges().keys().map(|partition| (topic.into(), *partition));
+            last_records::offsets(count, &Vec::from_iter(partitions.zip(ends)), isolation, session).await?
+        }
         Position::Offset(offset) => match ProbableTime::detect(offset, ends.clone(), values::now_ms()) {
             Some(probable) => return Err(position::time_as_offset(option, &probable)),
             None => ends.map(|_| offset).collect(),

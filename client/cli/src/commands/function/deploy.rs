@@ -23,7 +23,7 @@ pub(crate) struct DeployArgs {
     /// Output topics, separated by commas
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', required = true)]
     pub(crate) to: Vec<String>,
-    /// Where a new function starts in each partition: beginning, end, an offset, -N for the last N records, an age such as 2h,
+    /// Where a new function starts in each partition: beginning, end, an offset, -N for the last N offsets, an age such as 2h,
     /// or a time. A new version continues at the committed offsets [default: the offsets of the function's group; without
     /// those, the option is required if the input has records]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse)]

@@ -18,7 +18,8 @@ pub(super) enum InputFormat {
     /// Each line is a record.
     #[default]
     Lines,
-    /// Each line is a JSON object with key, value, headers and timestamp, as `consume --output json` prints it.
+    /// Each line is a JSON object with key, value, headers and timestamp, as `consume --output json` prints it, or a response of
+    /// the HTTP API with records.
     #[value(alias = "jsonl")]
     Json,
     /// The whole input, unchanged, is the value of one record.

@@ -102,7 +102,14 @@ impl Reader {
     }
 
     fn push(&mut self, line: Bytes) -> Result<(), Failure> {
-        let record = self.parser.record(line).map_err(|error| self.failure(error))?;
+        for record in self.parser.records(line).map_err(|error| self.failure(error))? {
+            self.push_record(record)?;
+        }
+        self.lines += 1;
+        Ok(())
+    }
+
+    fn push_record(&mut self, record: Record) -> Result<(), Failure> {
         let bytes_left =
             self.bytes_left.checked_sub(record.payload_bytes()).filter(|_| self.records.len() < RECORDS_MAX);
         self.bytes_left = bytes_left.ok_or_else(|| {
@@ -110,8 +117,7 @@ impl Reader {
                 "--expect-offset writes one batch, which is limited to {RECORDS_MAX} records and the topic's max.message.bytes"
             ))
         })?;
-        self.lines += 1;
-        self.records.push((self.lines, record));
+        self.records.push((self.lines + 1, record));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 
 use super::{
     encode::{Encoder, Encoders},
-    json::JsonInput,
+    json::{self, JsonInput},
 };
 use bytes::Bytes;
 use cairn_client::Record;
@@ -113,8 +113,23 @@ impl LineParser {
         self
     }
 
-    /// Converts one line.
-    pub(super) fn record(&self, line: Bytes) -> Result<Record, LineError> {
+    /// Converts one line. It has one record, unless it is a response of the HTTP API.
+    pub(super) fn records(&self, line: Bytes) -> Result<impl Iterator<Item = Record> + use<>, LineError> {
+        // A single record needs no allocation.
+        let mut single = None;
+        let mut several = Vec::new();
+        match self.json.and_then(|_| json::page(&line)) {
+            Some(page) => {
+                for json in page.map_err(LineError::Json)? {
+                    several.push(self.record(line.slice_ref(json.get().as_bytes()))?);
+                }
+            }
+            None => single = Some(self.record(line)?),
+        }
+        Ok(single.into_iter().chain(several))
+    }
+
+    fn record(&self, line: Bytes) -> Result<Record, LineError> {
         let mut record = Record::to(Arc::clone(&self.topic));
         if let Some(json) = self.json {
             record = json.fill(record, &line, &self.encoders).map_err(LineError::Json)?;

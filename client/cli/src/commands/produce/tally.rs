@@ -1,4 +1,4 @@
-//! Counts the outcomes of lines: acknowledged, failed or unknown. Every line that was sent ends up in exactly one count.
+//! Counts the outcomes of records: acknowledged, failed or unknown. Every record that was sent ends up in exactly one count.
 //! Lines after `lines_sent` were not sent.
 
 use super::{offsets::OffsetPrinter, record::LineError};
@@ -28,22 +28,24 @@ pub(super) enum StopReason {
 pub(super) struct Tally {
     /// The number of lines that were passed to the producer or skipped. They are always a prefix of the input.
     pub(super) lines_sent: u64,
-    /// Empty lines that were skipped.
-    pub(super) skipped: u64,
+    /// The number of records that were passed to the producer.
+    pub(super) records: u64,
+    /// The line of the last of those. It follows `lines_sent` while only some records of a line have been passed.
+    pub(super) last_record_line: u64,
     /// Receives each acknowledgement, with `--print-offsets`.
     pub(super) offsets: Option<OffsetPrinter>,
-    /// Sent lines that were acknowledged.
+    /// Sent records that were acknowledged.
     pub(super) acknowledged: u64,
-    /// Sent lines that are definitely not in the log.
+    /// Sent records that are definitely not in the log.
     failed: u64,
-    /// Sent lines that may or may not be in the log.
+    /// Sent records that may or may not be in the log.
     unknown: u64,
     first_failed: Option<(u64, ProduceError)>,
     first_unknown: Option<(u64, ProduceError)>,
 }
 
 impl Tally {
-    /// Records the outcome of one line.
+    /// Records the outcome of one record of a line.
     pub(super) fn record(&mut self, line: u64, outcome: Result<Delivered, ProduceError>) {
         let (count, first, error) = match outcome {
             Ok(delivered) => {
@@ -60,11 +62,6 @@ impl Tally {
         if first.as_ref().is_none_or(|(earlier, _)| line < *earlier) {
             *first = Some((line, error));
         }
-    }
-
-    /// The number of records passed to the producer.
-    pub(super) fn records(&self) -> u64 {
-        self.lines_sent - self.skipped
     }
 
     /// Returns whether every outcome so far is an acknowledgement.
@@ -84,7 +81,7 @@ impl Tally {
             _ => cause.exit,
         };
         let Self { acknowledged, failed, unknown, .. } = self;
-        let counts = format!("lines acknowledged {acknowledged}, failed {failed}, unknown {unknown}");
+        let counts = format!("records acknowledged {acknowledged}, failed {failed}, unknown {unknown}");
         let mut failure = Failure::new(exit, format!("{}; {counts}", cause.message)).advise(advice);
         failure.details = cause.details;
         let first_line = |first: &Option<(u64, ProduceError)>| first.as_ref().map(|(line, _)| *line);
@@ -152,17 +149,18 @@ impl Tally {
         if let Some((line, _)) = &self.first_unknown {
             advice.push(format!(
                 "starting at line {line}, {} may or may not be in the log: check the end of the topic before resending",
-                table::counted(self.unknown, "line")
+                table::counted(self.unknown, "record")
             ));
         }
         if let Some((line, _)) = &self.first_failed {
             advice.push(format!(
                 "starting at line {line}, {} failed and will not appear in the log",
-                table::counted(self.failed, "line")
+                table::counted(self.failed, "record")
             ));
         }
         if let Some(line) = self.first_unsent(stop) {
-            advice.push(format!("line {line} and all later lines were not sent"));
+            let part = if self.last_record_line == line { "the last records of " } else { "" };
+            advice.push(format!("{part}line {line} and all later lines were not sent"));
         }
         advice.join("\n")
     }

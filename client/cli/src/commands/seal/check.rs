@@ -52,6 +52,7 @@ fn to_json(ProvenRecord { checkpoint, record, cosignatures, .. }: &ProvenRecord)
         "partition": checkpoint.origin.partition,
         "offset": record.offset,
         "timestamp": (record.timestamp_ms != -1).then_some(record.timestamp_ms),
+        "encoding": "base64",
         "key": encode(&record.key),
         "value": encode(&record.value),
         "headers": record.headers.iter().map(header).collect::<Vec<_>>(),

@@ -1,7 +1,7 @@
 //! `cairn seal run`: connects to the cluster, runs a sealer, and prints its events.
 
 use crate::support::{
-    credentials::read_secret,
+    credentials::read_token,
     event_line::print,
     exit::Exit,
     failure::Failure,
@@ -57,7 +57,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 
 /// Seals until SIGINT or SIGTERM, or until the end with `--until-end`.
 pub(super) async fn run(args: &Args, global: &GlobalArgs, output: Output) -> Result<(), Failure> {
-    let key = read_secret(&args.key)?.parse::<SigningKey>();
+    let key = read_token(&args.key)?.parse::<SigningKey>();
     let key = key.map_err(|error| Failure::usage(format!("{}: {error}", args.key.display())))?;
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;

@@ -1,9 +1,13 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use crate::support::failure::Failure;
+use crate::support::{
+    failure::Failure,
+    output::{Output, OutputFormat},
+};
 use cairn_client::{ConnectError, Tls};
 use parking_lot::Mutex;
 use std::{
+    fmt::Display,
     fs::File,
     io::{self, Read as _},
     path::{Path, PathBuf},
@@ -16,13 +20,26 @@ fn is_rereadable(path: &Path) -> bool {
     path != Path::new("-") && path.is_file()
 }
 
+/// A login only warns of what is rejected in a new password, because the stored one may have it too.
+pub(super) fn warn_of_pasted_characters(password: &str, source: &dyn Display, format: OutputFormat) {
+    if let Err(error) = cairn_values::secret(password) {
+        Output::new(format)
+            .print_note(&format!("warning: the login may fail, because the password in {source} {error}"));
+    }
+}
+
 /// Returns a function that gives the file's current password, or the previous one while the file is missing or empty.
-pub(super) fn password(path: PathBuf) -> Result<impl Fn() -> String + Send + Sync, Failure> {
-    let last = Mutex::new(read_secret(&path)?);
+pub(super) fn password(
+    path: PathBuf,
+    format: OutputFormat,
+) -> Result<impl Fn() -> String + Send + Sync, Failure> {
+    let first = read_password(&path)?;
+    warn_of_pasted_characters(&first, &path.display(), format);
+    let last = Mutex::new(first);
     Ok(move || {
         let mut last = last.lock();
         if is_rereadable(&path)
-            && let Ok(current) = read_secret(&path)
+            && let Ok(current) = read_password(&path)
         {
             *last = current;
         }
@@ -92,10 +109,44 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Reads the first line of a file. Spaces are part of it.
+/// Reads the first line of a file.
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
-    let invalid = |problem: &str| Failure::usage(format!("{}: {problem}", path.display()));
-    let text = cairn_values::file::text(&read(path)?).map_err(|error| invalid(&error.to_string()))?;
-    let line = text.lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| invalid("its first line is empty"))
+    cairn_values::secret_of_file(&read(path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+}
+
+/// Like [`read_secret`], for a login. The line may start or end with any character that a stored password can have.
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let file = read(path)?;
+    let text = cairn_values::file::text(&file).unwrap_or_default();
+    match text.split(['\r', '\n']).next() {
+        Some(line) if !line.is_empty() && !line.contains('\0') => Ok(line.to_owned()),
+        // This names the fault.
+        _ => cairn_values::secret_of_file(&file)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display()))),
+    }
+}
+
+/// Like [`read_secret`], for a token or a key. Those have no white space, so it is removed from both ends.
+pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
+    let first_line = |text: String| {
+        cairn_values::secret_of_file(text.split(['\r', '\n']).next().unwrap_or_default().trim().as_bytes())
+    };
+    cairn_values::file::text(&read(path)?)
+        .and_then(first_line)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spaces_are_removed_from_a_token_kept_in_a_login_and_rejected_in_a_new_password() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        io::Write::write_all(&mut file, b"abc \r\n").unwrap();
+        assert_eq!(read_token(file.path()).unwrap(), "abc");
+        assert_eq!(read_password(file.path()).unwrap(), "abc ");
+        assert!(read_secret(file.path()).unwrap_err().message.contains("ends with white space"));
+    }
 }

@@ -3,8 +3,14 @@
 use crate::support::{credentials, failure::Failure};
 use cairn_client::Schema;
 use cairn_schema::{Format, limits::MAX_SCHEMA_BYTES};
+use cairn_values::text::syntax_problem;
 use serde_json::Value;
 use std::path::Path;
+
+/// The fields of the registry's API that hold metadata or rules. The registry keeps unknown fields, so it would store a request's body as
+/// a rule set without rules.
+const REQUEST_FIELDS: [&str; 6] =
+    ["metadata", "ruleSet", "defaultMetadata", "defaultRuleSet", "overrideMetadata", "overrideRuleSet"];
 
 /// Reads a file, or standard input for `-`. `option` names the flag or key that sets the format.
 pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<Schema, Failure> {
@@ -19,9 +25,18 @@ pub(crate) fn read_json(path: &Path) -> Result<Value, Failure> {
     let invalid = |problem: String| Failure::usage(format!("invalid file {}: {problem}", path.display()));
     let text = text(&credentials::read(path)?).map_err(invalid)?;
     match serde_json::from_str::<Value>(&text) {
-        Ok(object) if object.is_object() => Ok(object),
+        Ok(object) if object.is_object() => {
+            match REQUEST_FIELDS.iter().find(|name| object.get(name).is_some()) {
+                Some(name) => Err(invalid(format!(
+                    "it has the field {name} of a request; keep only that field's value"
+                ))),
+                None => Ok(object),
+            }
+        }
         Ok(_) => Err(invalid("it must have a JSON object".into())),
-        Err(error) => Err(invalid(format!("it is not JSON ({error})"))),
+        Err(error) => {
+            Err(invalid(format!("it is not JSON: {}", syntax_problem(&text, error.line(), &error))))
+        }
     }
 }
 
@@ -80,6 +95,18 @@ fn infer_format(path: &Path, text: &str, option: &str) -> Result<Format, String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_body_and_pasted_quotes_are_named_in_a_rule_set() {
+        for (json, cause) in
+            [(r#"{"ruleSet":{"domainRules":[]}}"#, "field ruleSet"), ("{\n“domainRules”:[]}", "U+201C")]
+        {
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            std::io::Write::write_all(&mut file, json.as_bytes()).unwrap();
+            let message = read_json(file.path()).unwrap_err().message;
+            assert!(message.contains(cause), "{message}");
+        }
+    }
 
     #[test]
     fn text_has_lf_line_ends_and_a_limited_size() {

@@ -148,6 +148,8 @@ pub(super) struct RestTable {
     namespace: Vec<String>,
     name: String,
     new_location: Option<String>,
+    /// Whether requests are signed for a service of AWS.
+    pub(super) is_signed: bool,
 }
 
 #[derive(Deserialize)]
@@ -176,6 +178,7 @@ impl RestTable {
             namespace: namespace.split('.').map(str::to_owned).collect(),
             name: name.to_owned(),
             new_location: catalog.new_location(namespace, name),
+            is_signed: catalog.endpoint.signing_name.is_some(),
         })
     }
 

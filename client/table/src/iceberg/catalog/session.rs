@@ -138,12 +138,7 @@ impl Session {
     }
 
     async fn request_token(&self, client: OauthClient) -> Result<String, Error> {
-        let form = form_urlencoded::Serializer::new(String::new())
-            .append_pair("grant_type", "client_credentials")
-            .append_pair("client_id", &client.id)
-            .append_pair("client_secret", &client.secret)
-            .append_pair("scope", &client.scope)
-            .finish();
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(&client.form).finish();
         let url = client.server.as_deref().unwrap_or(&self.default_token_url);
         let response =
             self.exchange(Method::POST, url, None, "application/x-www-form-urlencoded", form.into()).await?;
@@ -151,8 +146,8 @@ impl Session {
         // The error does not quote the body, which may repeat the secret.
         let token = body.get("access_token").and_then(Value::as_str).ok_or_else(|| {
             Error::catalog(format!(
-                "the OAuth server returned {} and no access token: check credential, scope and oauth2-server-uri in \
-                 --catalog-credentials",
+                "the OAuth server returned {} and no access token: check credential, scope, audience, resource and \
+                 oauth2-server-uri in --catalog-credentials",
                 response.status
             ))
         })?;

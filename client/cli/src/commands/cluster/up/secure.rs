@@ -6,6 +6,7 @@ use crate::{
     support::{
         credentials::{self, CredentialArgs},
         failure::Failure,
+        output::OutputFormat,
     },
 };
 use cairn_client::{AclMode, Security};
@@ -49,7 +50,7 @@ impl Secured {
             password_file: Some(password),
             ..CredentialArgs::default()
         };
-        Ok(Self { directory, admin: login.load()?, tls: config })
+        Ok(Self { directory, admin: login.load(OutputFormat::default())?, tls: config })
     }
 
     pub(super) fn path(data: &Path) -> PathBuf {

@@ -43,9 +43,9 @@ fn counts_and_first_lines_appear_in_text_and_json() {
     assert_eq!(failure.exit, Exit::OutcomeUnknown);
     let text = failure.text();
     assert!(text.starts_with("error: line 2: not delivered within 1s"), "{text}");
-    assert!(text.contains("; lines acknowledged 2, failed 2, unknown 1\n"), "{text}");
-    assert!(text.contains("starting at line 3, 1 line may or may not be in the log"), "{text}");
-    assert!(text.contains("starting at line 2, 2 lines failed and will not appear in the log"), "{text}");
+    assert!(text.contains("; records acknowledged 2, failed 2, unknown 1\n"), "{text}");
+    assert!(text.contains("starting at line 3, 1 record may or may not be in the log"), "{text}");
+    assert!(text.contains("starting at line 2, 2 records failed and will not appear in the log"), "{text}");
     assert!(text.contains("line 6 and all later lines were not sent"), "{text}");
     let value: Value = serde_json::from_str(&failure.json()).unwrap();
     let error = &value["error"];
@@ -62,7 +62,7 @@ fn overlong_line_error_names_line_limit_and_remedy() {
     assert_eq!(failure.exit, Exit::Failed);
     let text = failure.text();
     assert!(
-        text.starts_with("error: line 2: the line is longer than 1048588 bytes; lines acknowledged 1, "),
+        text.starts_with("error: line 2: the line is longer than 1048588 bytes; records acknowledged 1, "),
         "{text}"
     );
     assert!(text.contains("cairn topic config orders --set max.message.bytes=BYTES"), "{text}");

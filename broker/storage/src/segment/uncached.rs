@@ -1,20 +1,20 @@
 //! Reads a file once without keeping it cached. Uses a buffer instead of a map, so that pages that were not in memory
 //! can be evicted again.
 
-use crate::segment::scan::Pages;
+use super::scan::Pages;
 use bytes::Bytes;
 use cairn_disk::{DiskFile, DiskResult};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// A file and the chunk of it that was read last.
-pub(super) struct UncachedFile {
+pub(crate) struct UncachedFile {
     file: Arc<dyn DiskFile>,
     chunk: Mutex<(u64, Bytes)>,
 }
 
 impl UncachedFile {
-    pub(super) fn new(file: Arc<dyn DiskFile>) -> Self {
+    pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self { file, chunk: Mutex::default() }
     }
 
