@@ -12,11 +12,12 @@ pub(super) fn key(name: &str) -> Option<&'static str> {
 
 /// If `text` sets one of Kafka's settings, returns a message that names the key for each of them.
 pub(super) fn advice(path: &str, text: &str) -> Option<String> {
+    let is_quote = |character| matches!(character, '"' | '\'' | '\u{2018}'..='\u{201f}');
     let mut matches = String::new();
     for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
         let name = name.trim();
-        // Cairn has a key of this name too. Only Kafka's value is a URL without quotes.
-        if name == "listeners" && (!value.contains("://") || value.contains(['"', '\''])) {
+        // Cairn has a key of this name too. Only Kafka's value is a URL without straight or typographic quotes.
+        if name == "listeners" && (!value.contains("://") || value.contains(is_quote)) {
             continue;
         }
         // A file that has the key probably has such a name in the right place.

@@ -7,7 +7,7 @@ use super::{
     listeners, topic_defaults,
     values::{Rejection, Value},
 };
-use cairn_values::text::pasted_character_advice;
+use cairn_values::text::syntax_problem;
 use toml::de::{DeTable, DeValue};
 
 /// A checked value.
@@ -62,9 +62,9 @@ pub(super) fn effective<'a>(settings: &'a [Setting], key: &str) -> Option<&'a Se
 /// Parses a TOML file. Keys are at the top level and are spelled like the flags.
 pub(super) fn from_file(path: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let table = DeTable::parse(text).map_err(|error| {
-        let advice = error.span().and_then(|span| pasted_character_advice(text, span.start));
-        let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
-        ConfigError::Syntax { path: path.into(), detail: format!("{}{advice}", error.to_string().trim_end()) }
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let detail = syntax_problem(text, before.matches('\n').count() + 1, &error.to_string().trim_end());
+        ConfigError::Syntax { path: path.into(), detail }
     })?;
     let mut settings = Vec::new();
     for (name, value) in table.get_ref() {

@@ -97,6 +97,8 @@ fn out_of_range_value_reports_the_range() {
     assert!(error_message("broker-id = -1\n", &[], &[]).contains("whole number from 0"));
     assert!(error_message("broker-id = \n", &[], &[]).contains("not valid TOML"));
     assert!(error_message("rack =\u{a0}\"a\"\n", &[], &[]).contains("replace the no-break space"));
+    assert!(error_message("listeners = [“kafka://a:1”]\n", &[], &[]).contains("typographic quote"));
+    assert!(error_message("```toml\nrack = 'a'\n```\n", &[], &[]).contains("code fence"));
     assert!(error_message("", &[], &[("fetch-response-bytes", "9MiB")]).contains("fetch-response-bytes-max"));
     assert!(error_message("", &[], &[("cold-reads-max", "512")]).contains("blocking-threads-max: 512 >= "));
     for overlapping in ["cairn-data/../x,cairn-data/../x/", "/a,/a/b", "./cairn-data"] {

@@ -125,6 +125,9 @@ impl<'s> Scanner<'s> {
         }
         let column = self.passed().chars().rev().take_while(|&character| character != '\n').count() + 1;
         let excerpt: String = self.rest.chars().take_while(|&character| character != '\n').take(20).collect();
-        format!("expected {expected} at line {}, column {column}, before `{excerpt}`", self.line())
+        // A pasted character may be invisible, or look like the right one.
+        let unusual = excerpt.chars().next().filter(|character| !character.is_ascii());
+        let code = unusual.map(|character| format!(" (U+{:04X})", u32::from(character))).unwrap_or_default();
+        format!("expected {expected} at line {}, column {column}, before `{excerpt}`{code}", self.line())
     }
 }

@@ -63,10 +63,17 @@ pub fn pasted_character_advice(text: &str, position: usize) -> Option<String> {
     })
 }
 
-/// Returns a parser's syntax error, with [`pasted_character_advice`] for its line, which counts from 1.
+/// Returns the error of a JSON or TOML parser, with advice if its line has a code fence, a `//` comment or a
+/// [pasted character](pasted_character_advice). Lines count from 1.
 #[must_use]
 pub fn syntax_problem(text: &str, line: usize, error: &dyn Display) -> String {
-    let advice = text.lines().nth(line.saturating_sub(1)).and_then(|line| pasted_character_advice(line, 0));
+    let advice = match text.lines().nth(line.saturating_sub(1)).unwrap_or_default() {
+        line if line.trim_start().starts_with("```") => Some("remove the Markdown code fence".to_owned()),
+        line if line.trim_start().starts_with("//") => {
+            Some("JSON has no comments, and TOML's start with #".to_owned())
+        }
+        line => pasted_character_advice(line, 0),
+    };
     advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
 }
 

@@ -41,6 +41,31 @@ fn files_from_text_editors_give_the_same_records() -> Result<()> {
 }
 
 #[test]
+fn rejected_file_names_its_cause() -> Result<()> {
+    let (_fixture, broker, cairn) = start_broker()?;
+    let rules = "schema config s --default-rules -";
+    for (command, file, cause) in [
+        (rules, r#"{"ruleSet":{"domainRules":[]}}"#, r#""ruleSet", but needs one of domainRules"#),
+        (rules, r#"{"domain_rules":[]}"#, "needs one of domainRules"),
+        (rules, r#"{"properties":{}}"#, "needs one of domainRules"),
+        ("schema config s --default-metadata -", r#"{"owner":"billing"}"#, "needs one of properties"),
+        (rules, "{\n“domainRules”:[]}", "U+201C"),
+        (rules, "```json\n{}\n```", "code fence"),
+        ("schema register s -", "{“type”:“object”}", "U+201C"),
+        ("schema import -", "// Saved today\n[]", "JSON has no comments"),
+        ("apply -f -", "{\n\u{a0}\"topics\":[]}", "U+00A0"),
+    ] {
+        let errors = run_with_input(&cairn, command, file)?.expect_code(2).context(file)?.errors;
+        ensure!(errors.contains(cause), "{file}: {errors}");
+    }
+    for file in [r#"{"domainRules":[{"name":"a","type":"CEL"}],"later":1}"#, "{}"] {
+        run_with_input(&cairn, rules, file)?.expect_code(0).context(file)?;
+    }
+    expect_message(&cairn, "function test --jq .a\u{200b}", 2, "U+200B")?;
+    stop_cleanly(broker)
+}
+
+#[test]
 fn reset_offsets_does_not_take_a_time_for_an_offset() -> Result<()> {
     let (_fixture, broker, cairn) = start_broker()?;
     let before_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() - 60_000;

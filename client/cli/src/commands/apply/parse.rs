@@ -17,6 +17,7 @@ use crate::{
 };
 use cairn_client::{Acl, Operation, Permission, QuotaEntity, QuotaKey};
 use cairn_proto::record::subject::{normalize, qualify};
+use cairn_values::text::syntax_problem;
 use serde_json::{Map, Value};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,8 +54,8 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     let text = &cairn_values::file::text(bytes).map_err(|error| error.to_string())?;
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text)
-            .and_then(|UniqueKeys| serde_json::from_str(text))
-            .map_err(|error| error.to_string());
+            .map_err(|error| syntax_problem(text, error.line(), &error))
+            .and_then(|UniqueKeys| serde_json::from_str(text).map_err(|error| error.to_string()));
     }
     let [has_start, has_end] = [EXPORT_START, EXPORT_END].map(|marker| text.contains(marker));
     if has_start && !has_end {
@@ -76,17 +77,8 @@ fn toml_document(text: &str) -> Result<Document, String> {
             return "it looks like YAML; write TOML or JSON".into();
         }
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let index = before.matches('\n').count();
-        let problem = match text.lines().nth(index).unwrap_or_default() {
-            line if line.starts_with("```") => "remove the Markdown code fence",
-            line if line.starts_with("//") => "JSON has no comments, and TOML's start with #",
-            _ => error.message(),
-        };
-        // The character may be in a string and harmless, so the parser's message stays.
-        match cairn_values::text::pasted_character_advice(text, before.len()) {
-            Some(advice) => format!("line {}: {advice}, if it is not intended: {problem}", index + 1),
-            None => format!("line {}: {problem}", index + 1),
-        }
+        let line = before.matches('\n').count() + 1;
+        format!("line {line}: {}", syntax_problem(text, line, &error.message()))
     })
 }
 

@@ -44,7 +44,7 @@ fn count_may_be_quoted_or_have_a_decimal_point() {
 fn invalid_file_names_its_problem() {
     for (file, expected) in [
         ("", "declares no"),
-        ("\ntopics\u{a0}= []", "line 2: replace the no-break space"),
+        ("\ntopics\u{a0}= []", "; replace the no-break space"),
         ("topics = [{name = 't', partitions = 1.5}]", "count of 1 or more, found 1.5"),
         ("schemas = [{subject = 's', file = 'f', references = [{name = 'n', subject = 's'}]}]", "cycle"),
         ("schemas = [{subject = 's', file = 'f', compatibility = 'some'}]", "unknown compatibility level"),

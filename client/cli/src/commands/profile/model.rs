@@ -74,9 +74,8 @@ impl Profiles {
         let text = &cairn_values::file::text(bytes).map_err(|error| error.to_string())?;
         toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let advice = cairn_values::text::pasted_character_advice(text, before.len());
-            let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
-            format!("line {}: {}{advice}", before.matches('\n').count() + 1, error.message())
+            let line = before.matches('\n').count() + 1;
+            format!("line {line}: {}", cairn_values::text::syntax_problem(text, line, &error.message()))
         })
     }
 

@@ -65,15 +65,15 @@ impl ExtendedArgs {
         for (name, text) in [("alias", &self.alias), ("compatibilityGroup", &self.compatibility_group)] {
             fields.extend(text.as_deref().map(|text| (name.to_owned(), Value::from(text))));
         }
-        for (name, path) in [
-            ("defaultMetadata", &self.default_metadata),
-            ("overrideMetadata", &self.override_metadata),
-            ("defaultRuleSet", &self.default_rules),
-            ("overrideRuleSet", &self.override_rules),
+        for (name, path, expected) in [
+            ("defaultMetadata", &self.default_metadata, file::METADATA_FIELDS),
+            ("overrideMetadata", &self.override_metadata, file::METADATA_FIELDS),
+            ("defaultRuleSet", &self.default_rules, file::RULE_SET_FIELDS),
+            ("overrideRuleSet", &self.override_rules, file::RULE_SET_FIELDS),
         ] {
-            fields.extend(
-                path.as_deref().map(file::read_json).transpose()?.map(|json| (name.to_owned(), json)),
-            );
+            if let Some(path) = path {
+                fields.insert(name.to_owned(), file::read_json(path, expected)?);
+            }
         }
         Ok((!fields.is_empty()).then(|| SchemaSetting::Extended(Value::Object(fields).to_string())))
     }

@@ -5,6 +5,7 @@ use crate::support::{
     prompt,
     schemas::{
         copy::{RegistryCopy, Version},
+        file::not_json,
         import::{self, Step},
     },
     session::Session,
@@ -161,7 +162,7 @@ fn read(path: &Path) -> Result<String, Failure> {
 fn parse(text: &str) -> Result<RegistryCopy, String> {
     let mut copy = RegistryCopy::default();
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
-        let mut document = document.map_err(|error| format!("it is not JSON ({error})"))?;
+        let mut document = document.map_err(|error| not_json(text, &error))?;
         if let Some(section) = document.get_mut("registry") {
             let part: RegistryCopy =
                 serde_json::from_value(section.take()).map_err(|error| error.to_string())?;

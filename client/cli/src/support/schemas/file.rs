@@ -7,10 +7,10 @@ use cairn_values::text::syntax_problem;
 use serde_json::Value;
 use std::path::Path;
 
-/// The fields of the registry's API that hold metadata or rules. The registry keeps unknown fields, so it would store a request's body as
-/// a rule set without rules.
-const REQUEST_FIELDS: [&str; 6] =
-    ["metadata", "ruleSet", "defaultMetadata", "defaultRuleSet", "overrideMetadata", "overrideRuleSet"];
+/// The fields that serializers read in metadata.
+pub(crate) const METADATA_FIELDS: &[&str] = &["properties", "tags", "sensitive"];
+/// The fields that serializers read in a rule set.
+pub(crate) const RULE_SET_FIELDS: &[&str] = &["domainRules", "migrationRules", "encodingRules", "enableAt"];
 
 /// Reads a file, or standard input for `-`. `option` names the flag or key that sets the format.
 pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<Schema, Failure> {
@@ -20,24 +20,25 @@ pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<
     Ok(Schema::new(format.as_str(), text))
 }
 
-/// Reads a file with metadata or a rule set, in the JSON of the registry's API.
-pub(crate) fn read_json(path: &Path) -> Result<Value, Failure> {
+/// Reads a file with metadata or a rule set, in the JSON of the registry's API. Unless it is `{}`, it needs one of `fields`. The registry
+/// keeps unknown fields, so it would store any other object, such as a request's body, and no serializer would act on it.
+pub(crate) fn read_json(path: &Path, fields: &[&str]) -> Result<Value, Failure> {
     let invalid = |problem: String| Failure::usage(format!("invalid file {}: {problem}", path.display()));
     let text = text(&credentials::read(path)?).map_err(invalid)?;
-    match serde_json::from_str::<Value>(&text) {
-        Ok(object) if object.is_object() => {
-            match REQUEST_FIELDS.iter().find(|name| object.get(name).is_some()) {
-                Some(name) => Err(invalid(format!(
-                    "it has the field {name} of a request; keep only that field's value"
-                ))),
-                None => Ok(object),
-            }
-        }
-        Ok(_) => Err(invalid("it must have a JSON object".into())),
-        Err(error) => {
-            Err(invalid(format!("it is not JSON: {}", syntax_problem(&text, error.line(), &error))))
-        }
+    let json: Value = serde_json::from_str(&text).map_err(|error| invalid(not_json(&text, &error)))?;
+    let object = json.as_object().ok_or_else(|| invalid("it must have a JSON object".into()))?;
+    match object.keys().next() {
+        Some(found) if !fields.iter().any(|field| object.contains_key(*field)) => Err(invalid(format!(
+            "its outer object has the field {found:?}, but needs one of {}",
+            fields.join(", ")
+        ))),
+        _ => Ok(json),
     }
+}
+
+/// Describes a syntax error in a file's JSON.
+pub(crate) fn not_json(text: &str, error: &serde_json::Error) -> String {
+    format!("it is not JSON: {}", syntax_problem(text, error.line(), error))
 }
 
 /// Adds the metadata and the rule set in these files to a schema.
@@ -46,8 +47,9 @@ pub(crate) fn add_contract(
     metadata: Option<&Path>,
     rules: Option<&Path>,
 ) -> Result<(), Failure> {
-    schema.metadata = metadata.map(read_json).transpose()?.map(|json| json.to_string());
-    schema.rule_set = rules.map(read_json).transpose()?.map(|json| json.to_string());
+    let read = |path, fields| read_json(path, fields).map(|json| json.to_string());
+    schema.metadata = metadata.map(|path| read(path, METADATA_FIELDS)).transpose()?;
+    schema.rule_set = rules.map(|path| read(path, RULE_SET_FIELDS)).transpose()?;
     Ok(())
 }
 
@@ -76,7 +78,7 @@ fn infer_format(path: &Path, text: &str, option: &str) -> Result<Format, String>
         _ => {}
     }
     let document: Value = serde_json::from_str(text)
-        .map_err(|error| format!("it is not JSON ({error}); correct it, or {unknown}"))?;
+        .map_err(|error| format!("{}; correct it, or {unknown}", not_json(text, &error)))?;
     let has_keyword = ["$schema", "$id", "$ref", "properties"].iter().any(|key| document.get(key).is_some());
     match document.get("type").and_then(Value::as_str) {
         Some("record" | "enum" | "fixed") => Ok(Format::Avro),
@@ -95,18 +97,6 @@ fn infer_format(path: &Path, text: &str, option: &str) -> Result<Format, String>
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn request_body_and_pasted_quotes_are_named_in_a_rule_set() {
-        for (json, cause) in
-            [(r#"{"ruleSet":{"domainRules":[]}}"#, "field ruleSet"), ("{\n“domainRules”:[]}", "U+201C")]
-        {
-            let mut file = tempfile::NamedTempFile::new().unwrap();
-            std::io::Write::write_all(&mut file, json.as_bytes()).unwrap();
-            let message = read_json(file.path()).unwrap_err().message;
-            assert!(message.contains(cause), "{message}");
-        }
-    }
 
     #[test]
     fn text_has_lf_line_ends_and_a_limited_size() {
