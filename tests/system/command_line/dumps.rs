@@ -39,6 +39,7 @@ async fn every_dump_loads_as_the_same_records() -> Result<()> {
     for (topic, dump, options) in [
         ("queue", &queue, ""),
         ("page", &page, ""),
+        ("sorted", &format!(r#"{{"cursor":"","records":{}}}"#, json!(listed)), ""),
         ("lines", &lines, ""),
         ("received", &received, ""),
         ("conditional", &page, " --expect-offset 0"),
@@ -71,10 +72,13 @@ async fn line_that_would_lose_data_or_order_is_rejected() -> Result<()> {
         (r#"{"value":"21.5","origin":"cellar"}"#, "unknown field `origin`"),
         (r#"{"value":"9.99","receipt":"A-17"}"#, "unknown field `receipt`"),
         (r#"{"value":"late","line":4}"#, "unknown field `line`"),
+        ("{\n  \"value\": \"v\"\n}", "convert indented JSON"),
     ] {
         let errors =
             run_with_input(&cairn, "produce t --input json --encoding text", line)?.expect_code(1)?.errors;
         assert!(errors.contains(cause) && errors.contains("records acknowledged 0"), "{line}: {errors}");
     }
+    let latin1 = run_with_input(&cairn, "produce t --input json --encoding text", b"{\"value\":\"\xfc\"}")?;
+    assert!(latin1.expect_code(1)?.errors.contains("save the input as UTF-8"));
     stop_cleanly(broker)
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::value::RawValue;
 
 const EXPECTED: &str = r#"expected an object such as {"key":"k","value":"v"} on one line, optionally with headers, timestamp and encoding"#;
+const INCOMPLETE: &str = "each record must be complete on one line; convert indented JSON with `jq -c .`, or a list with `jq -c '.[]'`";
 
 /// Unknown fields are rejected and `value` is required, so that an arbitrary JSON document does not become a tombstone.
 #[derive(Deserialize)]
@@ -122,7 +123,11 @@ pub(super) fn page(line: &[u8]) -> Option<Result<Vec<&RawValue>, String>> {
         #[serde(rename = "undecoded")]
         _undecoded: Option<IgnoredAny>,
     }
-    let is_page = line.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start().starts_with(br#""records""#);
+    let fields = line.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
+    // The other fields come first once a tool has sorted them.
+    let is_page = [r#""records""#, r#""cursor""#, r#""complete""#]
+        .iter()
+        .any(|name| fields.starts_with(name.as_bytes()));
     is_page.then(|| match serde_json::from_slice(line) {
         Ok(Page { records, remaining: None, .. }) => Ok(records),
         // In this order, the key's oldest value would become its latest.
@@ -137,9 +142,12 @@ fn explain(error: &serde_json::Error, line: &[u8]) -> String {
     let reason = error.to_string().replace(" at line 1 column ", " at column ");
     // The parser's list of fields is mostly those that are ignored.
     let reason = reason.split(", expected one of").next().unwrap_or_default();
-    let pasted =
-        error.is_syntax().then(|| pasted_character_advice(&String::from_utf8_lossy(line), 0)).flatten();
-    format!("{reason}; {}", pasted.as_deref().unwrap_or(EXPECTED))
+    let advice = match str::from_utf8(line) {
+        Err(_) => Some("the line is not valid UTF-8; save the input as UTF-8".to_owned()),
+        Ok(_) if error.is_eof() => Some(INCOMPLETE.to_owned()),
+        Ok(text) => pasted_character_advice(text, 0).filter(|_| error.is_syntax()),
+    };
+    format!("{reason}; {}", advice.as_deref().unwrap_or(EXPECTED))
 }
 
 /// The options of `--input json`.
