@@ -89,6 +89,16 @@ async function outcomeOf(label, fields, scope) {
   return page.locator("#toast:not(:empty)").innerText();
 }
 
+/**
+ * Like `outcomeOf`, for a button without a dialog.
+ * @param {string} label
+ * @returns {Promise<string>}
+ */
+async function outcomeOfButton(label) {
+  await Promise.all([page.waitForEvent("load"), button(label).click()]);
+  return page.locator("#toast:not(:empty)").innerText();
+}
+
 before(async () => {
   await cluster.startAll();
   await createTopic("output");
@@ -156,9 +166,11 @@ test("deleting a topic names what uses it", async () => {
     return (await cluster.api("GET queues?topic=orders")).total === 1;
   });
   await open("topics/orders");
+  await cluster.api("POST topics/orders/records", { records: [{ value: "written after the page has loaded" }] });
   await button("Delete topic").click();
   await page.locator("#details").waitFor();
   assert.deepEqual(await page.locator("#details p").allTextContents(), [
+    "Records: up to 1",
     `Groups with offsets in it: ${MARKUP}`,
     "Queues that read it: packing",
     "Functions that read it: default/totals",
@@ -248,6 +260,23 @@ test("a function is deleted with its group", async () => {
   await assert.rejects(cluster.api("GET groups/cairn-function-old"), /UNKNOWN_GROUP/);
 });
 
+test("a deletion that overlaps another change of its pool does not report a group that it has deleted", async () => {
+  /** @param {string} path */
+  const isGone = async (path) => (await page.request.get(`${cluster.url(1)}/api/v1/${path}`)).status() === 404;
+  await createTopic("races");
+  await deploy("other", "races");
+  for (const delay of [0, 10, 20, 40, 80, 160]) {
+    await deploy("raced", "races");
+    const deletion = page.request.delete(`${cluster.url(1)}/api/v1/functions/default/raced`);
+    await eventually("the definition is deleted", () => isGone("functions/default/raced"));
+    await sleep(delay);
+    // Either change may fence the other.
+    await cluster.api("DELETE functions/default/other/pause").catch(() => {});
+    const note = (await deletion).headers()["cairn-note"];
+    assert.equal(note === undefined, await isGone("groups/cairn-function-raced"), note);
+  }
+});
+
 test("a request without an effect is not reported as a success", async () => {
   await createTopic("same", 0, { "retention.ms": "1d" });
   await open("reassignments");
@@ -255,9 +284,18 @@ test("a request without an effect is not reported as a success", async () => {
   const outcomes = { move: await outcomeOf("Move partition", { Topic: "same", Partition: "0", Target }) };
   await open("topics/same/settings");
   outcomes.setting = await outcomeOf("Change", { Value: "24h" }, settingRow("retention.ms"));
+  await open("topics/same");
+  outcomes.partitions = await outcomeOf("Add partitions", { New: "1" });
+  assert.equal(await outcomeOf("Add partitions", { New: "2" }), "The partitions were added.");
   await deploy("same", "same");
   await open("functions/default/same");
   outcomes.version = await outcomeOf("Deploy version", {});
+  // A refresh would replace the button once the function is paused.
+  await page.route("**/same/pause", (route) => cluster.api("PUT functions/default/same/pause").then(() => route.continue()), { times: 1 });
+  outcomes.pause = await outcomeOfButton("Pause");
+  await open("brokers");
+  await page.route("**/cluster/elections", (route) => route.fulfill({ json: [] }), { times: 1 });
+  outcomes.election = await outcomeOfButton("Elect preferred leaders");
 
   await eventually("the queue exists", () => cluster.api("POST queues/idle/receive", { topics: ["same"], wait_ms: 100 }));
   await open("queue?name=idle");
@@ -269,6 +307,17 @@ test("a request without an effect is not reported as a success", async () => {
   assert.equal(await outcomeOf("Add version", { Schema: '"long"' }), "The schema is registered.");
   outcomes.schema = await outcomeOf("Add version", { Schema: '"int"' });
   assert.deepEqual(outcomes, Object.fromEntries(Object.keys(outcomes).map((name) => [name, "Nothing changed."])));
+});
+
+test("a change is reported although a load balancer then reads from a broker that lags", async (context) => {
+  const route = "**/api/v1/topics/balanced";
+  context.after(() => page.unroute(route));
+  await createTopic("balanced");
+  const response = await page.request.get(`${cluster.url(2)}/api/v1/topics/balanced`);
+  assert.ok(response.ok());
+  await page.route(route, (request) => (request.request().method() === "GET" ? request.fulfill({ response }) : request.continue()));
+  await open("topics/balanced/settings");
+  assert.equal(await outcomeOf("Change", { Value: "30d" }, settingRow("retention.ms")), "The setting was changed.");
 });
 
 test("deploying an unchanged function is a change if it creates a topic", async () => {

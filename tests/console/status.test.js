@@ -160,6 +160,13 @@ describe("three brokers", () => {
     });
   });
 
+  test("an election whose preferred leader is down is not reported as a success", async () => {
+    await open("brokers");
+    await button("Elect preferred leaders").click();
+    await see(/elections failed, such as .*: the preferred leader, broker 3,/);
+    await inspectPage(page, "election-failed");
+  });
+
   test("a page whose broker dies names it, links to the other consoles, and claims no health", async () => {
     cluster.start(3);
     await eventually("the cluster is healthy", async () => {

@@ -4,6 +4,7 @@ import { fetchPage } from "./live.js";
 
 const TOAST_MS = 4000;
 const READ_TIMEOUT_MS = 20_000;
+const BROKER_HEADER = "cairn-broker-id";
 
 /** @typedef {(name: string) => string} Field Returns the text of a form's field. */
 
@@ -156,16 +157,19 @@ function confirmEnvironment(field) {
 }
 
 /**
- * Returns a resource as text, or nothing if it cannot be read completely. Of a topic, only the settings count.
+ * Returns a resource as text, or nothing if it cannot be read completely. Of a topic, only the settings and the number of
+ * partitions count.
  * @param {string | undefined} url
+ * @param {string | null} [broker] The broker that must respond. Another one may not have applied this broker's change yet.
  * @returns {Promise<string | undefined>}
  */
-async function snapshot(url) {
+async function snapshot(url, broker) {
   if (!url) return undefined;
   const response = await fetch(url, { signal: AbortSignal.timeout(READ_TIMEOUT_MS) }).catch(() => null);
+  if (broker && response?.headers.get(BROKER_HEADER) !== broker) return undefined;
   const resource = response?.ok ? await response.json().catch(() => null) : null;
   if (!resource || resource.total > resource.items?.length) return undefined;
-  return JSON.stringify(resource.settings ?? resource);
+  return JSON.stringify(resource.settings ? [resource.settings, resource.partitions?.length] : resource);
 }
 
 /**
@@ -174,8 +178,7 @@ async function snapshot(url) {
  * @returns {boolean}
  */
 function reportsNoEffect(result) {
-  if (Array.isArray(result))
-    return result.length > 0 && result.every(({ previous, offset }) => offset !== undefined && offset === previous);
+  if (Array.isArray(result)) return result.every(({ previous, offset }) => offset !== undefined && offset === previous);
   // Deploying an unchanged function still creates its missing topics.
   if (Array.isArray(result?.created_topics) && result.created_topics.length > 0) return false;
   return result?.result === "unchanged" || result?.unchanged === true || result?.redriven === 0 || result?.discarded === 0;
@@ -187,7 +190,7 @@ function reportsNoEffect(result) {
  * @param {Field} field
  * @param {string | null} json
  * @param {object} [consent]
- * @returns {Promise<{note: string | null, hasNoEffect: boolean} | undefined>} Nothing if the user has cancelled.
+ * @returns {Promise<{note: string | null, hasNoEffect: boolean, broker: string | null} | undefined>} Nothing if the user has cancelled.
  */
 async function request(form, field, json, consent) {
   const { api = "", method } = form.dataset;
@@ -207,7 +210,15 @@ async function request(form, field, json, consent) {
   if (!response.ok) throw new Error(result?.detail ?? result?.message ?? `The request failed with status ${response.status}.`);
   // A drain that cannot work does not start, but its status is 200.
   if (result?.draining === false) throw new Error(`The drain did not start. ${result.problems[0] ?? ""}`);
-  return { note: response.headers.get("cairn-note"), hasNoEffect: reportsNoEffect(result) };
+  // Elections have a result for each partition.
+  const failures = Array.isArray(result) ? result.filter((election) => election.problem) : [];
+  if (failures.length > 0) {
+    const [{ topic, partition, problem }] = failures;
+    throw new Error(`${failures.length} of ${result.length} elections failed, such as that of ${topic}/${partition}: ${problem}`);
+  }
+  const note = response.headers.get("cairn-note");
+  const hasNoEffect = reportsNoEffect(result) || Boolean(note?.startsWith("nothing changed"));
+  return { note, hasNoEffect, broker: response.headers.get(BROKER_HEADER) };
 }
 
 /**
@@ -234,7 +245,7 @@ async function send(form) {
     toast(done);
     return false;
   }
-  const hasNoEffect = outcome.hasNoEffect || (before !== undefined && before === (await snapshot(compared)));
+  const hasNoEffect = outcome.hasNoEffect || (before !== undefined && before === (await snapshot(compared, outcome.broker)));
   sessionStorage.setItem("toast", hasNoEffect ? "Nothing changed." : done);
   sessionStorage.setItem("note", outcome.note ? `Note: ${outcome.note}.` : "");
   if (next) location.assign(expand(next, field));

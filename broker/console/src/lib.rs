@@ -44,6 +44,8 @@ use tonic::codegen::Service as _;
 
 /// Connections that the API never occupies, so that probes and scrapes always find one.
 const CONNECTIONS_RESERVED: usize = 8;
+/// The response header with the hosting broker's id. Behind a load balancer, a page's requests reach different brokers.
+const BROKER_HEADER: &str = "cairn-broker-id";
 /// The paths that need no login, besides the console's assets.
 const PUBLIC_PATHS: [&str; 5] =
     ["/api/v1/openapi.json", "/api/v1/session", pages::LOGIN_PATH, pages::START_PATH, pages::CALLBACK_PATH];
@@ -127,6 +129,9 @@ impl Console {
             response = pages::finish(response, &uri, caller.as_ref());
         } else if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        }
+        if let Some(topology) = caller.and_then(|caller| caller.backend.topology().ok()) {
+            response.headers_mut().insert(BROKER_HEADER, topology.local.into());
         }
         safety::add_headers(response.headers_mut(), partner.filter(|_| !is_page));
         response

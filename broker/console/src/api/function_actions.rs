@@ -1,5 +1,6 @@
 //! Pauses and resumes a function, and requests a redrive of its dead letters.
 
+use super::access::Changed;
 use crate::{
     caller::{Caller, Requirement},
     editor::{Editor, change_needs},
@@ -51,15 +52,20 @@ pub(super) async fn find(caller: &Caller, pool: &str, name: &str) -> Result<Func
     caller.read_pool(pool, None, view).await?.ok_or_else(|| unknown(pool, name))
 }
 
-async fn set_paused(caller: &Caller, pool: &str, name: &str, paused: bool) -> Result<StatusCode> {
+async fn set_paused(caller: &Caller, pool: &str, name: &str, paused: bool) -> Result<Changed> {
     find(caller, pool, name).await?;
     caller.authorize_all(&change_needs(pool))?;
     let (mut editor, mut state) = Box::pin(Editor::open(caller, pool)).await?;
     let current = state.definitions.remove(name).ok_or_else(|| unknown(pool, name))?;
-    let definition = current.map_err(|_unreadable| unreadable())?.with_paused(paused);
+    let current = current.map_err(|_unreadable| unreadable())?;
+    let definition = current.clone().with_paused(paused);
+    // A resume always restarts the function, and a pause can change a link's hold.
+    if paused && current.paused && definition.hold == current.hold {
+        return Ok(Changed("nothing changed, because the function was already paused".into()));
+    }
     let offset = editor.write(name, &definition).await?;
     editor.commit(offset).await?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(Changed(String::new()))
 }
 
 /// Pause a function
@@ -68,7 +74,7 @@ async fn set_paused(caller: &Caller, pool: &str, name: &str, paused: bool) -> Re
 pub(super) async fn pause_function(
     caller: Caller,
     Path((pool, name)): Path<(String, String)>,
-) -> Result<StatusCode> {
+) -> Result<Changed> {
     Box::pin(set_paused(&caller, &pool, &name, true)).await
 }
 
@@ -80,7 +86,7 @@ pub(super) async fn pause_function(
 pub(super) async fn resume_function(
     caller: Caller,
     Path((pool, name)): Path<(String, String)>,
-) -> Result<StatusCode> {
+) -> Result<Changed> {
     Box::pin(set_paused(&caller, &pool, &name, false)).await
 }
 

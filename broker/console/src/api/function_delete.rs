@@ -54,20 +54,19 @@ async fn delete_group(caller: &Caller, pool: &str, name: &str, group: &str) -> R
         return Ok(());
     }
     // The transactional id does not fence a group's deletion. This write fails if a deployment has started during the read.
-    let offset = editor.delete(name, 0).await?;
+    editor.delete(name, 0).await?;
     let request = v1::DeleteGroupRequest { group: group.into(), allow_data_loss: false };
-    if let Err(problem) = caller.call_coordinator(group, DELETE_GROUP, request).await {
-        editor.abort().await;
-        return Err(problem);
-    }
-    editor.commit(offset).await
+    let deleted = caller.call_coordinator(group, DELETE_GROUP, request).await;
+    // The first tombstone is committed, so this one is not needed.
+    editor.abort().await;
+    deleted.map(drop)
 }
 
 /// Delete a function
 ///
 /// Deletes its code, and then its group once the workers have left, which can take 30 s. Its topics and dead letters remain.
 #[utoipa::path(delete, path = "/functions/{pool}/{function}", params(DeleteFunctionQuery),
-    responses((status = 204, description = "The function was deleted. The header `cairn-note` reports a group that remains.")))]
+    responses((status = 204, description = "The function was deleted. The header `cairn-note` reports a group that may remain.")))]
 pub(super) async fn delete_function(
     caller: Caller,
     Path((pool, name)): Path<(String, String)>,
@@ -80,7 +79,7 @@ pub(super) async fn delete_function(
     let failure = Box::pin(delete_group(&caller, &pool, &name, &group)).await.err();
     let note = failure.filter(|problem| !problem.is(ErrorCode::UnknownGroup)).map(|problem| {
         format!(
-            "the function's group remains ({}); delete it with: cairn group delete {group}",
+            "the function's group may remain ({}); unless the function is deployed again, delete it with: cairn group delete {group}",
             problem.detail
         )
     });

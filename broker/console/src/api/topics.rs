@@ -77,6 +77,15 @@ pub(crate) struct Topic {
     pub(crate) missing_brokers: Vec<MissingBroker>,
 }
 
+impl Topic {
+    /// Counts the offsets that the partitions retain, if every leader has reported them.
+    pub(crate) fn retained_offsets(&self) -> Option<i128> {
+        let count =
+            |partition: &Partition| Some(i128::from(partition.high_watermark? - partition.log_start_offset?));
+        self.partitions.iter().map(count).sum()
+    }
+}
+
 /// The offsets and the size are null if the leader did not report them.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Partition {

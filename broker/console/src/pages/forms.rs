@@ -18,6 +18,7 @@ pub(super) struct Action {
     /// Names a function in the script that builds the body.
     builder: Option<&'static str>,
     /// A resource that the script reads before and after the request. If both are equal, it reports that nothing changed.
+    /// The second read counts only if the broker that made the change serves it.
     compared: Option<String>,
     /// Whether the page shows the form and its button.
     is_allowed: bool,

@@ -73,15 +73,11 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
         caller.measure_topics(std::slice::from_mut(&mut summary))
     )?;
     let usage = summary.usage.unwrap_or_default();
-    let offsets =
-        |partition: &Partition| Some(i128::from(partition.high_watermark? - partition.log_start_offset?));
     let size: Option<u64> = topic.partitions.iter().map(|partition| partition.size_bytes).sum();
-    let retained = topic.partitions.iter().map(offsets).sum::<Option<i128>>();
-    let count = retained.map(|count| format!(": up to {count}")).unwrap_or_default();
     let totals = figures(&[
         ("Partitions", number(topic.partitions.len()), Tone::Neutral),
         ("Replication factor", number(topic.replication_factor), Tone::Neutral),
-        ("Offsets retained", known(retained, number), Tone::Neutral),
+        ("Offsets retained", known(topic.retained_offsets(), number), Tone::Neutral),
         ("Size of one replica", known(size, bytes), Tone::Neutral),
         ("Records/s", known(usage.records_per_second, rounded), Tone::Neutral),
         ("Retention", retention(usage.retention), Tone::Neutral),
@@ -89,14 +85,18 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     let text = |partition: &Partition| format!("{} {}", partition.partition, partition.problems.join(" "));
     let page = listing.query.page(topic.partitions, text)?.missing(topic.missing_brokers);
     let path = format!("topics/{}", escape(&name));
+    let add = Action::new("PATCH", &path)
+        .needs(&caller, Need::topic(Operation::Alter, &name))
+        .compare(format!("/api/v1/{path}"))
+        .done("The partitions were added.");
     let actions = html! {
-        (Action::new("PATCH", &path).needs(&caller, Need::topic(Operation::Alter, &name)).done("The partitions were added.").dialog("Add partitions", "Add partitions", html! {
+        (add.dialog("Add partitions", "Add partitions", html! {
             p { "Keys hash to other partitions afterwards, and the number cannot shrink again." }
             (field("New total", "partitions", Kind::RequiredNumber, ""))
         }))
         (Action::new("DELETE", &path).needs(&caller, Need::DeleteTopic(&name)).next("/console/topics").done("The topic was deleted.").confirmed_with(
             "Delete topic", "Delete this topic", &name,
-            html! { p { "All of its records are deleted permanently" (count) "." } (details(&format!("/console/{path}/users"))) },
+            html! { p { "All of its records are deleted permanently." } (details(&format!("/console/{path}/users"))) },
         ))
     };
     let columns = [

@@ -1,10 +1,15 @@
-//! The groups, queues, functions and tables that use a topic, for the dialog that deletes it.
+//! A topic's size, and the groups, queues, functions and tables that use it, for the dialog that deletes it.
 
-use super::{View, format::list, navigation::may_open};
+use super::{
+    View,
+    format::{known, list, number},
+    navigation::may_open,
+};
 use crate::{
     api::{
         groups::{GroupsQuery, page_of_groups},
         queues::{QueuesQuery, list_queues},
+        topics::describe_topic,
     },
     caller::Caller,
     paging::{ListQuery, Page},
@@ -73,7 +78,11 @@ impl Users {
 }
 
 pub(super) async fn page(caller: Caller, Path(topic): Path<String>) -> Result<View> {
-    let users = Box::pin(Users::find(&caller, &topic)).await?;
+    let (described, users) = tokio::try_join!(
+        Box::pin(describe_topic(caller.clone(), Path(topic.clone()))),
+        Box::pin(Users::find(&caller, &topic))
+    )?;
+    let records = known(described.retained_offsets(), |count| format!("up to {}", number(count)));
     let kinds = [
         ("Groups with offsets in it", &users.groups),
         ("Queues that read it", &users.queues),
@@ -83,6 +92,7 @@ pub(super) async fn page(caller: Caller, Path(topic): Path<String>) -> Result<Vi
     ];
     let body = html! {
         div #details {
+            p { "Records: " strong { (records) } }
             @for (label, names) in kinds { @if !names.is_empty() {
                 p {
                     (label) ": " strong { (list(names.iter().take(NAMES_SHOWN_MAX))) }

@@ -106,7 +106,7 @@ impl RecordsQuery {
         html! {
             form.toolbar.selection role="search" {
                 label { span { "Key" } (input("key", &self.key, "Exact text or JSON")) }
-                label.grow { span { "Search" } (input("filter", &self.filter, "Text in key, value or headers")) }
+                label.grow { span { "Search" } (input("filter", &self.filter, "Key, value or headers")) }
                 label.grow { span { "Condition" } (input("condition", &self.condition, EXAMPLE)) }
                 label { span { "From" } (input("from", &self.from, "newest first")) }
                 label { span { "Partitions" } (input("partitions", &self.partitions, "all")) }
