@@ -8,21 +8,31 @@ use super::{
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_proto::{
+    framing::Chunks,
     record::BatchOptions,
-    v1::{ErrorCode, log_client::LogClient},
+    v1::{ErrorCode, ProduceResponse, log_client::LogClient},
 };
 use cairn_tests::{
     process_status::anonymous_bytes,
     wire::{batch, channel, produce_request},
 };
-use futures_util::future::try_join_all;
-use std::time::Duration;
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use prost::Message as _;
+use std::{convert::Infallible, future::poll_fn, time::Duration};
 use tokio::{
     io::AsyncWriteExt as _,
     net::TcpStream,
     time::{sleep, timeout},
 };
-use tonic::{Code, transport::Channel};
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Code, Status,
+    body::Body,
+    codegen::{Service as _, http::Request},
+    transport::Channel,
+};
 
 /// The defaults of a broker with 256 MiB.
 const SMALL_CONTAINER: [&str; 4] = [
@@ -51,6 +61,48 @@ async fn produce(server: &TestServer, channels: &[Channel], count: usize, bytes:
     timeout(TIMEOUT, try_join_all(channels.iter().map(stream))).await?.map(drop)
 }
 
+/// Opens a produce stream that sends the encoded `message` once `start` is cancelled, and returns the response's body.
+async fn open_stream(mut channel: Channel, message: Bytes, start: CancellationToken) -> Result<Body> {
+    let frame = async move {
+        start.cancelled().await;
+        Ok::<_, Infallible>(Frame::data(message))
+    };
+    let request = Request::post("/cairn.v1.Log/Produce")
+        .header("content-type", "application/grpc")
+        .body(Body::new(StreamBody::new(stream::once(frame))))?;
+    poll_fn(|context| channel.poll_ready(context)).await?;
+    let response = channel.call(request).await?;
+    let rejection = Status::from_header_map(response.headers());
+    ensure!(rejection.is_none(), "{rejection:?}");
+    Ok(response.into_body())
+}
+
+/// Sends one batch on each channel, all at the same time, with little work for this process.
+///
+/// The broker closes a connection whose request stops arriving for 10 s. A busy machine needs longer than that to open a
+/// thousand streams and encode a request for each, so the streams are opened first and share one encoded request.
+async fn produce_shared_batch(server: &TestServer, channels: &[Channel], bytes: usize) -> Result<()> {
+    let records = batch(BatchOptions::default(), &[&vec![7; bytes]])?.into();
+    let request = produce_request(1, server.topic_id.clone(), records).encode_to_vec();
+    let length = u32::try_from(request.len())?.to_be_bytes();
+    let message = Bytes::from([&[0][..], &length, &request].concat());
+    let start = CancellationToken::new();
+    let opening = channels.iter().map(|channel| open_stream(channel.clone(), message.clone(), start.clone()));
+    let bodies: Vec<Body> = timeout(TIMEOUT, stream::iter(opening).buffer_unordered(16).try_collect())
+        .await
+        .context("opening the streams")??;
+    start.cancel();
+    let mut responses: stream::FuturesUnordered<_> = bodies.into_iter().map(Body::collect).collect();
+    // The total time depends on the machine, so the timeout applies to each reply.
+    while let Some(response) = timeout(TIMEOUT, responses.next()).await.context("no further reply")? {
+        let mut chunks = Chunks::default();
+        chunks.push(response?.to_bytes());
+        let reply: ProduceResponse = chunks.next_message(usize::MAX)?.context("a reply")?;
+        ensure!(reply.error() == ErrorCode::None, "{reply:?}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousand_producing_connections_fit_a_small_container() -> Result<()> {
     let server = TestServer::start_with(&SMALL_CONTAINER).await?;
@@ -66,7 +118,7 @@ async fn thousand_producing_connections_fit_a_small_container() -> Result<()> {
         }
     };
     tokio::select! {
-        produced = produce(&server, &channels, 1, 400_000) => produced,
+        produced = produce_shared_batch(&server, &channels, 400_000) => produced,
         exceeded = watch => exceeded,
     }?;
     drop(channels);
