@@ -1,6 +1,7 @@
 //! The balancer and decommissioning, with real brokers under checked load.
 
 mod growing_cluster;
+mod stopped_rebalance;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
@@ -13,6 +14,7 @@ use cairn_tests::{command_line::CommandLine, fixture::check_history, waiting::ev
 use growing_cluster::{GrowingCluster, json, metric};
 use serde_json::json;
 use std::time::Duration;
+use stopped_rebalance::StoppedRebalance;
 use tokio::task::block_in_place;
 
 /// Creates a topic of 30 partitions whose sizes range from one to three times `kib`.
@@ -153,6 +155,8 @@ async fn rebalance_pauses_while_a_broker_is_down_and_survives_the_controller() -
         )
     };
     ensure!(held().await? == [10, 10, 10, 0, 0], "a move started during the pause");
+    // This command misses all progress, and then finds a controller that has made no move.
+    let mut waiting = StoppedRebalance::start(&cairn)?;
 
     let controller = u8::try_from(admin.cluster_status().await?.controller.context("a controller")?)?;
     brokers.cluster.kill(controller)?;
@@ -164,6 +168,12 @@ async fn rebalance_pauses_while_a_broker_is_down_and_survives_the_controller() -
     })
     .await?;
     ensure!(admin.events(0).await?.events.iter().any(|event| event.kind == "rebalance_finished"));
+
+    let controller = u8::try_from(admin.cluster_status().await?.controller.context("a controller")?)?;
+    brokers.cluster.kill(controller)?;
+    let moves = waiting.resume()?;
+    // The new brokers have received 12 replicas, at most two of each partition.
+    ensure!(moves >= 6, "the command reports {moves} moves");
     Ok(())
 }
 

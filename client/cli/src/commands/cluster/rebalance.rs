@@ -8,9 +8,9 @@ use crate::support::{
     session::Session,
     table::{self, Align, Table},
 };
-use cairn_client::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
+use cairn_client::{Admin, BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 use serde_json::{Value, json};
-use std::{fmt::Write as _, time::Duration};
+use std::{collections::HashMap, fmt::Write as _, time::Duration};
 
 /// How often the command polls the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -48,24 +48,46 @@ pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), F
         admin.cancel_rebalance().await?;
         return output.print(&json!({ "state": "cancelled" }), || "no further moves will start\n".into());
     }
-    let started = admin.start_rebalance().await?;
     if args.no_wait {
+        admin.start_rebalance().await?;
         let text = || "the rebalance has started; check progress with: cairn cluster balancer\n".into();
         return output.print(&json!({ "state": "rebalancing" }), text);
     }
+    let before = placements(&admin).await;
+    let started = admin.start_rebalance().await?;
     let status = wait(started, session).await?;
+    let after = placements(&admin).await;
+    // The controller counts only the moves of its own term. The placements survive a change of controller, but show one
+    // move for a partition that moved twice, and none for a topic that this client may not describe.
+    let moved = before.iter().filter(|(key, from)| after.get(*key).is_some_and(|to| to != *from)).count();
+    let moves_done = status.moves_done.max(moved as u64);
     if status.cancelled {
-        return Err(Failure::failed("the rebalance was cancelled").detail("moves_done", status.moves_done));
+        return Err(Failure::failed("the rebalance was cancelled").detail("moves_done", moves_done));
     }
     // The rebalance has succeeded. If this request fails, the output only omits the brokers.
     let brokers = admin.plan_rebalance().await.map(|plan| plan.brokers).unwrap_or_default();
     let usage =
         |broker: &PlannedBroker| json!({ "broker_id": broker.broker_id, "usage": usage_json(broker.before) });
     let usages: Vec<Value> = brokers.iter().map(usage).collect();
-    output.print(&json!({ "state": "finished", "moves_done": status.moves_done, "brokers": usages }), || {
-        let moves = table::counted(status.moves_done, "move");
+    output.print(&json!({ "state": "finished", "moves_done": moves_done, "brokers": usages }), || {
+        let moves = table::counted(moves_done, "move");
         format!("{}\nthe rebalance finished after {moves}\n", brokers_text(&brokers, |broker| broker.before))
     })
+}
+
+/// Returns the replicas of each partition by topic id and partition, without those that a reassignment is still adding.
+/// Omits the topics that cannot be described, because a rebalance does not depend on them.
+async fn placements(admin: &Admin) -> HashMap<(String, u32), Vec<u32>> {
+    let topics = admin.list_topics().await.unwrap_or_default();
+    let names: Vec<String> = topics.into_iter().map(|topic| topic.name).collect();
+    let mut placements = HashMap::new();
+    for topic in admin.describe_partitions(&names).await.into_iter().flatten() {
+        for mut partition in topic.partitions {
+            partition.replicas.retain(|broker| !partition.adding.contains(broker));
+            placements.insert((topic.summary.topic_id.clone(), partition.partition), partition.replicas);
+        }
+    }
+    placements
 }
 
 /// Waits until the rebalance that was requested at metadata index `started` has ended.
