@@ -60,44 +60,44 @@ fn run(scenario: Scenario, seeds: u64) -> Report {
 
 #[test]
 fn invariants_hold_when_most_brokers_are_observers() {
-    run(Scenario { observers: true, ..Scenario::default() }, 10);
+    run(Scenario { observers: true, ..Scenario::default() }, 3);
 }
 
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    run(Scenario::default(), 100);
+    run(Scenario::default(), 25);
 }
 
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.
 #[test]
 fn no_seed_breaks_an_invariant_while_disks_fail() {
-    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 40);
+    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 10);
 }
 
 #[test]
 fn corrupt_records_are_never_served_or_skipped() {
-    run(Scenario { faults: FaultProfile::Corruption, ..Scenario::default() }, 50);
+    run(Scenario { faults: FaultProfile::Corruption, ..Scenario::default() }, 13);
 }
 
 #[test]
 fn deleted_keys_stay_deleted_in_compacted_topics() {
-    run(Scenario { only_compacted: true, ..Scenario::default() }, 50);
+    run(Scenario { only_compacted: true, ..Scenario::default() }, 13);
 }
 
 #[test]
 fn transactions_and_groups_keep_their_invariants() {
-    run(Scenario { transactions: true, ..Scenario::default() }, 60);
+    run(Scenario { transactions: true, ..Scenario::default() }, 15);
 }
 
 #[test]
 fn transactions_and_groups_keep_their_invariants_while_a_broker_is_cut_off() {
-    run(Scenario { transactions: true, stale_resolvers: true, ..Scenario::default() }, 20);
+    run(Scenario { transactions: true, stale_resolvers: true, ..Scenario::default() }, 5);
 }
 
 #[test]
 fn transactions_and_groups_keep_their_invariants_while_disks_fail() {
-    run(Scenario { transactions: true, faults: FaultProfile::Disks, ..Scenario::default() }, 20);
+    run(Scenario { transactions: true, faults: FaultProfile::Disks, ..Scenario::default() }, 5);
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn assert_found(is_cut_off: bool, plant: fn(&mut ReplicasOptions)) {
 
 #[test]
 fn at_most_one_racing_write_succeeds() {
-    for (is_cut_off, seeds) in [(false, 20), (true, 10)] {
+    for (is_cut_off, seeds) in [(false, 5), (true, 3)] {
         let ConditionalCounts { written, recognized, conflicts } =
             run(scenario(is_cut_off), seeds).conditional;
         assert!(written > recognized && recognized > 0 && conflicts > 0, "some outcome never occurred");

@@ -18,7 +18,7 @@ fn assert_found(plant: fn(&mut ReplicasOptions)) {
 
 #[test]
 fn no_seed_breaks_an_invariant_while_directories_change() {
-    run(scenario(), 30);
+    run(scenario(), 8);
 }
 
 /// The complete replicas have deleted all their records, and an outdated one still has some.

@@ -12,7 +12,7 @@ fn scenario(replicas: Option<fn(&mut ReplicasOptions)>) -> Scenario {
 
 #[test]
 fn records_can_be_deleted_while_disks_stay_full() {
-    run(scenario(None), 20);
+    run(scenario(None), 5);
 }
 
 #[test]

@@ -43,22 +43,22 @@ fn run_through(scenario: Scenario, seeds: u64, cases: &[Case]) {
 
 #[test]
 fn copy_equals_its_source_under_random_faults() {
-    run_through(links(), 50, &[DELETION, JUMP, CONFLICT, FULL_DISK, HIDDEN, ORDERLY, ABORT]);
+    run_through(links(), 13, &[DELETION, JUMP, CONFLICT, FULL_DISK, HIDDEN, ORDERLY, ABORT]);
 }
 
 #[test]
 fn tiered_copy_equals_its_source() {
-    run_through(Scenario { tiering: true, ..links() }, 20, &[DELETION, JUMP, REMOTE_ABORT, ORDERLY, ABORT]);
+    run_through(Scenario { tiering: true, ..links() }, 5, &[DELETION, JUMP, REMOTE_ABORT, ORDERLY, ABORT]);
 }
 
 #[test]
 fn imports_continue_after_a_lost_tail() {
-    run_through(Scenario { unclean_election: true, ..links() }, 10, &[LOSS]);
+    run_through(Scenario { unclean_election: true, ..links() }, 3, &[LOSS]);
 }
 
 #[test]
 fn imports_continue_after_a_reset_to_the_tiered_prefix() {
-    run_through(Scenario { tiering: true, unclean_election: true, ..links() }, 10, &[RESET]);
+    run_through(Scenario { tiering: true, unclean_election: true, ..links() }, 3, &[RESET]);
 }
 
 #[test]

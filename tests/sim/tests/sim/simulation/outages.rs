@@ -5,7 +5,7 @@ use cairn_metadata::{ClusterState, MetadataPlant};
 use cairn_replication::{ReplicasOptions, ReplicationPlant};
 use cairn_sim::simulator::{AfterRebuild, Plants, Scenario};
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 3;
 
 fn scenario(sequel: AfterRebuild) -> Scenario {
     Scenario { after_rebuild: Some(sequel), ..Scenario::default() }

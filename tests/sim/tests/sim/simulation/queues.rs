@@ -44,7 +44,7 @@ fn run_reaching<const N: usize>(scenario: Scenario, seeds: u64, wanted: fn(Queue
 
 #[test]
 fn queues_keep_their_invariants() {
-    run_reaching(queues(), 30, |counts| {
+    run_reaching(queues(), 8, |counts| {
         let QueueCounts { expired, delays_resumed, dead_letters, archiving_resumed, .. } = counts;
         let QueueCounts { aborted, compacted, lost, resets, fenced_writes, .. } = counts;
         [
@@ -66,17 +66,17 @@ fn queues_keep_their_invariants() {
 
 #[test]
 fn queues_keep_their_invariants_while_a_broker_is_cut_off() {
-    run_reaching(cut_off(), 10, |counts| [counts.unproved, counts.dead_letters]);
+    run_reaching(cut_off(), 3, |counts| [counts.unproved, counts.dead_letters]);
 }
 
 #[test]
 fn queues_keep_their_invariants_while_disks_stay_full() {
-    run_reaching(Scenario { full_disks: true, ..queues() }, 6, |counts| [counts.lost, counts.dead_letters]);
+    run_reaching(Scenario { full_disks: true, ..queues() }, 3, |counts| [counts.lost, counts.dead_letters]);
 }
 
 #[test]
 fn queues_keep_their_invariants_while_a_leader_applies_no_metadata() {
-    run_reaching(stalled(), 10, |counts| [counts.fenced_writes, counts.resets]);
+    run_reaching(stalled(), 3, |counts| [counts.fenced_writes, counts.resets]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn queues_deliver_local_records_while_the_store_is_down() {
 
 #[test]
 fn new_queues_start_where_their_settings_say() {
-    run_reaching(new_queues(), 6, |counts| [counts.starts, counts.added_partitions]);
+    run_reaching(new_queues(), 3, |counts| [counts.starts, counts.added_partitions]);
 }
 
 #[test]

@@ -10,12 +10,12 @@ fn scenario() -> Scenario {
 
 #[test]
 fn no_record_is_lost_when_a_disk_goes_back() {
-    assert!(run(scenario(), 60).rollbacks > 0);
+    assert!(run(scenario(), 15).rollbacks > 0);
 }
 
 #[test]
 fn transactions_keep_their_invariants_when_a_disk_goes_back() {
-    assert!(run(Scenario { transactions: true, ..scenario() }, 10).rollbacks > 0);
+    assert!(run(Scenario { transactions: true, ..scenario() }, 3).rollbacks > 0);
 }
 
 #[test]

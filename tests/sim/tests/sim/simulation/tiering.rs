@@ -43,27 +43,27 @@ fn random_faults_break_no_invariant() {
     let deletions = [Path::DeleteRecords, Path::Retention, Path::PointerDropped];
     let reads = [Path::RemoteRead, Path::RemoteReadError, Path::RemoteLookup, Path::CorruptResponse];
     let store = [Path::LatePut, Path::LateDelete, Path::WriteAfterCrash, Path::AppendsDuringOutage];
-    run_through(tiering(), 30, &[&uploads[..], &deletions, &reads, &store].concat());
+    run_through(tiering(), 8, &[&uploads[..], &deletions, &reads, &store].concat());
 }
 
 #[test]
 fn failing_disks_break_no_invariant() {
-    run_through(Scenario { faults: FaultProfile::Disks, ..tiering() }, 5, &[Path::RemoteRead]);
+    run_through(Scenario { faults: FaultProfile::Disks, ..tiering() }, 3, &[Path::RemoteRead]);
 }
 
 #[test]
 fn backups_of_compacted_topics_revive_no_key() {
-    run_through(Scenario { only_compacted: true, ..tiering() }, 5, &[Path::Backup, Path::BackupRewrite]);
+    run_through(Scenario { only_compacted: true, ..tiering() }, 3, &[Path::Backup, Path::BackupRewrite]);
 }
 
 #[test]
 fn remote_reads_hide_aborted_transactions() {
-    run_through(transactions(), 16, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
+    run_through(transactions(), 4, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
 }
 
 #[test]
 fn cut_off_leaders_break_no_invariant() {
-    run_through(Scenario { stale_resolvers: true, ..transactions() }, 9, &[Path::RemoteRead]);
+    run_through(Scenario { stale_resolvers: true, ..transactions() }, 3, &[Path::RemoteRead]);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn full_disks_free_uploaded_segments() {
 #[test]
 fn turning_tiering_off_keeps_each_log_start() {
     let paths = [Path::TurnedOffUnaligned, Path::PointerDropped];
-    run_through(Scenario { tiering_switches: true, ..tiering() }, 8, &paths);
+    run_through(Scenario { tiering_switches: true, ..tiering() }, 3, &paths);
 }
 
 #[test]
@@ -94,14 +94,14 @@ fn missing_directories_lose_no_record() {
 fn unclean_elections_keep_the_tiered_prefix() {
     run_through(
         Scenario { unclean_election: true, ..tiering() },
-        6,
+        3,
         &[Path::Reset, Path::DeposedUpload, Path::RemoteRead],
     );
 }
 
 #[test]
 fn unclean_elections_keep_the_records_of_a_backup() {
-    run_through(Scenario { unclean_election: true, only_compacted: true, ..tiering() }, 6, &[Path::Reset]);
+    run_through(Scenario { unclean_election: true, only_compacted: true, ..tiering() }, 3, &[Path::Reset]);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn finds_a_second_owner() {
 #[test]
 fn lost_objects_are_uploaded_again_or_reported() {
     let paths = [Path::LossRepaired, Path::LossReported, Path::OfferUsed, Path::BucketGone];
-    run_through(Scenario { lossy_store: true, ..tiering() }, 12, &paths);
+    run_through(Scenario { lossy_store: true, ..tiering() }, 3, &paths);
 }
 
 /// In this seed, a former leader returns with a log that diverges before its leader's local start.

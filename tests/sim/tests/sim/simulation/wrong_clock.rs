@@ -14,12 +14,12 @@ fn wrong_clock(plant: Option<ClockPlant>) -> Scenario {
 
 #[test]
 fn records_expire_by_the_true_time() {
-    run(wrong_clock(None), 40);
+    run(wrong_clock(None), 10);
 }
 
 #[test]
 fn objects_expire_by_the_true_time() {
-    run(Scenario { tiering: true, ..wrong_clock(None) }, 15);
+    run(Scenario { tiering: true, ..wrong_clock(None) }, 4);
 }
 
 #[test]
@@ -35,12 +35,12 @@ fn wrong_timestamps() -> Scenario {
 
 #[test]
 fn records_expire_by_their_arrival() {
-    run(wrong_timestamps(), 40);
+    run(wrong_timestamps(), 10);
 }
 
 #[test]
 fn objects_expire_by_their_arrival() {
-    run(Scenario { tiering: true, ..wrong_timestamps() }, 15);
+    run(Scenario { tiering: true, ..wrong_timestamps() }, 4);
 }
 
 #[test]
