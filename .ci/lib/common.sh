@@ -28,4 +28,7 @@ link_tests() {
 
 # The gate leaves the tests with these prefixes to `.ci/extended nemesis`.
 # shellcheck disable=SC2034
-long_faults=(nemesis::{cut_,one_direction,a_third_of,disks_are_full,a_cable,a_broker_stands_still,all_brokers_are_restarted})
+long_faults=(
+  nemesis::{cut_,one_,a_,disks_are_full,all_brokers_are_restarted,the_controller}
+  nemesis::{transactions_survive_cuts,functions_survive_kills}
+)

@@ -76,6 +76,7 @@ async fn wait_for_even_disks(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn cluster_grows_from_three_to_five_brokers_and_shrinks_without_a_client_error() -> Result<()> {
     let fixture = fixture()?;
     let recorder = Recorder::default();
@@ -133,6 +134,7 @@ async fn cluster_grows_from_three_to_five_brokers_and_shrinks_without_a_client_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn rebalance_pauses_while_a_broker_is_down_and_survives_the_controller() -> Result<()> {
     let fixture = fixture()?;
     let mut brokers = GrowingCluster::start(&fixture)?;

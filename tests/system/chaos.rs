@@ -201,6 +201,7 @@ async fn ctrl_c_ends_a_paused_local_broker() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn running_cluster_is_disturbed_only_while_safe_and_is_always_healed() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster =

@@ -97,6 +97,7 @@ fn check_nagios(cairn: &CommandLine, code: i32, start: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, client, cairn) = start(&fixture).await?;
@@ -199,6 +200,7 @@ async fn check_bundle(client: &Client, cairn: &CommandLine, directory: &Path) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn dead_corrupt_and_crashing_brokers_are_named_first() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, client, cairn) = start(&fixture).await?;

@@ -291,6 +291,7 @@ async fn read_around_damage(client: &Client, content: &Content) -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn a_broker_starts_on_wrong_bits_after_a_clean_end() -> Result<()> {
     check_startup_with_flips(stop_cleanly).await
 }

@@ -107,6 +107,7 @@ async fn large_records_of_every_client_survive_a_kill_with_default_configuration
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn large_record_is_replicated_compacted_scrubbed_and_repaired() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions { arguments: Vec::new(), ..ClusterOptions::of(3) }
@@ -175,6 +176,7 @@ async fn send_concurrently(channels: Vec<tonic::transport::Channel>, bytes: usiz
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn concurrent_large_grpc_requests_share_bounded_memory() -> Result<()> {
     const STREAMS: usize = 16;
     const BYTES: usize = 20 * MIB;

@@ -163,6 +163,7 @@ async fn listed_acls_suffice_to_promote_and_revert_beside_another_team() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn redrive_on_a_standby_compares_the_copied_letters_with_their_originals() -> Result<()> {
     let clusters = Clusters::start()?;
     clusters.admin("source", "topic create out")?;
@@ -183,6 +184,7 @@ async fn redrive_on_a_standby_compares_the_copied_letters_with_their_originals()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn listed_acls_suffice_to_move_all() -> Result<()> {
     let clusters = Clusters::start()?;
     let _link = clusters.run_link("").await?;
@@ -240,6 +242,7 @@ async fn listed_acls_suffice_to_move_a_queue_and_a_function() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn listed_acls_suffice_to_import_a_registry() -> Result<()> {
     let clusters = Clusters::start()?;
     let registry = clusters.fixture.broker_on(clusters.fixture.path().join("registry")).start()?;

@@ -213,6 +213,7 @@ async fn cut_over_and_back(pair: &Pair) -> Result<MirrorProcess> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn kafka_source_is_copied_promoted_and_reverted_with_equal_offsets() -> Result<()> {
     let pair = Pair::start(true).await?;
     let mut link = cut_over_and_back(&pair).await?;
@@ -327,6 +328,7 @@ async fn revert_lifts_the_fence_of_a_deleted_copy() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn deleted_records_are_reported_and_a_recreated_source_stops_the_copy() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;

@@ -13,6 +13,7 @@ use tokio::{task::block_in_place, time::sleep};
 const RETENTION: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn idle_group_is_deleted_only_after_its_records() -> Result<()> {
     let fixture = crate::fixture()?;
     let options = ClusterOptions::of(3).argument("--offsets-retention-ms", "60s");

@@ -49,6 +49,7 @@ async fn fix(cairn: &CommandLine, line: &str, ids: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn command_and_fix_each_clear_a_finding() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;

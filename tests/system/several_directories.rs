@@ -62,6 +62,7 @@ fn break_directory(directory: &Path) -> Result<std::path::PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn failed_directory_takes_only_its_own_replicas_offline_until_it_is_declared_lost() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();

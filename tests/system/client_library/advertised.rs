@@ -84,6 +84,7 @@ async fn clients_of_the_only_broker_find_a_second_one() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn unreachable_leader_is_reported_only_while_it_runs() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;

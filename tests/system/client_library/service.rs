@@ -144,6 +144,7 @@ async fn keys(client: &Client, topic: &str) -> Result<BTreeSet<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn service_processes_every_accepted_order_through_a_kill_a_rebalance_and_sigterm() -> Result<()> {
     let fixture = fixture()?;
     let options = ClusterOptions::of(3).argument("--offsets-topic-partitions", "3").expecting_warnings();

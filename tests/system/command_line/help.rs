@@ -6,6 +6,7 @@ use cairn_tests::{command_line::CommandLine, fixture::stop_cleanly};
 use std::path::Path;
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn examples_appear_in_their_commands_help_and_succeed() -> Result<()> {
     let (_fixture, mut broker, cairn) = start_broker()?;
     // In audit mode, the broker logs the requests that ACLs would deny.

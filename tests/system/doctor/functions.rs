@@ -152,6 +152,7 @@ impl Scenario {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn faults_of_functions_are_named_and_resolved() -> Result<()> {
     let fixture = fixture()?;
     let command = fixture.broker().argument("--offsets-topic-partitions=1");

@@ -113,6 +113,7 @@ impl Scenario {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn faults_of_links_are_named_and_resolved() -> Result<()> {
     let fixture = fixture()?;
     let start = |name: &str| {

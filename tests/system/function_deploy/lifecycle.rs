@@ -47,6 +47,7 @@ async fn manuals_function_is_deployed_updated_replayed_and_deleted() -> Result<(
 }
 
 #[tokio::test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Result<()> {
     let fixture = crate::fixture()?;
     let broker = fixture.broker().argument("--offsets-topic-partitions=1").start()?;

@@ -36,6 +36,7 @@ fn race(cairn: &CommandLine, deployments: &[String]) -> Result<Vec<Option<i32>>>
 }
 
 #[tokio::test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn concurrent_deployments_make_no_cycle_and_keep_modules_intact() -> Result<()> {
     let fixture = crate::fixture()?;
     let options = ClusterOptions::of(3).argument("--offsets-topic-partitions", "1");

@@ -81,6 +81,7 @@ async fn function_backs_off_while_a_topic_or_its_schema_is_missing() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_with_an_unwritable_output_is_failing_until_it_commits() -> Result<()> {
     let mut site = Site::start_with(ClusterOptions::of(3)).await?;
     site.create(&["in"]).await?;

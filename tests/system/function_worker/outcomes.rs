@@ -75,6 +75,7 @@ async fn failed_and_rejected_records_become_dead_letters_and_the_others_pass() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn large_outputs_take_bounded_memory_beside_a_function_that_hangs() -> Result<()> {
     const INPUTS: usize = 24;
     let site = Site::start().await?;

@@ -89,6 +89,7 @@ async fn each_letter_is_processed_once_or_kept_for_the_next_redrive() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn any_broker_deploys_pauses_resumes_and_redrives_like_the_commands() -> Result<()> {
     const FUNCTION: &str = "functions/default/f";
     let site = Site::start_with(ClusterOptions::of(3)).await?;

@@ -199,6 +199,7 @@ async fn table_that_another_engine_rolls_back_regains_the_later_records() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn restarted_writer_expires_nothing_until_an_audit_finds_no_damage() -> Result<()> {
     let site = Site::start().await?;
     let lake = Lake::new()?;

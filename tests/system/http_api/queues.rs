@@ -143,6 +143,7 @@ async fn check_reports(brokers: &[Http; 3]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn worker_uses_any_broker_and_operators_see_its_queue() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, brokers) = start(&fixture, &[]).await?;

@@ -41,6 +41,7 @@ fn expect_rejection(pair: &Pair, arguments: &str, text: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn each_side_keeps_its_history_and_its_settings() -> Result<()> {
     // The copy starts before the promotion's end, or after it.
     for (start, count) in [(7, 20), (15, 15)] {
@@ -85,6 +86,7 @@ async fn deletion_on_either_side_needs_consent() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn forced_promotion_abandons_a_revert_and_the_next_one_repeats_nothing() -> Result<()> {
     for uses_kafka in [false, true] {
         let pair = Pair::start(uses_kafka).await?;

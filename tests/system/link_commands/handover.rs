@@ -61,6 +61,7 @@ fn expect_stop(pair: &Pair, arguments: &str, name: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_and_queue_move_in_both_directions() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;
@@ -128,6 +129,7 @@ async fn revert_to_kafka_returns_offsets_in_a_shared_topic_and_names_a_queue() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
     let pair = Pair::start(false).await?;
     let register = async |client: &Client, name: &str| {
@@ -157,6 +159,7 @@ async fn schemas_return_and_the_standby_follows_them_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn replacement_names_the_positions_that_only_the_source_has() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;
@@ -182,6 +185,7 @@ async fn replacement_names_the_positions_that_only_the_source_has() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn outdated_queue_does_not_rewind_the_other_cluster_without_consent() -> Result<()> {
     let pair = Pair::start(false).await?;
     let at = |offset: i64| [(TOPIC.to_owned(), 0, offset)];
@@ -245,6 +249,7 @@ async fn letters_reopen_no_job_after_a_move_without_dead_jobs() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn unreadable_definition_in_either_cluster_stops_a_move() -> Result<()> {
     const NEWER: &str = r#"{"format": 99}"#;
     let pair = Pair::start(false).await?;

@@ -51,6 +51,7 @@ async fn topic_that_cannot_be_created_does_not_stop_the_others() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn offline_target_partition_does_not_block_the_other_topics() -> Result<()> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;

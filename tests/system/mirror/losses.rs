@@ -130,6 +130,7 @@ async fn elect_unclean(site: &mut Site, leader: u8, follower: u8) -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_divergence() -> Result<()> {
     let mut source = Site::start(3).await?;
     let target = Site::start(1).await?;
@@ -155,6 +156,7 @@ async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_diverg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn records_that_the_target_lost_are_copied_again_before_newer_ones() -> Result<()> {
     let (source, target) = lose_copies(None).await?;
     write(&source.client, "t", 200..210, 10).await?;
@@ -165,6 +167,7 @@ async fn records_that_the_target_lost_are_copied_again_before_newer_ones() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn records_that_the_target_lost_are_copied_again_although_aborted_ones_have_their_offsets() -> Result<()>
 {
     let (source, target) = lose_copies(Some(300)).await?;
@@ -173,6 +176,7 @@ async fn records_that_the_target_lost_are_copied_again_although_aborted_ones_hav
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn records_whose_marker_the_target_lost_are_copied_again() -> Result<()> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;

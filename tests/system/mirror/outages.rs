@@ -25,6 +25,7 @@ async fn move_to_broker_3(site: &Site, topic: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn lost_state_is_reported_once_before_records_are_repeated() -> Result<()> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;

@@ -32,6 +32,7 @@ async fn expect_stop(source: &Site, target: &Site, arguments: &str, reason: &str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn topic_whose_ids_name_other_schemas_stops_until_it_has_an_alias() -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     source.client.schemas().register("t-value", &schema("temperature")).await?;

@@ -64,6 +64,7 @@ async fn paused_broker_is_to_be_resumed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn shared_address_and_wrong_listener_are_named() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(3)).await?;
@@ -113,6 +114,7 @@ fn copy_files(from: &Path, to: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn secure_cluster_names_missing_voters_and_wrong_certificates() -> Result<()> {
     let fixture = fixture()?;
     let [files, foreign, saved] = ["own", "foreign", "saved"].map(|name| fixture.path().join(name));

@@ -23,6 +23,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const MISPLACED_PASSWORD: &str = "password-in-the-user-field";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn departed_and_slow_consumers_are_told_apart() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(1)).await?;
@@ -76,6 +77,7 @@ fn repeat<F: Future<Output = Result<()>> + Send>(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     let fixture = fixture()?;
     let files = fixture.path().join("security");

@@ -88,6 +88,7 @@ async fn each_acknowledgement_of_a_request_has_its_own_result() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn slow_leader_delivers_although_a_nearer_one_has_records() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 5, 5).await?;

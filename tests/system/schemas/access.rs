@@ -63,6 +63,7 @@ async fn await_status(user: &Registry, request: &str, status: u16) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn every_broker_applies_the_callers_permissions_and_audits_its_changes() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, files) = block_in_place(|| start_cluster(&fixture))?;

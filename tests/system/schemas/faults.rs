@@ -59,6 +59,7 @@ async fn wait_for_progress(acknowledged: &Acknowledged) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn failovers_lose_no_registration_and_reuse_no_id() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, _) = start::<3>(&fixture, &[]).await?;

@@ -133,6 +133,7 @@ async fn doctor_warns_of_an_expiring_certificate_and_needs_a_login() -> Result<(
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn cluster_up_secure_serves_only_clients_that_log_in() -> Result<()> {
     let fixture = crate::fixture()?;
     for (name, program) in [("cairn", crate::programs::cairn()), ("cairn-broker", crate::programs::broker())]

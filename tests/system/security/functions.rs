@@ -14,6 +14,7 @@ fn user(secured: &Secured, name: &str, password: &str) -> CommandLine {
 }
 
 #[tokio::test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let user = |name: &str, password: &str| user(&secured, name, password);
@@ -100,6 +101,7 @@ const MASKED_STREAM: &str = r#"set -e
 "#;
 
 #[tokio::test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn reader_of_an_output_can_decode_it_and_sees_no_other_schema() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     secured.admin.create_user("worker", PASSWORD).await?;

@@ -33,6 +33,7 @@ fn age(files: &Directory) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn certificates_and_authorities_are_renewed_without_a_client_error() -> Result<()> {
     let fixture = crate::fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--offsets-topic-partitions", "3");

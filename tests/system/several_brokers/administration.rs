@@ -35,6 +35,7 @@ fn numbers(value: &Value) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn topic_is_created_reassigned_and_drained_through_any_broker() -> Result<()> {
     let fixture = fixture()?;
     let cluster = start_three(&fixture)?;
@@ -221,6 +222,7 @@ fn startup_without_a_majority_names_the_missing_voters() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn controller_at_a_new_internal_address_receives_heartbeats() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;

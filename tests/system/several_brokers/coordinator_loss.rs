@@ -20,6 +20,7 @@ async fn commit_as_new_instance(client: &Client, count: usize) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn transactional_id_commits_after_its_coordinator_lost_records() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start(&fixture, 5)?;

@@ -82,6 +82,7 @@ async fn place(cluster: &Cluster, client: &Client, topic: &str, leader: u8) -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn appends_transactions_queues_and_schemas_cross_a_cut_link() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, proxies) = start(&fixture)?;

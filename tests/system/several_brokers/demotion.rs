@@ -28,6 +28,7 @@ async fn write_to_each_partition(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn demoted_broker_leaves_the_isrs_and_replaces_a_killed_one() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = block_in_place(|| start_three(&fixture))?;

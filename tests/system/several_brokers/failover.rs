@@ -24,6 +24,7 @@ async fn send(producer: &Producer, topic: &str, number: usize) -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -135,6 +136,7 @@ async fn group_continues_after_its_coordinator_is_killed() -> Result<()> {
 /// The load is large enough that followers bypass the page cache. One follower is killed during the load, and the
 /// leader after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Result<()> {
     const RECORDS: usize = 2000;
     let value = |number: usize| format!("{number:09} ").repeat(1000);

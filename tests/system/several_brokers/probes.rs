@@ -116,6 +116,7 @@ async fn readiness_names_no_topic_while_acls_are_enforced() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = catching_up(&fixture, AclMode::Off).await?;

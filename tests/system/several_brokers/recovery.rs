@@ -110,6 +110,7 @@ async fn wait_for_status(cluster: &Cluster, id: u8, texts: &[&str]) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn two_lost_disks_are_reported_and_the_third_broker_recovers_the_cluster() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -187,6 +188,7 @@ fn expect_fenced(cluster: &Cluster, code: i32) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn backup_of_one_voter_restores_the_cluster_and_fences_the_old_voters() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -234,6 +236,7 @@ async fn backup_of_one_voter_restores_the_cluster_and_fences_the_old_voters() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_hold() -> Result<()> {
     let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--shutdown-timeout-ms", "1000");

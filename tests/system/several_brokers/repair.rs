@@ -90,6 +90,7 @@ async fn consumers_are_unaffected_by_corruption_that_replicas_can_repair() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn last_complete_replica_leads_again_after_restarting_with_corruption() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
@@ -129,6 +130,7 @@ async fn last_complete_replica_leads_again_after_restarting_with_corruption() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn replicas_that_are_corrupt_in_different_places_repair_each_other() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings().argument("--scrub-interval-ms", "200");

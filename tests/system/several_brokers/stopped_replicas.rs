@@ -90,6 +90,7 @@ async fn waiting_mirror(source: &Cluster, target: &Cluster) -> Result<MirrorProc
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn mirror_copies_the_records_once_the_replica_returns() -> Result<()> {
     let fixtures = [fixture()?, fixture()?];
     let (mut source, client) = start(&fixtures[0]).await?;
@@ -103,6 +104,7 @@ async fn mirror_copies_the_records_once_the_replica_returns() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn mirror_reports_a_loss_once_the_operator_gives_up_the_replica() -> Result<()> {
     let fixtures = [fixture()?, fixture()?];
     let (mut source, client) = start(&fixtures[0]).await?;
@@ -120,6 +122,7 @@ async fn mirror_reports_a_loss_once_the_operator_gives_up_the_replica() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn coordinator_keeps_the_offset_that_a_stopped_replica_has() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, client) = start(&fixture).await?;

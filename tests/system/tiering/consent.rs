@@ -79,6 +79,7 @@ async fn create_aged(tiered: &Tiered, name: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn leaders_count_what_a_shorter_retention_or_a_deletion_removes() -> Result<()> {
     let tiered = Tiered::start(3, &[]).await?;
     create_aged(&tiered, "t").await?;

@@ -26,6 +26,7 @@ async fn start() -> Result<Tiered> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn wiped_replica_copies_only_the_local_tail_and_then_serves_everything() -> Result<()> {
     let mut tiered = start().await?;
     produce(&tiered.client, "t", 0, 0..200).await?;

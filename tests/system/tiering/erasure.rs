@@ -43,6 +43,7 @@ fn erase(tiered: &Tiered, arguments: &str, code: i32) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn erasure_waits_for_a_broker_that_is_down_and_leaves_the_value_in_no_file() -> Result<()> {
     let mut tiered = Tiered::start(3, &[("--offsets-topic-partitions", "1")]).await?;
     let topic = NewTopic::named("t")

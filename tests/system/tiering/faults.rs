@@ -80,6 +80,7 @@ fn check_bundle(tiered: &Tiered, server: &ObjectServer) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn each_store_fault_is_named_and_neither_blocks_producers_nor_skips_records() -> Result<()> {
     let (tiered, server) = start_with_server().await?;
     let client = &tiered.client;

@@ -82,6 +82,7 @@ async fn table_reports_a_row_whose_transaction_a_promotion_has_aborted() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_that_has_read_the_copy_after_a_revert_repeats_nothing() -> Result<()> {
     let source = Site::start().await?;
     let target = Site::start().await?;

@@ -66,6 +66,7 @@ fn corrupt(data: &Path, value: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn other_partitions_continue() -> Result<()> {
     let lake = Lake::new()?;
     let (site, store) = prepare(&lake).await?;
@@ -82,6 +83,7 @@ async fn other_partitions_continue() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn waiting_partition_keeps_the_records_before_a_corrupt_one() -> Result<()> {
     let lake = Lake::new()?;
     let (site, store) = prepare(&lake).await?;

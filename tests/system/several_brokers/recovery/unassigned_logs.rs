@@ -22,6 +22,7 @@ async fn move_unseen_and_lose_the_quorum(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn election_waits_for_an_intact_broker_and_chooses_its_unassigned_log() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -35,6 +36,7 @@ async fn election_waits_for_an_intact_broker_and_chooses_its_unassigned_log() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn election_waits_for_the_missing_directory_of_an_intact_broker() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
@@ -72,6 +74,7 @@ async fn miss_the_election(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn log_that_missed_the_election_moves_to_quarantine_when_it_is_assigned() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -93,6 +96,7 @@ async fn log_that_missed_the_election_moves_to_quarantine_when_it_is_assigned() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn log_that_missed_the_election_is_kept_and_wins_a_second_recovery() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;

@@ -192,6 +192,7 @@ impl FrozenLeader {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn adoption_waits_for_a_leader_with_older_metadata() -> Result<()> {
     let FrozenLeader { tiered, leader, client, .. } = FrozenLeader::start().await?;
     let mut options = AdoptOptions::default();
@@ -212,6 +213,7 @@ async fn adoption_waits_for_a_leader_with_older_metadata() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn adoption_warns_about_a_leader_that_does_not_respond() -> Result<()> {
     let FrozenLeader { tiered, leader, address, .. } = FrozenLeader::start().await?;
     let cairn = CommandLine::new(crate::programs::cairn(), address);

@@ -13,6 +13,7 @@ fn backed_up_topic(name: &str) -> NewTopic {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn sole_replica_on_a_new_disk_is_unavailable_until_it_has_its_backup() -> Result<()> {
     let mut tiered = Tiered::start(3, FLAGS).await?;
     let admin = tiered.client.admin();

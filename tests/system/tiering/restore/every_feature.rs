@@ -70,6 +70,7 @@ async fn work(client: &Client, jobs: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
     let other = Tiered::start(1, super::FLAGS).await?;
     let mut main = Tiered::start(3, super::FLAGS).await?;

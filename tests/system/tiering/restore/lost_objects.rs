@@ -34,6 +34,7 @@ fn copy_missing(from: &Path, to: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn lost_and_corrupt_objects_are_uploaded_again() -> Result<()> {
     let tiered = Tiered::start(3, FLAGS).await?;
     let admin = tiered.client.admin();
@@ -55,6 +56,7 @@ async fn lost_and_corrupt_objects_are_uploaded_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn returning_replica_uploads_what_only_it_has() -> Result<()> {
     let mut tiered = Tiered::start(3, FLAGS).await?;
     tiered
@@ -79,6 +81,7 @@ async fn returning_replica_uploads_what_only_it_has() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<()> {
     const WARNING: &str = "it keeps its log and stays out of sync";
     let mut tiered = Tiered::start(3, FLAGS).await?;

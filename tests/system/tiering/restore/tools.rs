@@ -20,6 +20,7 @@ fails() {
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn mirror_continues_at_the_end_of_a_restored_target_wherever_its_state_ends() -> Result<()> {
     let source = Tiered::start(1, FLAGS).await?;
     let mut lost = Tiered::start(1, FLAGS).await?;
@@ -63,6 +64,7 @@ async fn mirror_continues_at_the_end_of_a_restored_target_wherever_its_state_end
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn mirror_and_sealer_follow_a_restored_source_once_it_has_replaced_the_original() -> Result<()> {
     let target = Tiered::start(1, FLAGS).await?;
     let mut lost = Tiered::start(1, FLAGS).await?;
@@ -108,6 +110,7 @@ async fn mirror_and_sealer_follow_a_restored_source_once_it_has_replaced_the_ori
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn running_tools_notice_a_restored_cluster_at_the_same_address() -> Result<()> {
     let target = Tiered::start(1, FLAGS).await?;
     let mut source = Tiered::start(1, FLAGS).await?;
@@ -154,6 +157,7 @@ async fn running_tools_notice_a_restored_cluster_at_the_same_address() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_without_its_definition_is_deployed_again_at_its_restored_offsets() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     let directory = lost.fixture.path().to_owned();
@@ -176,6 +180,7 @@ async fn function_without_its_definition_is_deployed_again_at_its_restored_offse
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_its_outputs() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     let directory = lost.fixture.path().to_owned();
