@@ -158,6 +158,8 @@ describe("three brokers", () => {
       const texts = (await cluster.api("GET cluster/events?search=broker3")).items.map((event) => JSON.stringify(event));
       assert.ok(texts.length > 0 && texts.every((text) => text.includes("broker3")), texts.join("\n"));
     });
+    // Its single replica is a finding, and a later test needs a healthy cluster.
+    await cluster.api("DELETE topics/broker3");
   });
 
   test("an election whose preferred leader is down is not reported as a success", async () => {
