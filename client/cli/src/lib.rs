@@ -118,7 +118,7 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
 fn with_profile(line: &mut CommandLine) -> Result<(), Failure> {
     line.options.global.credentials.fill_from_environment()?;
     profile::apply(&mut line.options)?;
-    line.options.global.security = line.options.global.credentials.load(line.options.global.output)?;
+    line.options.global.load_credentials()?;
     with_runtime(line)
 }
 

@@ -113,13 +113,15 @@ async fn broker_rejects_a_new_password_with_an_invisible_ending() -> Result<()> 
 async fn login_tries_a_password_with_an_invisible_ending_and_warns() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let password = secured.files.admin_password()?;
-    let errors = cairn(secured.broker.grpc_address())
+    let cairn = cairn(secured.broker.grpc_address())
         .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
         .with_variable("CAIRN_USERNAME", "admin")
-        .with_variable("CAIRN_PASSWORD", format!("{password} "))
-        .run(["topic", "list"])?
-        .errors;
+        .with_variable("CAIRN_PASSWORD", format!("{password} "));
+    let errors = cairn.run(["topic", "list"])?.errors;
     assert!(errors.starts_with("warning: ") && errors.contains("U+0020"), "{errors}");
     assert!(errors.contains("\nerror: ") && !errors.contains(&password), "{errors}");
+    let json: serde_json::Value =
+        serde_json::from_str(&cairn.run(["topic", "list", "--output", "json"])?.errors)?;
+    assert!(json["error"]["warning"].as_str().is_some_and(|warning| warning.contains("U+0020")), "{json}");
     Ok(())
 }

@@ -81,7 +81,7 @@ async fn connect(options: &mut CommonOptions) -> Result<(Session, JoinSet<()>), 
 fn connection(options: &mut CommonOptions) -> Result<&GlobalArgs, Failure> {
     options.global.credentials.fill_from_environment()?;
     profile::apply(options)?;
-    options.global.security = options.global.credentials.load(options.global.output)?;
+    options.global.load_credentials()?;
     Ok(&options.global)
 }
 

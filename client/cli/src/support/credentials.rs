@@ -5,7 +5,7 @@ mod files;
 
 pub(crate) use files::{FILE_BYTES_MAX, read, read_secret, read_token};
 
-use crate::support::{failure::Failure, output::OutputFormat};
+use crate::support::failure::Failure;
 use cairn_client::Security;
 use clap::Args;
 use std::{fmt::Display, io, path::PathBuf};
@@ -91,8 +91,8 @@ impl CredentialArgs {
         self.tls || self.ca_file.is_some() || self.cert_file.is_some()
     }
 
-    /// Reads the files. The client reads them again as it needs them.
-    pub(crate) fn load(&self, format: OutputFormat) -> Result<Security, Failure> {
+    /// Reads the files, and also returns a warning about the password. The client reads them again as it needs them.
+    pub(crate) fn load(&self) -> Result<(Security, Option<String>), Failure> {
         let mut security = Security::default();
         if self.uses_tls() {
             let tls =
@@ -102,24 +102,25 @@ impl CredentialArgs {
         match (&self.username, self.token_file.clone()) {
             (Some(user), _) => {
                 if let Some(path) = self.password_file.clone() {
-                    return Ok(security.password_from(user, files::password(path, format)?));
+                    let first = files::read_password(&path)?;
+                    let warning = files::login_warning(&first, &path.display());
+                    return Ok((security.password_from(user, files::password(path, first)), warning));
                 }
                 let missing =
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
                 let value = variable(PASSWORD_VARIABLE).ok_or_else(missing)?;
                 let password = value.trim_end_matches(['\r', '\n']);
-                files::warn_of_pasted_characters(password, &PASSWORD_VARIABLE, format);
-                Ok(security.password(user, password))
+                Ok((security.password(user, password), files::login_warning(password, &PASSWORD_VARIABLE)))
             }
             (None, Some(path)) => {
                 read_token(&path)?;
-                Ok(security
-                    .token(move || read_token(&path).map_err(|failure| io::Error::other(failure.message))))
+                let token = move || read_token(&path).map_err(|failure| io::Error::other(failure.message));
+                Ok((security.token(token), None))
             }
             (None, None) if self.password_file.is_some() => {
                 Err(Failure::usage("--password-file needs --username"))
             }
-            (None, None) => Ok(security),
+            (None, None) => Ok((security, None)),
         }
     }
 }

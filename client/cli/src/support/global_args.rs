@@ -1,6 +1,11 @@
 //! The options that every command accepts.
 
-use crate::support::{credentials::CredentialArgs, output::OutputFormat, values::DurationArg};
+use crate::support::{
+    credentials::CredentialArgs,
+    failure::Failure,
+    output::{Output, OutputFormat},
+    values::DurationArg,
+};
 use clap::{Args, parser::ValueSource};
 
 /// The global options, with what is needed to apply a profile to them.
@@ -60,7 +65,21 @@ pub(crate) struct GlobalArgs {
     /// The contents of the files that `credentials` names.
     #[arg(skip)]
     pub(crate) security: cairn_client::Security,
+    /// Why the password in `security` may be wrong.
+    #[arg(skip)]
+    pub(crate) login_warning: Option<String>,
     /// Replaces the doctor's threshold for a long transaction. Only tests set it.
     #[arg(skip)]
     pub(crate) long_transaction_ms: Option<u64>,
+}
+
+impl GlobalArgs {
+    /// Sets `security` from `credentials`, and prints any warning about the password.
+    pub(crate) fn load_credentials(&mut self) -> Result<(), Failure> {
+        (self.security, self.login_warning) = self.credentials.load()?;
+        if let Some(warning) = &self.login_warning {
+            Output::new(self.output).print_note(&format!("warning: {warning}"));
+        }
+        Ok(())
+    }
 }

@@ -113,6 +113,9 @@ pub(crate) async fn connect(global: &GlobalArgs) -> Result<Client, Failure> {
     };
     if failure.exit == Exit::Unreachable {
         failure.advice = unreachable_advice(global).await.or(failure.advice);
+    } else if let Some(warning) = &global.login_warning {
+        // JSON output has no other place for a warning.
+        failure = failure.detail("warning", warning.as_str());
     }
     Err(failure)
 }

@@ -40,7 +40,7 @@ impl Clusters {
             return Err(Failure::usage("CAIRN_PASSWORD would be sent to both clusters")
                 .advise("unset it, and give each profile a --password-file"));
         }
-        line.global.security = line.global.credentials.load(line.global.output)?;
+        line.global.load_credentials()?;
         Ok(Self { target: line.global.clone(), source })
     }
 
@@ -114,6 +114,6 @@ fn resolve_source(given: &GlobalArgs, args: &SourceArgs) -> Result<Option<Source
     if global.broker.is_empty() {
         return Err(Failure::usage("the source's profile has no broker").advise("add --source HOST:PORT"));
     }
-    global.security = global.credentials.load(global.output).map_err(|failure| on_side("source", failure))?;
+    global.load_credentials().map_err(|failure| on_side("source", failure))?;
     Ok(Some(Source::Cairn(Box::new(global))))
 }

@@ -246,6 +246,6 @@ pub(super) fn cluster(
             .advise(format!("add --{side} HOST:PORT")));
     }
     let on_side = |failure: Failure| Failure { message: format!("{side}: {}", failure.message), ..failure };
-    global.security = global.credentials.load(global.output).map_err(on_side)?;
+    global.load_credentials().map_err(on_side)?;
     Ok(global)
 }

@@ -1,9 +1,6 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use crate::support::{
-    failure::Failure,
-    output::{Output, OutputFormat},
-};
+use crate::support::failure::Failure;
 use cairn_client::{ConnectError, Tls};
 use parking_lot::Mutex;
 use std::{
@@ -21,22 +18,15 @@ fn is_rereadable(path: &Path) -> bool {
 }
 
 /// A login only warns of what is rejected in a new password, because the stored one may have it too.
-pub(super) fn warn_of_pasted_characters(password: &str, source: &dyn Display, format: OutputFormat) {
-    if let Err(error) = cairn_values::secret(password) {
-        Output::new(format)
-            .print_note(&format!("warning: the login may fail, because the password in {source} {error}"));
-    }
+pub(super) fn login_warning(password: &str, source: &dyn Display) -> Option<String> {
+    let error = cairn_values::secret(password).err()?;
+    Some(format!("the login may fail, because the password in {source} {error}"))
 }
 
 /// Returns a function that gives the file's current password, or the previous one while the file is missing or empty.
-pub(super) fn password(
-    path: PathBuf,
-    format: OutputFormat,
-) -> Result<impl Fn() -> String + Send + Sync, Failure> {
-    let first = read_password(&path)?;
-    warn_of_pasted_characters(&first, &path.display(), format);
+pub(super) fn password(path: PathBuf, first: String) -> impl Fn() -> String + Send + Sync {
     let last = Mutex::new(first);
-    Ok(move || {
+    move || {
         let mut last = last.lock();
         if is_rereadable(&path)
             && let Ok(current) = read_password(&path)
@@ -44,7 +34,7 @@ pub(super) fn password(
             *last = current;
         }
         last.clone()
-    })
+    }
 }
 
 /// Returns TLS settings that follow their files.
@@ -116,7 +106,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
 }
 
 /// Like [`read_secret`], for a login. The line may start or end with any character that a stored password can have.
-fn read_password(path: &Path) -> Result<String, Failure> {
+pub(super) fn read_password(path: &Path) -> Result<String, Failure> {
     let file = read(path)?;
     let text = cairn_values::file::text(&file).unwrap_or_default();
     match text.split(['\r', '\n']).next() {

@@ -6,7 +6,6 @@ use crate::{
     support::{
         credentials::{self, CredentialArgs},
         failure::Failure,
-        output::OutputFormat,
     },
 };
 use cairn_client::{AclMode, Security};
@@ -50,7 +49,7 @@ impl Secured {
             password_file: Some(password),
             ..CredentialArgs::default()
         };
-        Ok(Self { directory, admin: login.load(OutputFormat::default())?, tls: config })
+        Ok(Self { directory, admin: login.load()?.0, tls: config })
     }
 
     pub(super) fn path(data: &Path) -> PathBuf {
