@@ -58,7 +58,7 @@ fn backups_of_compacted_topics_revive_no_key() {
 
 #[test]
 fn remote_reads_hide_aborted_transactions() {
-    run_through(transactions(), 4, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
+    run_through(transactions(), 16, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
 }
 
 #[test]
