@@ -72,6 +72,7 @@ async fn wait_for_probes(address: &str, broker: &str, result: &str) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn canary_covers_every_broker_and_counts_outages() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
@@ -192,6 +193,7 @@ fn local_faults_are_detected_and_lose_no_record() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn ctrl_c_ends_a_paused_local_broker() -> Result<()> {
     let fixture = fixture()?;
     let chaos = start_local_chaos(fixture.path(), "--fault pause --hold 10m")?;

@@ -259,6 +259,7 @@ async fn listed_acls_suffice_to_import_a_registry() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn made_up_entries_delete_no_acl_and_the_doctor_names_the_wide_grant() -> Result<()> {
     let clusters = Clusters::start()?;
     let denial = Acl::deny("User:intern", Operation::Read, Pattern::topic("b.clicks"));

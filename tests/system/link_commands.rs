@@ -301,6 +301,7 @@ async fn cutover_whose_metadata_or_position_is_lost_repeats_nothing() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn revert_omits_deleted_records_only_if_the_groups_have_processed_them() -> Result<()> {
     let pair = Pair::start(true).await?;
     let Pair { source, target, .. } = &pair;
@@ -370,6 +371,7 @@ async fn deleted_records_are_reported_and_a_recreated_source_stops_the_copy() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn schemas_of_a_hosted_registry_keep_their_ids() -> Result<()> {
     let pair = Pair::start(true).await?;
     let schema =
@@ -419,6 +421,7 @@ async fn omitted_options_keep_their_stored_values() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn omitted_acls_regex_and_registry_are_problems_until_they_are_turned_off() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;
@@ -477,6 +480,7 @@ async fn omitted_acls_regex_and_registry_are_problems_until_they_are_turned_off(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn promotion_stops_at_a_source_without_enforced_acls_unless_that_is_accepted() -> Result<()> {
     for uses_kafka in [false, true] {
         let pair = Pair::start(uses_kafka).await?;

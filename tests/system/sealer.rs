@@ -199,6 +199,7 @@ async fn sealer_follows_new_partitions_write_errors_outages_and_a_recreated_topi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn offline_partition_stops_no_other_and_its_truncation_starts_a_new_tree() -> Result<()> {
     let topic = NewTopic::named("t").partitions(3).replication_factor(2).config("min.insync.replicas", "1");
     let mut site = Site::start(3, topic).await?;

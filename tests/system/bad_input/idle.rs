@@ -52,6 +52,7 @@ async fn read_rejection(address: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn ten_thousand_idle_connections() -> Result<()> {
     let connections = connections();
     println!("{connections} connections");

@@ -104,6 +104,7 @@ async fn produce_shared_batch(server: &TestServer, channels: &[Channel], bytes: 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn thousand_producing_connections_fit_a_small_container() -> Result<()> {
     let server = TestServer::start_with(&SMALL_CONTAINER).await?;
     let mut channels = Vec::new();

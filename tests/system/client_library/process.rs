@@ -107,6 +107,7 @@ async fn order_and_limit_hold() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn stuck_key_limits_reading_and_blocks_no_other_partition() -> Result<()> {
     const RECORDS: i64 = 6000;
     let scenario = Scenario::start(2, RECORDS).await?;

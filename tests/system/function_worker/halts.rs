@@ -10,6 +10,7 @@ use std::time::Duration;
 const NOTHING: [u32; 0] = [];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn failed_records_halt_a_function_until_its_advice_is_followed() -> Result<()> {
     let site = Site::start().await?;
     site.create(&["in", "limited", "stopped", "skipped"]).await?;
@@ -45,6 +46,7 @@ async fn failed_records_halt_a_function_until_its_advice_is_followed() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_backs_off_while_a_topic_or_its_schema_is_missing() -> Result<()> {
     let site = Site::start().await?;
     let admin = site.client.admin();

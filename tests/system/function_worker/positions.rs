@@ -5,6 +5,7 @@ use anyhow::Result;
 use cairn_client::{Record, TopicAlteration};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn function_follows_changes_to_its_input_and_never_guesses_a_lost_position() -> Result<()> {
     let site = Site::start().await?;
     let admin = site.client.admin();

@@ -19,6 +19,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn each_letter_is_processed_once_or_kept_for_the_next_redrive() -> Result<()> {
     let site = Site::start().await?;
     site.create(&["in", "other"]).await?;

@@ -116,6 +116,7 @@ async fn table_gets_each_record_once_from_the_workers_of_its_warehouse() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_reports_deleted_records_and_stops_at_a_recreated_topic() -> Result<()> {
     let site = Site::start().await?;
     let admin = site.client.admin();

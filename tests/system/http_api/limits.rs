@@ -109,6 +109,7 @@ async fn api_off_leaves_only_probes_and_metrics() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn stalled_streams_hold_little_memory_and_block_nobody() -> Result<()> {
     let fixture = fixture()?;
     // This leaves room for four streams.

@@ -57,6 +57,7 @@ async fn override_that_would_delete_copies_is_rejected_and_the_link_continues() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn promotion_needs_consent_if_the_copy_has_deleted_unexpired_records() -> Result<()> {
     for uses_kafka in [false, true] {
         let pair = Pair::start(uses_kafka).await?;

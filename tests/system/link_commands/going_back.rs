@@ -64,6 +64,7 @@ async fn each_side_keeps_its_history_and_its_settings() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn deletion_on_either_side_needs_consent() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;
@@ -164,6 +165,7 @@ async fn lag_counts_records_after_an_open_transaction_and_verify_passes_a_delete
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn denied_commit_fails_a_revert_before_it_stops_producers() -> Result<()> {
     for uses_kafka in [false, true] {
         let pair = Pair::start(uses_kafka).await?;
@@ -197,6 +199,7 @@ async fn group_among_the_records_of_an_earlier_revert_repeats_none() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn missing_write_permission_fails_a_revert_to_kafka_before_it_stops_producers() -> Result<()> {
     for option in ["--fence", "--no-fence"] {
         let pair = Pair::start(true).await?;
@@ -225,6 +228,7 @@ async fn missing_write_permission_fails_a_revert_to_kafka_before_it_stops_produc
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn user_that_may_not_change_acls_fails_a_cutover_and_its_dry_run() -> Result<()> {
     for uses_kafka in [false, true] {
         let pair = Pair::start(uses_kafka).await?;
@@ -259,6 +263,7 @@ async fn unfinished_promotion_can_open_either_side() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn cleanup_of_the_source_does_not_reach_a_promoted_topic() -> Result<()> {
     let pair = Pair::start(true).await?;
     let Pair { source, target, .. } = &pair;
@@ -294,6 +299,7 @@ async fn cleanup_of_the_source_does_not_reach_a_promoted_topic() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn missing_permission_to_link_a_topic_fails_a_revert_and_its_dry_run() -> Result<()> {
     let pair = Pair::start(false).await?;
     let Pair { source, target, .. } = &pair;

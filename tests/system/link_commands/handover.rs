@@ -108,6 +108,7 @@ async fn function_and_queue_move_in_both_directions() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn revert_to_kafka_returns_offsets_in_a_shared_topic_and_names_a_queue() -> Result<()> {
     let pair = Pair::start(true).await?;
     let topics = [TOPIC, "customers"];
@@ -219,6 +220,7 @@ async fn dead_letters_without_copies_stop_a_move() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn dead_jobs_stop_a_move() -> Result<()> {
     let pair = Pair::start(false).await?;
     create(&pair, &[TOPIC]).await?;
@@ -233,6 +235,7 @@ async fn dead_jobs_stop_a_move() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn letters_reopen_no_job_after_a_move_without_dead_jobs() -> Result<()> {
     let pair = Pair::start(false).await?;
     create(&pair, &[TOPIC, "dead"]).await?;

@@ -82,6 +82,7 @@ async fn copy_between_replicated_clusters_is_exact_after_120_crashes() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn second_instance_fences_the_first_in_the_middle_of_a_transaction() -> Result<()> {
     let (source, target) = Site::pair(2).await?;
     write(&source.client, "t", 0..3000, 100).await?;

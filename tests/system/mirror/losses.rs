@@ -83,6 +83,7 @@ async fn delete_uncopied_records(by_retention: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn recreated_topic_on_either_side_is_reported_and_copied_from_its_start() -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..10, 10).await?;
@@ -272,6 +273,7 @@ async fn recreated_target_is_noticed_although_the_write_gets_the_expected_offset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn compaction_during_an_absence_is_reported_only_if_tombstones_can_have_expired() -> Result<()> {
     let source = Site::start(1).await?;
     let target = Site::start(1).await?;

@@ -71,6 +71,7 @@ async fn status_names_a_wrong_source_and_does_not_wait_for_an_offline_partition(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn deposed_source_leader_that_is_cut_off_causes_no_second_copy() -> Result<()> {
     let source = Site::start(3).await?;
     let target = Site::start(1).await?;

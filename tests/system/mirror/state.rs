@@ -73,6 +73,7 @@ async fn released_state_keeps_its_positions_offsets_and_losses_and_stays_readabl
 
 /// To a client, such a leader looks like a deposed one of a release that does not prove its leadership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended mirror"]
 async fn state_is_not_loaded_from_a_leader_that_cannot_acknowledge_a_write() -> Result<()> {
     let source = Site::start(1).await?;
     let mut target = Site::start(3).await?;

@@ -38,6 +38,7 @@ async fn lone_broker_stops_acknowledging_once_its_directory_is_gone() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn deleted_directory_is_not_called_a_full_disk() -> Result<()> {
     let fixture = fixture()?;
     let mut options = options(3);
@@ -54,6 +55,7 @@ async fn deleted_directory_is_not_called_a_full_disk() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn paused_broker_is_to_be_resumed() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, doctor) = start(&fixture, &options(3)).await?;

@@ -10,6 +10,7 @@ const EFFECT: &str = "writes fail in 3 of 3 partitions";
 const STALE: &str = "This page may be out of date";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn every_tool_reports_that_writes_fail_without_a_majority() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(3)).await?;

@@ -37,6 +37,7 @@ async fn initialize(kafka: &mut KafkaConnection, number: usize) -> Result<ErrorC
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn floods_are_rejected_and_named() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(1)).await?;

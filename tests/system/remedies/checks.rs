@@ -16,6 +16,7 @@ use std::{
 use tokio::task::block_in_place;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn commands_that_need_a_dead_broker_change_nothing_or_wait() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
@@ -46,6 +47,7 @@ async fn commands_that_need_a_dead_broker_change_nothing_or_wait() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn impossible_drain_reports_stuck_partitions_and_does_not_start() -> Result<()> {
     let fixture = fixture()?;
     let cluster = Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings())?;

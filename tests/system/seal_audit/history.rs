@@ -83,6 +83,7 @@ async fn missing_topic_fails_the_audit_only_if_a_broker_has_a_quorum() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn unclean_election_fails_for_the_lost_offsets_until_the_auditor_accepts_them() -> Result<()> {
     let (fixture, mut cluster, client, auditor) = start(3).await?;
     let admin = client.admin();

@@ -78,6 +78,7 @@ fn topic_is_created_reassigned_and_drained_through_any_broker() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn a_broker_is_drained_stopped_and_forgotten() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -108,6 +109,7 @@ fn a_broker_is_drained_stopped_and_forgotten() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn partition_held_only_by_a_dead_broker_is_reported_and_restarts_empty_elsewhere() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -130,6 +132,7 @@ fn partition_held_only_by_a_dead_broker_is_reported_and_restarts_empty_elsewhere
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn status_reports_problems_and_advice() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -162,6 +165,7 @@ fn status_reports_problems_and_advice() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn lost_majority_is_reported_first() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -192,6 +196,7 @@ fn lost_majority_is_reported_first() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn startup_without_a_majority_names_the_missing_voters() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
@@ -258,6 +263,7 @@ fn controller_at_a_new_internal_address_receives_heartbeats() -> Result<()> {
 }
 
 #[test]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 fn voters_are_added_and_removed_through_any_broker() -> Result<()> {
     let fixture = fixture()?;
     let cluster = start_three(&fixture)?;

@@ -12,6 +12,7 @@ pub(super) async fn controller(cluster: &Cluster) -> Result<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn health_fails_while_a_broker_is_down_and_wait_outlasts_a_cold_start() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = block_in_place(|| start_three(&fixture))?;

@@ -108,6 +108,7 @@ async fn first_topics_of_a_new_cluster_prefer_every_broker_as_a_leader() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn readiness_names_no_topic_while_acls_are_enforced() -> Result<()> {
     let fixture = fixture()?;
     let cluster = catching_up(&fixture, AclMode::Enforce).await?;
@@ -173,6 +174,7 @@ async fn broker_is_not_ready_and_does_not_lead_until_its_peers_reach_it() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn broker_that_has_caught_up_once_stays_ready_while_it_lags() -> Result<()> {
     let fixture = fixture()?;
     let options =
@@ -237,6 +239,7 @@ async fn safe_to_stop_notices_a_frozen_peer_before_the_metadata_does() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn restarted_broker_does_not_lead_before_the_configured_delay() -> Result<()> {
     let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--preferred-leader-delay-ms", "1h");
@@ -257,6 +260,7 @@ async fn wait_until_logged(cluster: &Cluster, broker: u8, text: &str) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn safe_stop_keeps_the_broker_serving_until_its_peer_is_back_or_a_second_signal() -> Result<()> {
     let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--safe-stop-timeout-ms", "1h");

@@ -50,6 +50,7 @@ async fn wait_for_isr(client: &Client, expected: &[u32]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn throttle_slows_new_replicas_but_not_producers() -> Result<()> {
     let fixture = fixture()?;
     let cluster = start_three(&fixture)?;
@@ -82,6 +83,7 @@ async fn throttle_slows_new_replicas_but_not_producers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn health_and_doctor_name_the_throttle_that_pauses_a_catch_up() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;

@@ -156,6 +156,7 @@ async fn status_lists_the_offsets_that_are_not_uploaded() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn loss_on_an_unreachable_broker_is_unknown() -> Result<()> {
     let mut tiered = Tiered::start(3, &[]).await?;
     create_two_topics(&tiered).await?;

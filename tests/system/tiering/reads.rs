@@ -81,6 +81,7 @@ async fn expect_kafka_batches(kafka: &mut KafkaConnection, topic: &str, partitio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn consumers_read_more_partitions_than_the_cache_loads_at_once() -> Result<()> {
     let tiered = Tiered::start(1, &[("--remote-cache-bytes", "8388608")]).await?;
     tiered.create_filled("kafka", 5).await?;
@@ -94,6 +95,7 @@ async fn consumers_read_more_partitions_than_the_cache_loads_at_once() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn http_console_and_group_lag_read_tiered_records_of_any_leader() -> Result<()> {
     let tiered = Tiered::start(3, &[]).await?;
     tiered.create_filled("t", 3).await?;

@@ -69,21 +69,25 @@ async fn continue_after_a_clone(original_records: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_skips_no_record_at_the_offsets_that_a_clone_has_used() -> Result<()> {
     continue_after_a_clone(5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_skips_no_record_if_a_clone_has_passed_the_end_of_the_topic() -> Result<()> {
     continue_after_a_clone(1).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_skips_no_record_if_a_marker_has_the_last_offset_of_a_clone() -> Result<()> {
     continue_after_a_clone(2).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_skips_no_record_at_the_offsets_of_a_transaction_that_a_clone_has_aborted() -> Result<()> {
     let mut site = Site::start().await?;
     let lake = Lake::new()?;
@@ -107,6 +111,7 @@ async fn table_skips_no_record_at_the_offsets_of_a_transaction_that_a_clone_has_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_gets_a_transaction_that_only_a_clone_has_aborted() -> Result<()> {
     let mut site = Site::start().await?;
     let lake = Lake::new()?;
@@ -209,6 +214,7 @@ async fn running_writer_skips_no_record_after_a_rollback() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn writer_whose_session_has_expired_skips_no_record_after_a_rollback() -> Result<()> {
     continue_after_a_rollback(5, "2s").await
 }
@@ -261,21 +267,25 @@ async fn continue_after_a_rollback_and_a_leader_change(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn leader_change_after_a_rollback_hides_no_record_of_a_reused_epoch() -> Result<()> {
     continue_after_a_rollback_and_a_leader_change(false, &[3], &[2, 4]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn leader_change_after_a_rollback_hides_no_record_before_the_first_row_of_an_epoch() -> Result<()> {
     continue_after_a_rollback_and_a_leader_change(true, &[1], &[1, 4]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn leader_change_after_a_rollback_hides_no_record_of_several_reused_epochs() -> Result<()> {
     continue_after_a_rollback_and_a_leader_change(false, &[3, 3], &[1, 3, 1]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn second_rollback_before_a_new_row_hides_no_record() -> Result<()> {
     let mut site = Site::start().await?;
     let lake = Lake::new()?;

@@ -17,6 +17,7 @@ fn start_link(source: &Site, target: &Site) -> Result<Background> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_up() -> Result<()> {
     let source = Site::start().await?;
     let target = Site::start().await?;
@@ -47,6 +48,7 @@ async fn table_skips_no_record_of_a_copy_that_was_promoted_before_it_had_caught_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_reports_a_row_whose_transaction_a_promotion_has_aborted() -> Result<()> {
     let source = Site::start().await?;
     let target = Site::start().await?;
@@ -139,11 +141,13 @@ async fn stop_at_a_replaced_topic(own_records: u32) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_does_not_continue_at_its_positions_in_a_longer_replacement() -> Result<()> {
     stop_at_a_replaced_topic(4).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_does_not_continue_at_its_positions_in_a_shorter_replacement() -> Result<()> {
     stop_at_a_replaced_topic(1).await
 }

@@ -11,6 +11,7 @@ use std::{fs, process::Command};
 use tokio::task::block_in_place;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
     let mut real = Tiered::start(1, FLAGS).await?;
     for topic in ["kept", "dropped"] {
@@ -55,6 +56,7 @@ async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
     let mut tiered = Tiered::start(1, FLAGS).await?;
     for topic in ["behind", "current"] {

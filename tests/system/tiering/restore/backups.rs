@@ -25,6 +25,7 @@ impl Tiered {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn state_of_functions_and_queues_is_backed_up_and_one_default_adds_all_topics() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     lost.run_line("topic create orders results -p 1", 0)?;

@@ -60,6 +60,7 @@ async fn sole_replica_on_a_new_disk_is_unavailable_until_it_has_its_backup() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn started_snapshot_takes_later_uploads_unless_it_has_records_of_its_own() -> Result<()> {
     let mut tiered = Tiered::start(1, FLAGS).await?;
     for topic in [tiered_topic("tiered"), backed_up_topic("backed-up"), backed_up_topic("written")] {

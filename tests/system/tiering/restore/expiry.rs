@@ -41,6 +41,7 @@ async fn lost_cluster() -> Result<(Tiered, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn expired_records_are_reported_and_an_interrupted_second_restore_keeps_them() -> Result<()> {
     let (lost, source) = lost_cluster().await?;
     let first = lost.sibling().await?;

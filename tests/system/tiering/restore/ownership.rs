@@ -69,6 +69,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn copy_beside_its_original_is_read_only_until_it_takes_over() -> Result<()> {
     let (mut original, id) = Tiered::with_orders(FLAGS).await?;
     let folder = original.folder_of("orders").await?;
@@ -117,6 +118,7 @@ async fn copy_from_before_the_store_writes_no_marker() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn adoption_accounts_for_every_ancestor_and_fences_it() -> Result<()> {
     let (mut source, source_id) = Tiered::with_orders(FLAGS).await?;
     let mut rehearsal = source.restore_in_sibling(&source_id).await?;

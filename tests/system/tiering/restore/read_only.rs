@@ -7,6 +7,7 @@ use cairn_tests::reading::read_all;
 use std::fs;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn rehearsal_needs_no_write_and_becomes_a_full_restore_once_it_may_write() -> Result<()> {
     let mut source = Tiered::start(1, FLAGS).await?;
     source.client.admin().create_topic(tiered_topic("orders")).await?;

@@ -227,6 +227,7 @@ async fn function_processes_input_again_once_and_only_if_the_restore_has_lost_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for the gate: .ci/extended long-tests"]
 async fn table_continues_at_the_restored_end_once_the_cluster_has_replaced_the_original() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     let lake = tempfile::tempdir()?;
