@@ -1,4 +1,4 @@
-//! Checks a password, token or key, whichever file or variable it comes from. Nobody sees a secret in an error, so a character that
+//! Checks a password, token or key, whichever file or variable it comes from. Errors never show a secret, so a character that
 //! was pasted with it would otherwise show only as a failed login.
 
 use crate::{ValueError, text::is_invisible};

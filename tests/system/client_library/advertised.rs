@@ -1,4 +1,4 @@
-//! Brokers whose advertised gRPC addresses do not work where the client runs. A relay stands in for a mapped port.
+//! Brokers whose advertised gRPC addresses do not work where the client runs. A relay simulates a mapped port.
 
 use super::TIMEOUT;
 use crate::fixture;

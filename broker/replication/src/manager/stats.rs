@@ -60,7 +60,7 @@ pub struct Unread {
 }
 
 /// Returns the timestamp of a batch's first record at or after `offset`, and about how many bytes were decompressed to find it.
-/// The batch's greatest timestamp stands in for a record that cannot be decoded.
+/// Uses the batch's greatest timestamp if the record cannot be decoded.
 pub fn first_unread_timestamp(header: &BatchHeader, batch: Bytes, offset: Offset) -> (i64, usize) {
     if header.timestamp_type() == TimestampType::LogAppend {
         return (header.max_timestamp_ms, 0);
